@@ -5,16 +5,12 @@
 //! - [`kms`]: the messages of KMS plugins.
 //! - [`protobuf`]: the protobuf messages of the kinds, as tables of field numbers.
 //! - [`storage`]: the records of the storage engine.
-//! - `string_enum!`: string enumerations that keep values this release does not know.
 //!
-//! `ObjectMeta`, `Status`, `Condition`, `Time` and `LabelSelector` come from `k8s-openapi`. These types drop fields they
-//! do not know, so the server never writes back an object decoded into them: handlers work on JSON values, and the
-//! types here are read-only views for validation, controllers and clients. Their metadata has no managed fields.
+//! The Rust types of the current version are in [`drydock_client`]; new programs depend on that crate. Types drop fields
+//! they do not know, so the server never writes back an object decoded into them: handlers work on JSON values.
 
 pub mod kinds;
 pub mod kms;
-mod metadata;
 pub mod protobuf;
 mod schema;
 pub mod storage;
-mod string_enum;

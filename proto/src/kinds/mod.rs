@@ -8,11 +8,10 @@ pub mod evictioninterceptor;
 pub mod evictionrequest;
 mod hidden;
 pub mod nodemaintenance;
+mod released;
 
+pub use drydock_client::GROUP;
 use serde_json::Value;
-
-/// The API group of every kind.
-pub const GROUP: &str = "coordination.k8s.io";
 
 /// Whether objects of a kind are in a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -221,49 +220,6 @@ macro_rules! kinds {
 }
 
 for_each_kind!(kinds);
-
-/// Makes the Rust type of a kind usable with `kube`'s typed clients, in this version.
-macro_rules! kubernetes_resource {
-    ($kind:ident, $scope:ident, $info:ident, $version:literal) => {
-        impl k8s_openapi::Resource for $kind {
-            const API_VERSION: &'static str = concat!("coordination.k8s.io/", $version);
-            const GROUP: &'static str = $crate::kinds::GROUP;
-            const KIND: &'static str = $info.kind;
-            const VERSION: &'static str = $version;
-            const URL_PATH_SEGMENT: &'static str = $info.plural;
-            type Scope = k8s_openapi::$scope;
-        }
-
-        impl k8s_openapi::Metadata for $kind {
-            type Ty = k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-
-            fn metadata(&self) -> &Self::Ty {
-                &self.metadata
-            }
-
-            fn metadata_mut(&mut self) -> &mut Self::Ty {
-                &mut self.metadata
-            }
-        }
-
-        impl serde::Serialize for $kind {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                use serde::ser::SerializeMap;
-                let mut map = serializer.serialize_map(None)?;
-                map.serialize_entry("apiVersion", <Self as k8s_openapi::Resource>::API_VERSION)?;
-                map.serialize_entry("kind", <Self as k8s_openapi::Resource>::KIND)?;
-                map.serialize_entry("metadata", &self.metadata)?;
-                map.serialize_entry("spec", &self.spec)?;
-                if let Some(status) = &self.status {
-                    map.serialize_entry("status", status)?;
-                }
-                map.end()
-            }
-        }
-    };
-}
-
-pub(crate) use kubernetes_resource;
 
 #[cfg(test)]
 mod tests {

@@ -1,9 +1,8 @@
 //! EvictionInterceptor: registers an interceptor for all pods that match a rule, without editing the pods.
 
-mod hub;
 pub mod v1alpha3;
 
-pub use hub::*;
+pub use drydock_client::evictioninterceptor::*;
 
 use super::{Face, Kind, Scope};
 

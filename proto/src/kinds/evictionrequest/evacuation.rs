@@ -5,7 +5,7 @@
 //! | name: `UID-PODNAMEPREFIX` | name: the uid of the pod |
 //! | uid | another uid, derived in both directions |
 //! | instigator finalizers | `spec.requesters` |
-//! | `spec.evacuators`, with priorities that reproduce their order | `status.targetInterceptors` |
+//! | `spec.evacuators` | `status.targetInterceptors`, and [`EVACUATORS_ANNOTATION`] |
 
 use std::ops::RangeInclusive;
 
@@ -27,7 +27,9 @@ pub const PROGRESS_DEADLINE_SECONDS: RangeInclusive<i32> = 600..=21_600;
 pub const INSTIGATOR_PREFIX: &str = "evacuation.coordination.k8s.io/instigator_";
 /// The finalizer of an Evacuation that was deleted while it had instigators. It does not hold a request any more that has
 /// no requesters or is final.
-pub const HOLD_FINALIZER: &str = "evacuation.coordination.k8s.io/instigators";
+pub const HOLD_FINALIZER: &str = super::INSTIGATORS_FINALIZER;
+/// The annotation with `spec.evacuators` as JSON, if the pod declares evacuators: the hub has no priorities or roles.
+pub const EVACUATORS_ANNOTATION: &str = "evacuation.coordination.k8s.io/evacuators";
 /// The maximum length of the prefix of the pod's name in the name of an Evacuation, in bytes.
 pub const MAX_POD_NAME_PREFIX: usize = 150;
 
@@ -172,8 +174,7 @@ pub struct EvacuationStatus {
     /// becomes active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_evacuator_completed: Option<bool>,
-    /// When the active evacuator last reported progress, or became active. May only be advanced, by at least 60 seconds at
-    /// a time.
+    /// When the active evacuator last reported progress, or became active. May only be advanced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub evacuation_progress_timestamp: Option<Time>,
@@ -318,7 +319,8 @@ fn requester_names(hub: Option<&Value>) -> Vec<&str> {
 fn from_hub(object: &mut Value) -> Result<(), ConversionError> {
     let name = name_of(object);
     let finalizers = show_finalizers(object);
-    let evacuators = show_evacuators(&single::targets(object));
+    let names = single::targets(object);
+    let evacuators = recorded_evacuators(object, &names).unwrap_or_else(|| show_evacuators(&names));
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         if metadata.contains_key("name") {
             metadata.insert("name".to_owned(), name.into());
@@ -371,7 +373,16 @@ fn show_finalizers(hub: &Value) -> Vec<Value> {
     own.chain(instigators).map(Value::from).collect()
 }
 
-/// Evacuators in this order. The hub has no priorities: the controller of a pod gets its own, others follow from the order.
+/// The evacuators in the annotation, if it agrees with the order in effect.
+fn recorded_evacuators(hub: &Value, names: &[&str]) -> Option<Vec<Value>> {
+    let text = hub.pointer("/metadata/annotations")?.get(EVACUATORS_ANNOTATION)?;
+    let recorded: Vec<Evacuator> = serde_json::from_str(text.as_str()?).ok()?;
+    let classes = recorded.iter().map(|one| one.evacuator_class.as_str());
+    let agrees = classes.eq(names.iter().copied()) && recorded.is_sorted_by(|a, b| a.priority >= b.priority);
+    agrees.then(|| recorded.iter().map(|one| json!(one)).collect())
+}
+
+/// Evacuators in this order, without recorded priorities: the controller of a pod gets its own, others follow from the order.
 fn show_evacuators(names: &[&str]) -> Vec<Value> {
     let controller = names
         .iter()

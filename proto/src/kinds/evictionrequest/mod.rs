@@ -2,14 +2,14 @@
 //! eviction API.
 
 pub mod evacuation;
-mod hub;
 mod single;
 pub mod v1alpha1;
 pub mod v1alpha3;
 
-pub use hub::*;
+pub use drydock_client::evictionrequest::*;
 use serde_json::Value;
 
+pub use super::released::{EvictionRequest, EvictionRequestSpec, Requester};
 use super::{Face, Kind, Scope};
 
 /// Sets the interceptors of a stored request that has none: the first name acts first.

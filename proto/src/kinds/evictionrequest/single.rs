@@ -6,7 +6,7 @@
 //! | completed | `completionTime` of its entry is set |
 //! | heartbeat | `heartbeatTime` of its entry, or `activationTime` before the first heartbeat |
 //! | expected finish | `expectedFinishTime` of its entry |
-//! | message | the message of its entry, or else that of the outcome |
+//! | message | the message of its entry, else that of the outcome, else which interceptor it follows |
 
 use serde_json::{Map, Value, json};
 
@@ -42,8 +42,17 @@ fn first<'a>(status: &'a Map<String, Value>, list: &str) -> Option<&'a str> {
 
 /// The interceptor that is shown: the active one, else the last one that was active.
 fn shown_name(status: &Map<String, Value>) -> Option<&str> {
-    let last = || status.get("processedInterceptors")?.as_array()?.last()?.as_str();
-    first(status, "activeInterceptors").or_else(last)
+    first(status, "activeInterceptors").or_else(|| last_processed(status))
+}
+
+fn last_processed(status: &Map<String, Value>) -> Option<&str> {
+    status.get("processedInterceptors")?.as_array()?.last()?.as_str()
+}
+
+/// Derived, since a message that the controller stored would conflict with the interceptor's apply.
+fn switch_message(status: &Map<String, Value>) -> Option<String> {
+    let (previous, active) = (last_processed(status)?, first(status, "activeInterceptors")?);
+    Some(format!("Switched from {previous} to {active}."))
 }
 
 fn entry<'a>(status: &'a Map<String, Value>, name: &str) -> Option<&'a Map<String, Value>> {
@@ -97,7 +106,10 @@ pub(super) fn show(hub: &Map<String, Value>, fields: &Fields) -> Map<String, Val
         );
     }
     let reported = entry.filter(|entry| !text(entry, MESSAGE).is_empty());
-    let message = reported.or(outcome(hub)).map_or("", |from| text(from, MESSAGE));
+    let message = reported
+        .or(outcome(hub))
+        .map(|from| text(from, MESSAGE).to_owned());
+    let message = message.or_else(|| switch_message(hub)).unwrap_or_default();
     shown.insert(MESSAGE.to_owned(), message.into());
     let policy = hub.get(POLICY).cloned().unwrap_or_else(|| "Allow".into());
     shown.insert(fields.policy.to_owned(), policy);

@@ -63,6 +63,8 @@ const SPEC: &[&str] = &[
     "interceptors",
     "heartbeatDeadlineSeconds",
 ];
+/// The members of a requester in this version.
+const REQUESTER: &[&str] = &["name"];
 
 /// The desired eviction.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -126,8 +128,7 @@ pub struct EvictionRequestStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub expected_interceptor_finish_time: Option<Time>,
-    /// The last heartbeat of the active interceptor, or its activation. May only be advanced, by at least 60 seconds at a
-    /// time.
+    /// The last heartbeat of the active interceptor, or its activation. May only be advanced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub heartbeat_time: Option<Time>,
@@ -170,6 +171,9 @@ fn from_hub(object: &mut Value) -> Result<(), ConversionError> {
         .map(|name| json!({ "name": name }))
         .collect();
     hide(object.get_mut("spec"), SPEC);
+    for requester in requesters_mut(object) {
+        hide(Some(requester), REQUESTER);
+    }
     if let Some(target) = object.pointer_mut("/spec/target").and_then(Value::as_object_mut) {
         let pod = target.remove("pod");
         *target = Map::new();
@@ -233,6 +237,14 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
         rename_target(spec, stored);
         keep_hidden(spec, stored.and_then(|stored| stored.get("spec")), SPEC);
     }
+    let known = stored.and_then(|stored| stored.pointer("/spec/requesters")?.as_array());
+    for requester in requesters_mut(object).filter_map(Value::as_object_mut) {
+        let before = known
+            .into_iter()
+            .flatten()
+            .find(|known| known.get("name") == requester.get("name"));
+        keep_hidden(requester, before, REQUESTER);
+    }
     if let Some(members) = object.as_object_mut() {
         set(members, "status", stored_status.cloned());
     }
@@ -250,6 +262,11 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
         write_status(face, members_mut(object, "status"), context.now);
     }
     Ok(())
+}
+
+fn requesters_mut(object: &mut Value) -> impl Iterator<Item = &mut Value> {
+    let requesters = object.pointer_mut("/spec/requesters");
+    requesters.and_then(Value::as_array_mut).into_iter().flatten()
 }
 
 fn rename_target(spec: &mut Map<String, Value>, stored: Option<&Value>) {

@@ -1,11 +1,11 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-pub use super::hub::{EvictionRequest, EvictionRequestSpec, EvictionRequestStatus};
+pub use super::{EvictionRequest, EvictionRequestSpec, EvictionRequestStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]
 pub fn spec_schema() -> serde_json::Value {
-    crate::schema::inlined::<EvictionRequestSpec>()
+    crate::schema::inlined::<drydock_client::evictionrequest::EvictionRequestSpec>()
 }
 
 /// The JSON schema of `status`.

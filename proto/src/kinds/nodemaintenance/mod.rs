@@ -1,11 +1,11 @@
 //! NodeMaintenance: declares that nodes go out of service, with a plan for the order in which their pods are drained.
 
-mod hub;
 pub mod v1alpha1;
 pub mod v1alpha3;
 
-pub use hub::*;
+pub use drydock_client::nodemaintenance::*;
 
+pub use super::released::{NodeMaintenance, NodeMaintenanceSpec};
 use super::{Face, Kind, Scope};
 
 /// The names, scope and faces of the kind.
@@ -16,8 +16,8 @@ pub const KIND: Kind = Kind {
     short_names: &["nm"],
     categories: &["drydock"],
     scope: Scope::Cluster,
-    description: "NodeMaintenance declares that nodes are to be taken out of service: it cordons them and asks their \
-                  pods to leave in the order of a drain plan.",
+    description: "NodeMaintenance declares that nodes are to be taken out of service: it cordons them and evicts their \
+                  pods in the order of a drain plan.",
     faces: &[
         Face::stored("v1alpha3", v1alpha3::spec_schema, v1alpha3::status_schema),
         v1alpha1::FACE,

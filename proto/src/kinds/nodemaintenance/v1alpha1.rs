@@ -1,5 +1,5 @@
-//! Version v1alpha1, as the design describes it: the spec of the hub, and a status without the drain of each node, counts
-//! of nodes, and blockers.
+//! Version v1alpha1, as the design describes it: a spec without the options of a drain, and a status without the drain of
+//! each node, counts of nodes, and blockers.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
@@ -20,6 +20,8 @@ pub const FACE: Face = Face {
     paths: &[],
 };
 
+/// The members of `spec` in this version.
+const SPEC: &[&str] = &["nodeSelector", "stage", "drainPlan", "reason"];
 /// The members of `status` in this version.
 const STATUS: &[&str] = &["stageStatuses", "drainStatus", "conditions"];
 /// The members of `status.drainStatus` in this version.
@@ -76,6 +78,9 @@ pub fn status_schema() -> Value {
 
 #[expect(clippy::unnecessary_wraps, reason = "a conversion has this type")]
 fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionError> {
+    if let Some(spec) = context.stored.and_then(|stored| stored.get("spec")) {
+        keep_hidden(members_mut(object, "spec"), Some(spec), SPEC);
+    }
     let stored = context.stored.and_then(|stored| stored.get("status"));
     if stored.is_none() {
         return Ok(());
@@ -92,6 +97,7 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
 
 #[expect(clippy::unnecessary_wraps, reason = "a conversion has this type")]
 fn from_hub(object: &mut Value) -> Result<(), ConversionError> {
+    hide(object.get_mut("spec"), SPEC);
     hide(object.get_mut("status"), STATUS);
     hide(object.pointer_mut("/status/drainStatus"), DRAIN_STATUS);
     Ok(())
@@ -105,7 +111,8 @@ mod tests {
 
     #[test]
     fn what_this_version_does_not_show_is_kept_from_the_stored_object() {
-        let stored = json!({"spec": {"stage": "Drain"}, "status": {"selectedNodes": 2, "nodeStatuses": [{}],
+        let stored = json!({"spec": {"stage": "Drain", "podSelector": {}},
+            "status": {"selectedNodes": 2, "nodeStatuses": [{}],
             "drainStatus": {"drainMessage": "Draining", "activeEvictionRequests": 1}}});
         let mut shown = stored.clone();
         from_hub(&mut shown).unwrap();

@@ -1,11 +1,11 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-pub use super::hub::{NodeMaintenance, NodeMaintenanceSpec, NodeMaintenanceStatus};
+pub use super::{NodeMaintenance, NodeMaintenanceSpec, NodeMaintenanceStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]
 pub fn spec_schema() -> serde_json::Value {
-    crate::schema::inlined::<NodeMaintenanceSpec>()
+    crate::schema::inlined::<drydock_client::nodemaintenance::NodeMaintenanceSpec>()
 }
 
 /// The JSON schema of `status`.

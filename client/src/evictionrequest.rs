@@ -1,13 +1,15 @@
-//! The stored form of an EvictionRequest.
+//! EvictionRequest: asks that one pod leaves its node. Interceptors act one at a time, in order; the last one calls the
+//! eviction API.
 
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::kubernetes_resource;
+use crate::kubernetes_resource;
+use crate::metadata::lean;
+use crate::reason::Reason;
 use crate::string_enum::string_enum;
-
-use super::KIND;
 
 /// Condition type: the target pod is gone.
 pub const EVICTED: &str = "Evicted";
@@ -15,8 +17,16 @@ pub const EVICTED: &str = "Evicted";
 pub const CANCELED: &str = "Canceled";
 /// Condition type: the pod cannot leave. Its reason is what holds it.
 pub const BLOCKED: &str = "Blocked";
+/// Condition type: the active interceptor says what it waits for. The controller copies it to [`BLOCKED`].
+pub const INTERCEPTOR_BLOCKED: &str = "InterceptorBlocked";
 /// Reason of [`BLOCKED`]: the active interceptor has sent no heartbeat since its activation.
-pub const INTERCEPTOR_SILENT: &str = "InterceptorSilent";
+pub const INTERCEPTOR_SILENT: &str = Reason::InterceptorSilent.as_str();
+/// The annotation of a request that was restored from a backup: the time. Removing it confirms the request.
+pub const RESTORED_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/restored";
+/// Reason of [`BLOCKED`]: the request has [`RESTORED_ANNOTATION`].
+pub const RESTORED: &str = Reason::Restored.as_str();
+/// The finalizer of a request that was deleted as an Evacuation while it had requesters. Its eviction continues.
+pub const INSTIGATORS_FINALIZER: &str = "evacuation.coordination.k8s.io/instigators";
 /// The interceptor that calls the pod's eviction API; always the last one.
 pub const IMPERATIVE_EVICTION: &str = "imperative-eviction.k8s.io";
 /// The requester name that node maintenances use.
@@ -26,8 +36,16 @@ pub const EVICTION_BRIDGE_REQUESTER: &str = "eviction-bridge.drydock";
 /// The annotation of a request that says who asked the eviction bridge last, and until when the request lives: JSON with the
 /// members `by` and `until`.
 pub const EVICTION_BRIDGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/eviction-bridge";
-/// The interceptor that deletes DaemonSet pods of a node under maintenance.
+/// The interceptor that evicts DaemonSet pods of a node under maintenance.
 pub const DAEMON_SET_INTERCEPTOR: &str = "daemonset.apps.k8s.io";
+/// The interceptor that starts a replacement before a Deployment's pod is evicted.
+pub const DEPLOYMENT_INTERCEPTOR: &str = "deployment.apps.k8s.io";
+/// The interceptor that lets a StatefulSet's pods go in order.
+pub const STATEFUL_SET_INTERCEPTOR: &str = "statefulset.apps.k8s.io";
+/// The interceptor that makes a scale-down prefer the requested pod.
+pub const REPLICA_SET_INTERCEPTOR: &str = "replicaset.apps.k8s.io";
+/// The interceptor that raises an autoscaler's `minReplicas` during an eviction.
+pub const HPA_INTERCEPTOR: &str = "horizontalpodautoscaler.autoscaling.k8s.io";
 /// The default of `spec.heartbeatDeadlineSeconds`.
 pub const DEFAULT_HEARTBEAT_DEADLINE_SECONDS: i32 = 1200;
 /// The allowed range of `spec.heartbeatDeadlineSeconds`.
@@ -43,8 +61,8 @@ pub const MAX_MESSAGE_BYTES: usize = 32_768;
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EvictionRequest {
-    /// Standard object metadata, without managed fields.
-    #[serde(default, deserialize_with = "crate::metadata::without_managed_fields")]
+    /// Standard object metadata.
+    #[serde(default)]
     pub metadata: ObjectMeta,
     /// The desired eviction.
     #[serde(default)]
@@ -54,7 +72,8 @@ pub struct EvictionRequest {
     pub status: Option<EvictionRequestStatus>,
 }
 
-kubernetes_resource!(EvictionRequest, NamespaceResourceScope, KIND, "v1alpha3");
+kubernetes_resource!(EvictionRequest, NamespaceResourceScope, "evictionrequests");
+lean!(EvictionRequest);
 
 string_enum! {
     /// How a pod is evicted.
@@ -137,6 +156,58 @@ pub struct Requester {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
+    /// Overrides the pod's termination grace period, in seconds. The shortest among the requesters applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_period_seconds: Option<i64>,
+    /// When the remaining interceptors are skipped and the pod is evicted. The earliest among the requesters applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub deadline: Option<Time>,
+    /// From when the pod is deleted instead of evicted, which bypasses PodDisruptionBudgets. The earliest among the
+    /// requesters applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub ignore_budgets_after: Option<Time>,
+}
+
+impl Requester {
+    /// A requester without a grace period or deadlines.
+    #[must_use]
+    pub fn named(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            ..Self::default()
+        }
+    }
+}
+
+impl EvictionRequestSpec {
+    /// The shortest grace period among the requesters.
+    #[must_use]
+    pub fn grace_period_seconds(&self) -> Option<i64> {
+        self.requesters
+            .iter()
+            .filter_map(|entry| entry.grace_period_seconds)
+            .min()
+    }
+
+    /// The earliest deadline among the requesters.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Timestamp> {
+        self.requesters
+            .iter()
+            .filter_map(|entry| Some(entry.deadline.as_ref()?.0))
+            .min()
+    }
+
+    /// The earliest time from which a requester bypasses PodDisruptionBudgets.
+    #[must_use]
+    pub fn ignore_budgets_after(&self) -> Option<Timestamp> {
+        self.requesters
+            .iter()
+            .filter_map(|entry| Some(entry.ignore_budgets_after.as_ref()?.0))
+            .min()
+    }
 }
 
 /// The observed progress of the eviction.
@@ -147,7 +218,7 @@ pub struct EvictionRequestStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The controller sets Evicted and Canceled, which never change once True, and Blocked, which is True while the pod
-    /// cannot leave. Interceptors may set other types.
+    /// cannot be evicted. Interceptors may set other types.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -192,13 +263,12 @@ pub struct TargetInterceptor {
 /// The report of one interceptor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct InterceptorStatus {
     /// The name of the interceptor.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
-    /// When the controller made the interceptor active. The first deadline counts from here.
+    /// When the controller made the interceptor active. The first deadline counts from here. Kept if a write omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub activation_time: Option<Time>,
@@ -206,7 +276,8 @@ pub struct InterceptorStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub start_time: Option<Time>,
-    /// The last heartbeat of the interceptor. May only be advanced, by at least 60 seconds at a time.
+    /// The last heartbeat of the interceptor. May only be advanced, by at least 60 seconds at a time unless the same
+    /// write sets completionTime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub heartbeat_time: Option<Time>,
@@ -242,18 +313,44 @@ pub struct PodEvictionStatus {
     pub next_attempt_time: Option<Time>,
 }
 
-impl EvictionRequest {
-    fn is_condition_true(&self, type_: &str) -> bool {
-        self.status
+impl EvictionRequestStatus {
+    /// Whether the condition of this type is True.
+    #[must_use]
+    pub fn is_condition_true(&self, type_: &str) -> bool {
+        self.conditions
             .iter()
-            .flat_map(|status| &status.conditions)
             .any(|condition| condition.type_ == type_ && condition.status == "True")
+    }
+
+    /// Whether [`EVICTED`] or [`CANCELED`] is True.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.is_condition_true(EVICTED) || self.is_condition_true(CANCELED)
+    }
+
+    /// Whether the cancellation policy is `Forbid`.
+    #[must_use]
+    pub fn is_cancellation_forbidden(&self) -> bool {
+        self.eviction_request_cancellation_policy == Some(CancellationPolicy::Forbid)
+    }
+}
+
+impl EvictionRequest {
+    /// When the request was deleted, unless its eviction continues because of [`INSTIGATORS_FINALIZER`].
+    #[must_use]
+    pub fn aborted_at(&self) -> Option<Timestamp> {
+        let deleted = self.metadata.deletion_timestamp.as_ref()?;
+        let mut finalizers = self.metadata.finalizers.iter().flatten();
+        let continues = !self.is_finished() && finalizers.any(|name| name == INSTIGATORS_FINALIZER);
+        (!continues).then_some(deleted.0)
     }
 
     /// Whether the request is final: the pod is gone, or the request was canceled.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.is_condition_true(EVICTED) || self.is_condition_true(CANCELED)
+        self.status
+            .as_ref()
+            .is_some_and(EvictionRequestStatus::is_finished)
     }
 
     /// Whether the request can no longer be canceled.
@@ -261,7 +358,6 @@ impl EvictionRequest {
     pub fn is_cancellation_forbidden(&self) -> bool {
         self.status
             .as_ref()
-            .and_then(|status| status.eviction_request_cancellation_policy.as_ref())
-            == Some(&CancellationPolicy::Forbid)
+            .is_some_and(EvictionRequestStatus::is_cancellation_forbidden)
     }
 }

@@ -1,13 +1,12 @@
-//! The stored form of an EvictionInterceptor.
+//! EvictionInterceptor: registers an interceptor for all pods that match a rule, without editing the pods.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, ObjectMeta};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::kubernetes_resource;
+use crate::kubernetes_resource;
+use crate::metadata::lean;
 use crate::string_enum::string_enum;
-
-use super::KIND;
 
 /// Condition type: the rule is valid and in effect.
 pub const ACCEPTED: &str = "Accepted";
@@ -24,8 +23,8 @@ pub const MAX_MATCH_CONDITIONS: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EvictionInterceptor {
-    /// Standard object metadata, without managed fields.
-    #[serde(default, deserialize_with = "crate::metadata::without_managed_fields")]
+    /// Standard object metadata.
+    #[serde(default)]
     pub metadata: ObjectMeta,
     /// The rule.
     #[serde(default)]
@@ -35,7 +34,8 @@ pub struct EvictionInterceptor {
     pub status: Option<EvictionInterceptorStatus>,
 }
 
-kubernetes_resource!(EvictionInterceptor, ClusterResourceScope, KIND, "v1alpha3");
+kubernetes_resource!(EvictionInterceptor, ClusterResourceScope, "evictioninterceptors");
+lean!(EvictionInterceptor);
 
 string_enum! {
     /// The role of an interceptor for its pods.

@@ -1,13 +1,13 @@
-//! The stored form of a NodeMaintenance.
+//! NodeMaintenance: declares that nodes go out of service, with a plan for the order in which their pods are drained.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, ObjectMeta, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::kubernetes_resource;
+use crate::kubernetes_resource;
+use crate::metadata::lean;
+use crate::reason::Reason;
 use crate::string_enum::string_enum;
-
-use super::KIND;
 
 /// Condition type: every targeted pod of every selected node is gone.
 pub const DRAINED: &str = "Drained";
@@ -15,6 +15,20 @@ pub const DRAINED: &str = "Drained";
 pub const COMPLETION_FINALIZER: &str = "nodemaintenance.k8s.io/maintenance-completion";
 /// The annotation on a Node that records what maintenances have changed on it, as JSON.
 pub const STATUS_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/status";
+/// The label of a Node that has [`STATUS_ANNOTATION`]. Pods that tolerate a cordon can prefer nodes without it.
+pub const HELD_LABEL: &str = "nodemaintenance.coordination.k8s.io/held";
+/// The annotation of a Node that was released by force: the UIDs of the maintenances that leave it alone, with commas.
+pub const RELEASED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/released";
+/// The annotation of a maintenance that was restored from a backup: the time. Removing it confirms the maintenance.
+pub const RESTORED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/restored";
+/// Reason of a blocker: a pod that Drydock needs stays. It does not count against [`DRAINED`].
+pub const OWN_POD: &str = Reason::OwnPod.as_str();
+/// Reason of a blocker: a pod that Drydock needs waits for another replica.
+pub const OWN_POD_WAITING: &str = Reason::OwnPodWaiting.as_str();
+/// Reason of a blocker: a restored maintenance leaves the node alone until it is confirmed.
+pub const RESTORED: &str = Reason::Restored.as_str();
+/// Reason of a blocker: the node was released by force.
+pub const RELEASED: &str = Reason::Released.as_str();
 /// The taint that keeps DaemonSet pods from being recreated on the node.
 pub const DRAIN_TAINT: &str = "nodemaintenance.coordination.k8s.io/drain";
 /// The effect of [`DRAIN_TAINT`].
@@ -39,8 +53,8 @@ pub const MAX_CORDONED_BEFORE: usize = 5000;
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeMaintenance {
-    /// Standard object metadata, without managed fields.
-    #[serde(default, deserialize_with = "crate::metadata::without_managed_fields")]
+    /// Standard object metadata.
+    #[serde(default)]
     pub metadata: ObjectMeta,
     /// The desired maintenance.
     #[serde(default)]
@@ -50,7 +64,8 @@ pub struct NodeMaintenance {
     pub status: Option<NodeMaintenanceStatus>,
 }
 
-kubernetes_resource!(NodeMaintenance, ClusterResourceScope, KIND, "v1alpha3");
+kubernetes_resource!(NodeMaintenance, ClusterResourceScope, "nodemaintenances");
+lean!(NodeMaintenance);
 
 string_enum! {
     /// The stage that a maintenance should reach. May only move forward.
@@ -116,6 +131,83 @@ pub struct NodeMaintenanceSpec {
     /// A human readable reason. Shown in events and messages.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Only pods that match are drained; the others stay. May change only before the stage Drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::label_selector")]
+    pub pod_selector: Option<LabelSelector>,
+    /// Drain (if unset) or Ignore. Ignore leaves DaemonSet pods and static pods alone, and sets no taint. May change
+    /// only before the stage Drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub daemon_set_pods: Option<DaemonSetPods>,
+    /// Evict (if unset) or Block. With Block, a running pod without a controller and without an interceptor of its own
+    /// stays and blocks the drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmanaged_pods: Option<PodPolicy>,
+    /// Evict (if unset) or Block. With Block, a running pod with an emptyDir volume and without an interceptor of its
+    /// own stays and blocks the drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub empty_dir_pods: Option<PodPolicy>,
+    /// For a maintenance of one node: uncordoning the node completes the maintenance instead of being reverted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_on_uncordon: Option<bool>,
+    /// When only PodDisruptionBudgets have blocked a Default entry of the plan for this many seconds, the next Default
+    /// entry starts too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry_timeout_seconds: Option<i32>,
+    /// How many seconds at most the condition Drained waits for the volumes of evicted pods to detach. If unset, it
+    /// does not wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_detach_timeout_seconds: Option<i32>,
+    /// Overrides the termination grace period of the pods, in seconds. Requires permission to delete pods in all
+    /// namespaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_period_seconds: Option<i64>,
+    /// When the drain stops waiting. Requires permission to delete pods in all namespaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalation: Option<Escalation>,
+    /// How many seconds the completed maintenance is kept. If unset, it is not deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_seconds_after_complete: Option<i32>,
+}
+
+string_enum! {
+    /// Whether a drain includes DaemonSet pods and static pods.
+    #[derive(Default)]
+    DaemonSetPods {
+        /// They are drained after all other pods.
+        #[default]
+        Drain = "Drain",
+        /// They stay.
+        Ignore = "Ignore",
+    }
+}
+
+string_enum! {
+    /// What a drain does with pods whose eviction loses something.
+    #[derive(Default)]
+    PodPolicy {
+        /// They are evicted.
+        #[default]
+        Evict = "Evict",
+        /// They stay and block the drain.
+        Block = "Block",
+    }
+}
+
+/// When a drain stops waiting.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Escalation {
+    /// This many seconds after the stage Drain started, interceptors are skipped and pods are evicted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_interceptors_after_seconds: Option<i32>,
+    /// This many seconds after the stage Drain started, pods are deleted instead of evicted, which bypasses
+    /// PodDisruptionBudgets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ignore_budgets_after_seconds: Option<i32>,
+    /// This many seconds after a pod's deletionTimestamp, the drain no longer waits for it. It is never force-deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ignore_terminating_after_seconds: Option<i32>,
 }
 
 /// A node selector: a node is selected when at least one term matches it.
@@ -201,7 +293,7 @@ pub struct NodeMaintenanceStatus {
     /// The number of selected nodes that are drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained_nodes: Option<i32>,
-    /// What holds the drain now, the oldest first. At most 20.
+    /// What blocks the drain now, the oldest first. At most 20.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub blockers: Vec<Blocker>,
@@ -287,14 +379,14 @@ pub struct Blocker {
     /// The name of the EvictionRequest.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub request: String,
-    /// Why the drain is held, in one word.
+    /// Why the drain is blocked, in one word.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub reason: String,
     /// A human readable message with names. At most 1024 bytes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Since when the drain is held.
+    /// Since when the drain is blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("required" = true), schema_with = "crate::schema::time")]
     pub since: Option<Time>,

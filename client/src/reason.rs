@@ -1,0 +1,162 @@
+//! Why a pod or a drain is blocked.
+
+macro_rules! reasons {
+    (requests { $($(#[$doc:meta])* $name:ident,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident,)+ }) => {
+        /// The reason of a request's condition `Blocked`, or of a maintenance's blocker.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Reason {
+            $($(#[$doc])* $name,)+
+            $($(#[$own_doc])* $own,)+
+        }
+
+        impl Reason {
+            /// Every reason.
+            pub const ALL: &'static [Self] = &[$(Self::$name,)+ $(Self::$own,)+];
+            /// The reasons of the condition `Blocked`. The others occur only in blockers.
+            pub const OF_REQUESTS: &'static [Self] = &[$(Self::$name,)+];
+
+            /// The reason as it is written.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$name => stringify!($name),)+
+                    $(Self::$own => stringify!($own),)+
+                }
+            }
+        }
+    };
+}
+
+// docs/reference/reasons.md is generated from these comments: one line for the meaning, one for the remedy.
+reasons! {
+    requests {
+        /// A PodDisruptionBudget (PDB) allows no disruption.
+        /// Add a replica, repair the unhealthy pods, or change the PDB.
+        Budget,
+        /// Several PDBs select the pod, which the eviction API does not support.
+        /// Keep one of them.
+        MultipleBudgets,
+        /// The disruption controller has not observed the PDB's last change, or drydock-controller cannot watch PDBs.
+        /// If it lasts, check kube-controller-manager, or the permissions of drydock-controller.
+        BudgetNotObserved,
+        /// The disruption controller cannot compute the PDB.
+        /// Use an integer `minAvailable`: `maxUnavailable` and percentages need a controller with a scale subresource.
+        BudgetNotComputable,
+        /// An admission webhook or policy rejects the eviction, or cannot be called.
+        /// Read its message, and ask its owner.
+        Webhook,
+        /// kube-apiserver is overloaded.
+        /// Wait: the eviction is retried.
+        Throttled,
+        /// The namespace is terminating.
+        /// Check the namespace's conditions.
+        NamespaceTerminating,
+        /// The pod is deleted and still has finalizers.
+        /// Check the controllers that own them.
+        Finalizers,
+        /// The eviction was accepted, and the pod was not deleted within 30 s.
+        /// Check the pod's events.
+        NotDeleting,
+        /// The pod is deleted and its node is not ready.
+        /// Repair the node. If the machine is off for good, taint it with `node.kubernetes.io/out-of-service`.
+        NodeUnreachable,
+        /// The active interceptor has sent no heartbeat since its activation.
+        /// Start its program, or wait for the heartbeat deadline.
+        InterceptorSilent,
+        /// Only the kubelet can stop a static pod.
+        /// Remove its manifest from the node.
+        StaticPod,
+        /// A DaemonSet's pod is evicted only by a drain of its node, and never if it tolerates the drain taint.
+        /// Drain the node.
+        DaemonSetPod,
+        /// drydock-apiserver rejects the timestamps that drydock-controller writes.
+        /// Synchronize the clocks of their nodes.
+        ClockSkew,
+        /// It is unknown whether an EvictionInterceptor matches the pod.
+        /// Correct or delete the EvictionInterceptor.
+        InterceptorRule,
+        /// The eviction API failed for another reason, or the pod's group cannot be read.
+        /// Read the message. If it lasts, check kube-apiserver.
+        EvictionFailed,
+        /// The request or the maintenance comes from a backup and is not confirmed.
+        /// Delete it, or confirm it by removing its `restored` annotation.
+        Restored,
+        /// An interceptor annotation of the pod is invalid.
+        /// Correct it on the pod and in its template.
+        InterceptorAnnotation,
+        /// The pod still exists 30 s after its grace period, on a ready node.
+        /// Check the pod's events and the kubelet's log.
+        StuckTerminating,
+        /// The pod's replacement cannot be created or scheduled.
+        /// Add capacity or quota, or wait for the surge timeout.
+        ReplacementUnschedulable,
+        /// The pod's replacement is not available yet.
+        /// Check the replacement that the message names.
+        ReplacementNotReady,
+    }
+    maintenances {
+        /// The server rejects the pod's request.
+        /// Read the message, and check admission webhooks and policies.
+        RequestRefused,
+        /// The pod's request cannot be replaced: it keeps being canceled, names another pod, or has a foreign finalizer.
+        /// Delete the request, or remove the finalizer.
+        RequestObstructed,
+        /// A controller keeps recreating its pod on the node.
+        /// Remove the toleration or the `nodeName` from the workload that the message names.
+        ComesBack,
+        /// The selector matches no node.
+        /// Label the nodes, or create a maintenance with another selector.
+        NoNodeSelected,
+        /// A pod that Drydock needs stays. It does not count against `Drained`.
+        /// Provide another node, or a volume that can move.
+        OwnPod,
+        /// A pod that Drydock needs waits for another replica.
+        /// Check why that replica is not ready.
+        OwnPodWaiting,
+        /// The node was released by force.
+        /// Complete the maintenance.
+        Released,
+        /// A volume of an evicted pod is still attached to the node, or the controller cannot read volume attachments.
+        /// Check the CSI driver, or lower `spec.volumeDetachTimeoutSeconds`.
+        VolumeAttached,
+        /// The pod has no controller, and `spec.unmanagedPods` is `Block`.
+        /// Save its data, then evict it or set the field to `Evict`.
+        UnmanagedPod,
+        /// The pod has an emptyDir volume, and `spec.emptyDirPods` is `Block`.
+        /// Save its data, then evict it or set the field to `Evict`.
+        EmptyDirPod,
+        /// The pod's group can only be disrupted together and another member must stay, or the group cannot be read.
+        /// Read the message.
+        PodGroup,
+        /// The maintenance is complete, and an interceptor forbids the cancellation of the pod's request.
+        /// Wait for the interceptor.
+        CancellationForbidden,
+    }
+}
+
+impl Reason {
+    /// The reason of a stored text; `None` if this release does not know it.
+    #[must_use]
+    pub fn parse(stored: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|reason| reason.as_str() == stored)
+    }
+
+    /// Whether a stored reason is one of budgets.
+    #[must_use]
+    pub fn is_by_budget(stored: &str) -> bool {
+        [
+            Self::Budget,
+            Self::MultipleBudgets,
+            Self::BudgetNotObserved,
+            Self::BudgetNotComputable,
+        ]
+        .into_iter()
+        .any(|reason| reason.as_str() == stored)
+    }
+}
+
+impl std::fmt::Display for Reason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(self.as_str())
+    }
+}
