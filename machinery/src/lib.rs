@@ -10,6 +10,10 @@
 //! - [`names`]: name syntax, and the names allowed for requesters and interceptors.
 //! - [`interceptors`]: the sources of a pod's interceptors, merged into one order.
 //! - [`selector`]: label, field and node selectors.
+//! - [`placement`]: whether a pod can run on another node.
+//! - [`own_pods`]: whether a drain may evict one of Drydock's own pods.
+//! - [`node_conditions`]: the conditions that maintenances set on a node.
+//! - [`node_release`]: the patch that takes a node back from its maintenances.
 //! - [`expression`]: CEL conditions, compiled and evaluated under limits.
 //! - [`policy_expression`]: CEL of admission policies, as Kubernetes evaluates it.
 //! - [`table`]: columns and cells for `kubectl get`.
@@ -19,14 +23,18 @@
 pub mod apply;
 pub mod clock;
 pub mod codec;
-mod duration;
+pub mod duration;
 pub mod excerpt;
 pub mod expression;
 pub mod field_error;
 pub mod interceptors;
 pub mod names;
+pub mod node_conditions;
+pub mod node_release;
 pub mod object_meta;
+pub mod own_pods;
 pub mod patch;
+pub mod placement;
 pub mod policy_expression;
 pub mod schema;
 pub mod selector;

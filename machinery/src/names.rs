@@ -164,10 +164,11 @@ fn has_shape(value: &str, ends: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool)
 const RESERVED_DOMAINS: [&str; 2] = ["k8s.io", "kubernetes.io"];
 
 /// Names under the reserved domains that requesters and interceptors of Kubernetes and Drydock use.
-const KNOWN_RESERVED_NAMES: [&str; 9] = [
+const KNOWN_RESERVED_NAMES: [&str; 10] = [
     "daemonset.apps.k8s.io",
     "deployment.apps.k8s.io",
     "descheduler.k8s.io",
+    "descheduler.sigs.k8s.io",
     "horizontalpodautoscaler.autoscaling.k8s.io",
     "imperative-eviction.k8s.io",
     "kubelet.k8s.io",

@@ -133,6 +133,13 @@ pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
+/// Validates only `metadata.managedFields`, for an object that was validated before they were recorded.
+#[must_use]
+pub fn validate_managed_fields(object: &Value) -> ErrorList {
+    let entries = Metadata::of(object).items("managedFields");
+    managed_fields_errors(entries, &FieldPath::new("metadata.managedFields"))
+}
+
 fn immutable(path: &FieldPath, value: Value) -> FieldError {
     FieldError::invalid(path, value, "field is immutable")
 }

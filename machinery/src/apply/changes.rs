@@ -4,9 +4,9 @@ use std::collections::btree_map::{BTreeMap, Entry};
 
 use serde_json::Value;
 
+use super::endpoint::Endpoint;
 use super::field_set::FieldSet;
 use super::items::TypedError;
-use super::managed_fields::Endpoint;
 use super::typed::{Comparison, compare};
 use super::value_paths::everything;
 use crate::schema::Structural;

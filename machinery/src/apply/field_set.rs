@@ -367,15 +367,17 @@ fn schema_below<'s>(schema: &'s Structural, element: &PathElement) -> Option<&'s
 /// Sorts nodes and merges those with equal elements.
 fn merged(mut nodes: Vec<Node>) -> Vec<Node> {
     nodes.sort_by(|left, right| left.element.cmp(&right.element));
-    let mut merged: Vec<Node> = Vec::with_capacity(nodes.len());
-    for node in nodes {
-        match merged.last_mut() {
-            Some(last) if last.element == node.element => {
-                last.is_member |= node.is_member;
-                last.below = std::mem::take(&mut last.below).union(node.below);
-            }
-            _ => merged.push(node),
+    let mut merged = Vec::with_capacity(nodes.len());
+    let mut nodes = nodes.into_iter().peekable();
+    while let Some(mut node) = nodes.next() {
+        // An element has any number of spellings: a union with each in turn would be quadratic.
+        let mut below = Vec::new();
+        while let Some(twin) = nodes.next_if(|twin| twin.element == node.element) {
+            node.is_member |= twin.is_member;
+            below.push(twin.below);
         }
+        node.below = node.below.union(FieldSet::union_of(below));
+        merged.push(node);
     }
     merged
 }

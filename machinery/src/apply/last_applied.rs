@@ -7,8 +7,8 @@
 
 use serde_json::Value;
 
+use super::endpoint::{Endpoint, Writer};
 use super::field_set::FieldSet;
-use super::managed_fields::{Endpoint, Writer};
 use super::typed::{Comparison, compare};
 use super::validate::validate;
 use super::value_paths::applied_paths;

@@ -17,6 +17,7 @@
 mod changes;
 pub mod configuration;
 mod conflict;
+mod endpoint;
 mod entry;
 pub mod field_set;
 #[cfg(test)]

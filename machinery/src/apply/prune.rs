@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::changes::ChangesError;
+use super::endpoint::{Endpoint, Writer};
 use super::entry::Entry;
 use super::field_set::FieldSet;
 use super::items::TypedError;
-use super::managed_fields::{Endpoint, Writer};
 use super::remove::remove;
 use super::value_paths::applied_paths;
 use crate::schema::Structural;

@@ -29,6 +29,10 @@ fn conditions_are_evaluated_over_pod_and_namespace() {
     for (source, expected) in [
         ("true", true),
         (
+            "pod.spec.containers.all(c, quantity(c.?resources.requests.memory.orValue('0')).isInteger())",
+            true,
+        ),
+        (
             "pod.metadata.name == 'web-0' && namespace.metadata.name == 'shop'",
             true,
         ),
@@ -78,12 +82,9 @@ fn expressions_that_cannot_be_evaluated_return_an_error() {
             .evaluate(&[("pod", &json!({"n": 1})), ("namespace", &json!({}))]);
         assert_eq!(error.unwrap_err().to_string(), expected, "{source}");
     }
-    check("pod.absent == 1", "No such key: absent");
+    check("pod.absent == 1", "no such key: absent");
     check("pod.n", "must evaluate to bool");
-    check(
-        "pod.n + 'a' == 'a'",
-        "Unsupported binary operator 'add': Int(1), String(\"a\")",
-    );
+    check("pod.n + 'a' == 'a'", "no such overload");
 }
 
 fn rejects(source: &str, expected: &str) {
@@ -94,26 +95,25 @@ fn rejects(source: &str, expected: &str) {
 fn size_and_nesting_are_limited() {
     rejects(
         &format!("'{}' == ''", "a".repeat(MAX_SOURCE_BYTES)),
-        "may not be more than 10240 bytes",
+        "may not be more than 16384 bytes",
     );
-    let many = "is too complex: more than 512 operators";
+    let many = "is too complex: more than 1024 operators";
     rejects(&vec!["1"; 2_000].join("+"), many);
     rejects(&format!("pod{}", "[0]".repeat(2_000)), many);
     rejects(&format!("pod{}", ".a()".repeat(600)), many);
-    rejects(&vec!["pod"; 600].join(" in "), many);
-    rejects(&"!".repeat(600), many);
+    rejects(&vec!["pod"; 1_100].join(" in "), many);
+    rejects(&"!".repeat(1_100), many);
     rejects(
         &format!("{}1{}", "(".repeat(90), ")".repeat(90)),
-        "is too complex: more than 32 nested brackets",
-    );
-    rejects(&vec!["1"; 400].join("+"), "is too complex: more than 256 levels");
-    rejects(
-        &format!("pod in [{}]", vec!["1"; 1_100].join(",")),
-        "is too complex: more than 1024 parts",
+        "is too complex: more than 48 nested brackets",
     );
     rejects(
-        "pod.a.all(a, pod.b.all(b, pod.c.all(c, a == b)))",
-        "is too complex: more than 2 nested loops",
+        &format!(
+            "[{}{}] == pod",
+            "pod.exists_one(a, a),".repeat(400),
+            "1,".repeat(3_600)
+        ),
+        "is too complex: more than 8192 parts",
     );
 }
 
@@ -126,38 +126,27 @@ fn undeclared_names_and_messages_are_rejected() {
     rejects("pod.evil()", "undeclared reference to function 'evil'");
     rejects(
         "google.protobuf.Duration{seconds: 1} == pod",
-        "messages cannot be constructed",
+        "undeclared reference to 'google.protobuf.Duration'",
+    );
+    rejects("variables.a", "undeclared reference to 'variables'");
+    rejects("authorizer.path('/')", "undeclared reference to 'authorizer'");
+    rejects("isURL()", "undeclared reference to function 'isURL'");
+}
+
+#[test]
+fn patterns_may_be_computed_and_loops_nested() {
+    evaluates("pod.metadata.name.matches(pod.metadata.labels.app)", true);
+    evaluates(
+        "[1].all(a, [2].all(b, ['abab'].all(c, c.matches('(ab){2}c{0,999}'))))",
+        true,
     );
 }
 
 #[test]
-fn patterns_are_short_literals_that_do_not_grow_when_compiled() {
-    rejects("pod.a.matches(pod.b)", "the pattern of matches must be a literal");
-    rejects(
-        &format!("pod.a.matches('{}')", "a".repeat(129)),
-        "is too complex: more than 128 bytes in a pattern",
-    );
-    rejects(
-        "pod.a.matches('a{9}b{9}')",
-        "is too complex: more than 1 counted repetition in a pattern",
-    );
-    let counted = "a pattern with groups or with classes such as \\w may not count repetitions";
-    rejects("pod.a.matches('(ab){9}')", counted);
-    rejects("pod.a.matches('(?x)(ab) {9}')", counted);
-    rejects(r"pod.a.matches(r'\w{9}')", counted);
-    rejects(r"pod.a.matches('[\\d]{9}')", counted);
-    rejects(
-        &format!("pod.a.matches(r'{}')", r"\w".repeat(9)),
-        "is too complex: more than 8 classes in a pattern",
-    );
-    rejects(
-        "pod.a.matches('a{1,999}')",
-        "a pattern may repeat at most 99 times",
-    );
-    rejects(
-        "pod.a.all(a, pod.b.all(b, b.matches('x')))",
-        "matches may not be used in nested loops",
-    );
+fn stored_rules_with_faulty_unevaluated_branches_still_compile() {
+    for branch in ["size() > 0", "pod.has()", "type(pod) == duration", "_f(pod)"] {
+        evaluates(&format!("true || {branch}"), true);
+    }
 }
 
 #[test]
@@ -211,32 +200,26 @@ fn expressions_at_the_limits_do_not_overflow_the_stack() {
 }
 
 #[test]
-fn loops_limit_the_size_of_lists_and_maps() {
-    let check = |source: &str, items: usize, expected: Result<bool, EvaluateError>| {
-        let pod = json!({"list": vec![1; items], "map": {}});
-        assert_eq!(
-            compile(source).unwrap().evaluate(&[("pod", &pod)]),
-            expected,
-            "{source} over {items}"
-        );
-    };
-    let too_many = |max| Err(EvaluateError::TooManyItems { max });
-    check("pod.list[0] == 1", 10_000, Ok(true));
-    check("pod.list.all(a, a == 1)", 512, Ok(true));
-    check("pod.list.all(a, a == 1)", 513, too_many(512));
-    check(
-        "pod.list.exists(a, string(a).matches('^[0-9]{1,3}$'))",
-        64,
-        Ok(true),
-    );
-    check(
-        "pod.list.exists(a, string(a).matches('^[0-9]{1,3}$'))",
-        65,
-        too_many(64),
-    );
-    check("pod.list.all(a, a == 1) && 'x'.matches('x')", 512, Ok(true));
-    check("pod.list.all(a, pod.list.exists(b, a == b))", 128, Ok(true));
-    check("pod.list.all(a, pod.list.exists(b, a == b))", 129, too_many(128));
+fn cost_limits_evaluations() {
+    let pod = json!({"list": vec![1; 128], "text": "a".repeat(10_000)});
+    let evaluate = |source: &str| compile(source).unwrap().evaluate(&[("pod", &pod)]);
+    // More than a policy may cost.
+    assert_eq!(evaluate("pod.text.contains(pod.text)"), Ok(true));
+    assert_eq!(evaluate("pod.list.all(a, pod.list.all(b, a == b))"), Ok(true));
+    for source in [
+        "pod.list.all(a, pod.text.contains(pod.text)) || true",
+        "size(lists.range(2000000)) > 0",
+        &format!("[pod.text]{} == []", ".map(x, [x, x])".repeat(16)),
+        &format!("[pod.text]{} == []", ".map(x, {1: x, 2: x})".repeat(16)),
+        &format!("[[pod.text]]{} == []", ".map(x, x + x)".repeat(16)),
+    ] {
+        let error = evaluate(source).unwrap_err().to_string();
+        assert!(error.ends_with("cost limit exceeded"), "{source}: {error}");
+    }
+    let error = evaluate("pod.text.matches('(a{1000}){1000}')")
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("more than 16 MiB"), "{error}");
 }
 
 proptest! {

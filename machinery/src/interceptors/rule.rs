@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_proto::kinds::evictioninterceptor::EvictionInterceptor;
+use drydock_client::evictioninterceptor::EvictionInterceptor;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
@@ -85,12 +85,13 @@ impl Rule {
     ///
     /// [`InvalidRule`] when no condition is false and one cannot be evaluated. Blocks.
     pub fn conditions_hold(&self, pod: &Value, namespace: Option<&Namespace>) -> Result<bool, InvalidRule> {
-        let namespace = namespace
-            .and_then(|namespace| serde_json::to_value(namespace).ok())
-            .unwrap_or_default();
+        // An unknown namespace stays unset: as null, `namespace.?metadata` would read as absent and drop the interceptor.
+        let namespace = namespace.and_then(|namespace| serde_json::to_value(namespace).ok());
+        let mut variables = vec![("pod", pod)];
+        variables.extend(namespace.as_ref().map(|namespace| ("namespace", namespace)));
         let mut failure = None;
         for (name, condition) in &self.conditions {
-            match condition.evaluate(&[("pod", pod), ("namespace", &namespace)]) {
+            match condition.evaluate(&variables) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(error) => {
@@ -153,6 +154,18 @@ mod tests {
                 holds,
                 "{expression}"
             );
+        }
+    }
+
+    #[test]
+    fn an_unknown_namespace_fails_only_the_conditions_that_read_it() {
+        for (expression, holds) in [
+            ("has(namespace.metadata)", None),
+            ("namespace.?metadata.labels.tier.orValue('') == 'gold'", None),
+            ("has(pod.spec)", Some(false)),
+        ] {
+            let rule = rule(&json!({"matchConditions": [{"name": "c", "expression": expression}]})).unwrap();
+            assert_eq!(rule.conditions_hold(&json!({}), None).ok(), holds, "{expression}");
         }
     }
 

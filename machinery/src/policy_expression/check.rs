@@ -3,7 +3,47 @@
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, StructExpr, operators};
 
-use super::{CompileError, Declarations, functions};
+use super::dialect::Dialect;
+use super::functions;
+
+/// Why an expression cannot be compiled.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CompileError {
+    /// The expression has too much of something.
+    #[error("is too complex: more than {max} {what}")]
+    TooComplex {
+        /// What exceeds the limit.
+        what: &'static str,
+        /// The limit.
+        max: usize,
+    },
+    /// The source is not valid CEL.
+    #[error("{0}")]
+    Syntax(String),
+    /// The expression uses an undeclared variable or type.
+    #[error("undeclared reference to '{0}'")]
+    UndeclaredVariable(String),
+    /// The expression uses an undeclared field.
+    #[error("undefined field '{0}'")]
+    UndeclaredField(String),
+    /// The expression calls an undeclared function.
+    #[error("undeclared reference to function '{0}'")]
+    UndeclaredFunction(String),
+    /// The library panicked, or no thread was left.
+    #[error("could not be compiled")]
+    Failed,
+}
+
+/// The names that an expression may use.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Declarations<'a> {
+    /// Variables: `object`, `params`.
+    pub variables: &'a [&'a str],
+    /// The names of `variables.name`.
+    pub composed: &'a [&'a str],
+    /// Whether `Object{}` and `JSONPatch{}` exist.
+    pub patch_types: bool,
+}
 
 /// The maximum number of parts of an expression.
 pub(super) const MAX_NODES: usize = 8 * 1024;
@@ -36,9 +76,14 @@ const OPERATORS: [&str; 21] = [
 ];
 
 /// Checks all nodes of an expression.
-pub(super) fn check(root: &IdedExpr, declarations: &Declarations<'_>) -> Result<(), CompileError> {
+pub(super) fn check(
+    root: &IdedExpr,
+    declarations: &Declarations<'_>,
+    dialect: Dialect,
+) -> Result<(), CompileError> {
     let mut checker = Checker {
         declarations,
+        dialect,
         locals: Vec::new(),
         nodes: 0,
     };
@@ -47,6 +92,7 @@ pub(super) fn check(root: &IdedExpr, declarations: &Declarations<'_>) -> Result<
 
 struct Checker<'a> {
     declarations: &'a Declarations<'a>,
+    dialect: Dialect,
     /// Variables of loops.
     locals: Vec<&'a str>,
     nodes: usize,
@@ -72,8 +118,7 @@ impl<'a> Checker<'a> {
                     }
                     Err(CompileError::UndeclaredField(select.field.clone()))
                 }
-                // The first names of a type, such as `google` of `google.protobuf.Duration`.
-                Expr::Ident(root) if matches!(root.as_str(), "google" | "kubernetes" | "net") => Ok(()),
+                _ if functions::type_selected(select).is_some() => Ok(()),
                 _ => self.node(&select.operand, depth),
             },
             Expr::List(list) => list
@@ -94,9 +139,11 @@ impl<'a> Checker<'a> {
     }
 
     fn name(&self, name: &str) -> Result<(), CompileError> {
+        let global = name.trim_start_matches('.');
         let declared = self.locals.contains(&name)
-            || self.declarations.variables.contains(&name)
-            || functions::type_named(name).is_some();
+            || self.declarations.variables.contains(&global)
+            || self.dialect.tolerates_identifier(name)
+            || functions::type_named(global).is_some();
         if declared {
             return Ok(());
         }
@@ -122,7 +169,7 @@ impl<'a> Checker<'a> {
     }
 
     fn call(&mut self, call: &'a CallExpr, depth: usize) -> Result<(), CompileError> {
-        let mut name = call.func_name.clone();
+        let mut name = call.func_name.trim_start_matches('.').to_owned();
         let mut target = call.target.as_deref();
         let member = target.is_some();
         if let Some(qualified) = target.and_then(|target| functions::namespaced(target, &name)) {
@@ -132,7 +179,10 @@ impl<'a> Checker<'a> {
         let is_operator = OPERATORS.contains(&name.as_str()) || name == "cel.@mapInsert";
         // Only policies that change objects have the function.
         let hidden = name == "jsonpatch.escapeKey" && !self.declarations.patch_types;
-        if (!is_operator && !functions::exists(&name, member, call.args.len())) || hidden {
+        let known = is_operator
+            || functions::exists(&name, member, call.args.len())
+            || self.dialect.tolerates_call(&name);
+        if !known || hidden {
             return Err(CompileError::UndeclaredFunction(name));
         }
         target

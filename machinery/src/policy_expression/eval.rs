@@ -11,7 +11,6 @@ use cel::common::ast::{
 use super::functions::{self, cost};
 use super::meter::{Failure, Meter, Outcome};
 use super::operation;
-use super::scope::Scope;
 use super::value::{Key, Map, Struct, Value, entry};
 
 const LIST_COST: u64 = 10;
@@ -20,9 +19,18 @@ const STRUCT_COST: u64 = 40;
 /// The variable in which macros accumulate. No expression can name it.
 pub(super) const ACCUMULATOR: &str = "@result";
 
+/// The variables that an expression sees.
+pub(super) trait Variables {
+    /// The value of a declared variable, such as `object`.
+    fn root(&self, name: &str) -> Option<Value>;
+
+    /// The value of `variables.name`, which is evaluated when it is first used.
+    fn composed(&mut self, name: &str) -> Outcome;
+}
+
 /// Evaluates one expression.
 pub(super) struct Evaluator<'e, 's, 'p> {
-    pub(super) scope: &'e mut Scope<'s>,
+    pub(super) scope: &'e mut dyn Variables,
     pub(super) meter: Meter<'s>,
     /// Variables of loops, innermost last.
     pub(super) locals: Vec<(&'p str, Slot)>,
@@ -53,6 +61,8 @@ impl<'p> Evaluator<'_, '_, 'p> {
                 .clone()
                 .map_err(|error| Failure::Error(error.as_ref().to_owned()));
         }
+        // A leading dot bypasses the variables of loops.
+        let name = name.trim_start_matches('.');
         if let Some(value) = self.scope.root(name) {
             return Ok(value);
         }
@@ -64,8 +74,13 @@ impl<'p> Evaluator<'_, '_, 'p> {
 
     /// The value of a dotted name that is a variable or a type as a whole, such as `variables.x`.
     fn qualified(&mut self, select: &SelectExpr) -> Option<Outcome> {
+        if let Some(name) = functions::type_selected(select) {
+            let root = name.split('.').next();
+            let shadowed = self.locals.iter().any(|(local, _)| Some(*local) == root);
+            return (!shadowed).then(|| Ok(Value::Type(name.into())));
+        }
         let Expr::Ident(root) = &select.operand.expr else {
-            return functions::type_named(&dotted(select)?).map(|name| Ok(Value::Type(name.into())));
+            return None;
         };
         if self.locals.iter().any(|(local, _)| local == root) {
             return None;
@@ -132,10 +147,10 @@ impl<'p> Evaluator<'_, '_, 'p> {
             (operators::ADD, [accumulator, item]) if is_accumulator(accumulator) => self.append(item),
             ("cel.@mapInsert", [_, key, value]) => {
                 let key = self.evaluate(key)?;
-                let value = self.evaluate(value)?;
+                let value = self.member(value)?;
                 self.insert(vec![(key, value)])
             }
-            ("cel.@mapInsert", [_, entries]) => match self.evaluate(entries)? {
+            ("cel.@mapInsert", [_, entries]) => match self.member(entries)? {
                 Value::Map(entries) => self.insert(
                     entries
                         .iter()
@@ -152,7 +167,7 @@ impl<'p> Evaluator<'_, '_, 'p> {
     /// A function or operator whose arguments are all evaluated.
     fn function(&mut self, call: &'p CallExpr) -> Outcome {
         let mut arguments = Vec::with_capacity(call.args.len() + 1);
-        let mut name = std::borrow::Cow::Borrowed(call.func_name.as_str());
+        let mut name = std::borrow::Cow::Borrowed(call.func_name.trim_start_matches('.'));
         if let Some(target) = &call.target {
             match functions::namespaced(target, &call.func_name) {
                 Some(qualified) => name = qualified.into(),
@@ -203,10 +218,17 @@ impl<'p> Evaluator<'_, '_, 'p> {
         }
     }
 
+    /// Evaluates what becomes part of a list, map or message.
+    fn member(&mut self, node: &'p IdedExpr) -> Outcome {
+        let value = self.evaluate(node)?;
+        self.meter.embed(&value)?;
+        Ok(value)
+    }
+
     fn list(&mut self, list: &'p ListExpr) -> Outcome {
         let mut items = Vec::with_capacity(list.elements.len());
         for (index, element) in list.elements.iter().enumerate() {
-            match self.evaluate(element)? {
+            match self.member(element)? {
                 value if !list.optional_indices.contains(&index) => items.push(value),
                 Value::Optional(value) => items.extend(value.map(|value| value.as_ref().clone())),
                 value => {
@@ -230,8 +252,8 @@ impl<'p> Evaluator<'_, '_, 'p> {
             let EntryExpr::MapEntry(node) = &node.expr else {
                 return Err(Failure::error("unsupported expression"));
             };
-            let key = self.evaluate(&node.key)?;
-            let value = self.evaluate(&node.value)?;
+            let key = self.member(&node.key)?;
+            let value = self.member(&node.value)?;
             let Some(value) = optional_entry(&key, value, node.optional)? else {
                 continue;
             };
@@ -241,12 +263,6 @@ impl<'p> Evaluator<'_, '_, 'p> {
                     key.type_name()
                 )));
             };
-            if entries.contains_key(&key) {
-                return Err(Failure::Error(format!(
-                    "failed with repeated key: {}",
-                    key.value()
-                )));
-            }
             entries.insert(key, value);
         }
         self.meter.charge(MAP_COST)?;
@@ -259,7 +275,7 @@ impl<'p> Evaluator<'_, '_, 'p> {
             let EntryExpr::StructField(node) = &node.expr else {
                 return Err(Failure::error("unsupported expression"));
             };
-            let value = self.evaluate(&node.value)?;
+            let value = self.member(&node.value)?;
             let name = Value::from(node.field.as_str());
             if let Some(value) = optional_entry(&name, value, node.optional)? {
                 fields.insert(node.field.clone(), value);
@@ -432,26 +448,6 @@ fn is_accumulator(node: &IdedExpr) -> bool {
 
 fn is_logical(node: &IdedExpr) -> bool {
     matches!(&node.expr, Expr::Call(call) if matches!(call.func_name.as_str(), operators::LOGICAL_AND | operators::LOGICAL_OR))
-}
-
-/// The dotted name that a selection is, if it is one.
-fn dotted(select: &SelectExpr) -> Option<String> {
-    let mut names = vec![select.field.as_str()];
-    let mut node = &select.operand.expr;
-    loop {
-        match node {
-            Expr::Select(select) if !select.test => {
-                names.push(&select.field);
-                node = &select.operand.expr;
-            }
-            Expr::Ident(name) => {
-                names.push(name);
-                names.reverse();
-                return Some(names.join("."));
-            }
-            _ => return None,
-        }
-    }
 }
 
 fn constant(literal: &LiteralValue) -> Value {

@@ -135,16 +135,27 @@ const KEYS: Loop = Loop {
 /// The function that adds an entry, or the entries of a map, to a map.
 const MAP_INSERT: &str = "cel.@mapInsert";
 
-/// `list.sortBy(item, key)`: the list, sorted by the keys of a copy of it.
+/// `list.sortBy(item, key)`. A loop without rounds binds the list to a name: copying its expression instead would double
+/// the tree with each call in a chain.
 fn sort_by(helper: Helper<'_, '_>, target: &mut Option<IdedExpr>, arguments: &mut Vec<IdedExpr>) -> Expanded {
-    let mut copied = target.clone();
-    let list = target.take().map(Box::new);
-    let keys = loop_of(helper, &mut copied, arguments, &KEYS)?;
-    Ok(Some(helper.next_expr(Expr::Call(CallExpr {
-        func_name: "@sortBy".to_owned(),
-        target: list,
-        args: keys.into_iter().collect(),
-    }))))
+    const LIST: &str = "@list";
+    let list = helper.next_expr(Expr::Ident(LIST.to_owned()));
+    let keys = loop_of(helper, &mut Some(list.clone()), arguments, &KEYS)?;
+    let binding = ComprehensionExpr {
+        iter_range: empty_list(helper),
+        iter_var: "@unused".to_owned(),
+        iter_var2: None,
+        accu_var: LIST.to_owned(),
+        accu_init: target.take().unwrap_or_default(),
+        loop_cond: boolean(helper, false),
+        loop_step: list.clone(),
+        result: helper.next_expr(Expr::Call(CallExpr {
+            func_name: "@sortBy".to_owned(),
+            target: Some(Box::new(list)),
+            args: keys.into_iter().collect(),
+        })),
+    };
+    Ok(Some(helper.next_expr(Expr::Comprehension(Box::new(binding)))))
 }
 
 /// A loop over the target. The arguments are one or two variables, and then what its step gets.

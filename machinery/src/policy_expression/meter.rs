@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 
-use super::functions::authorizer::{AccessCheck, Decisions};
-use super::functions::pattern;
+use super::dialect::Dialect;
+use super::types::access::{AccessCheck, Decisions};
+use super::types::pattern;
 use super::value::Value;
 
-/// The limit of one expression, in the units of Kubernetes.
-pub(super) const EXPRESSION_LIMIT: u64 = 1_000_000;
 /// The limit of items and characters that one expression reads or makes. Kubernetes counts some operations as cheap that
 /// read long texts and lists; all that it counts fully stays far below.
 const WORK_LIMIT: u64 = 64_000_000;
 /// The maximum number of patterns of one evaluation that are compiled.
 const MAX_PATTERNS: usize = 64;
-/// A pattern counts as much work as this many characters for each of its bytes.
-const PATTERN_WORK: u64 = 20_000;
+/// The work that each value within a constructed value counts as.
+const EMBEDDED_WORK: u64 = 4;
+/// The longest pattern.
+const MAX_PATTERN_BYTES: usize = 4 * 1024;
+const MIB: usize = 1024 * 1024;
 
 /// Why an evaluation ended without a value.
 #[derive(Debug)]
@@ -46,15 +48,17 @@ pub(super) struct Meter<'s> {
     patterns: BTreeMap<Arc<str>, Regex>,
     /// The answers to authorization checks that are known.
     pub(super) decisions: &'s Decisions,
+    pub(super) dialect: Dialect,
 }
 
 impl<'s> Meter<'s> {
-    pub(super) const fn new(decisions: &'s Decisions) -> Self {
+    pub(super) const fn new(decisions: &'s Decisions, dialect: Dialect) -> Self {
         Self {
             cost: 0,
             work: 0,
             patterns: BTreeMap::new(),
             decisions,
+            dialect,
         }
     }
 
@@ -65,7 +69,7 @@ impl<'s> Meter<'s> {
 
     pub(super) fn charge(&mut self, cost: u64) -> Result<(), Failure> {
         self.cost = self.cost.saturating_add(cost);
-        if self.cost > EXPRESSION_LIMIT {
+        if self.cost > self.dialect.cost_limit() {
             return Err(Failure::CostLimit);
         }
         Ok(())
@@ -80,16 +84,62 @@ impl<'s> Meter<'s> {
         Ok(())
     }
 
+    /// Counts a value that becomes part of another as if it were copied. It is shared, so `[x, x]` would otherwise double at
+    /// no cost what a comparison or a message has to read.
+    pub(super) fn embed(&mut self, value: &Value) -> Result<(), Failure> {
+        self.work(EMBEDDED_WORK)?;
+        match value {
+            Value::String(text) => self.work(text.len() as u64 / 4),
+            Value::Bytes(bytes) => self.work(bytes.len() as u64 / 4),
+            Value::List(items) => items.iter().try_for_each(|item| self.embed(item)),
+            Value::Map(map) => map
+                .iter()
+                .try_for_each(|(key, value)| self.embed(&key.value()).and_then(|()| self.embed(value))),
+            Value::Struct(message) => message.fields.values().try_for_each(|field| self.embed(field)),
+            Value::Optional(Some(inner)) => self.embed(inner),
+            _ => Ok(()),
+        }
+    }
+
     /// The compiled pattern, which is kept for the next use in the same expression.
     pub(super) fn pattern(&mut self, text: &Arc<str>) -> Result<Regex, Failure> {
         if let Some(regex) = self.patterns.get(text) {
             return Ok(regex.clone());
         }
-        self.work((text.len() as u64).saturating_mul(PATTERN_WORK))?;
-        let regex = pattern::compile(text).map_err(Failure::Error)?;
+        if text.len() > MAX_PATTERN_BYTES {
+            return Err(Failure::Error(format!(
+                "a pattern may not be more than {MAX_PATTERN_BYTES} bytes"
+            )));
+        }
+        self.work(text.len() as u64 * self.dialect.pattern_work())?;
+        let regex = if self.dialect == Dialect::Rule
+            && let Ok(regex) = self.compile(text)?
+        {
+            regex
+        } else {
+            self.compile(&pattern::translate(text))?
+                .map_err(|cause| Failure::Error(format!("{cause}: `{text}`")))?
+        };
         if self.patterns.len() < MAX_PATTERNS {
             self.patterns.insert(Arc::clone(text), regex.clone());
         }
         Ok(regex)
+    }
+
+    /// Compiles with growing size limits, since `\pL{1,63}` takes megabytes. Larger sizes count as work, which bounds the
+    /// memory of all patterns together.
+    fn compile(&mut self, pattern: &str) -> Result<Result<Regex, &'static str>, Failure> {
+        for size in [MIB, 4 * MIB, 16 * MIB] {
+            self.work((size - MIB) as u64)?;
+            match RegexBuilder::new(pattern)
+                .size_limit(size)
+                .dfa_size_limit(MIB)
+                .build()
+            {
+                Err(regex::Error::CompiledTooBig(_)) => {}
+                built => return Ok(built.map_err(|_| "error parsing regexp")),
+            }
+        }
+        Ok(Err("a compiled pattern may not be more than 16 MiB"))
     }
 }

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use cel::common::ast::operators;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 
 use super::meter::{Failure, Meter, Outcome};
+use super::types::time;
 use super::value::{Value, entry, whole};
 
 /// The member of a list, map, message or optional.
@@ -149,12 +150,12 @@ pub(super) fn add(a: &Value, b: &Value, meter: &mut Meter<'_>) -> Outcome {
         (Value::String(a), Value::String(b)) => Ok(Value::from(format!("{a}{b}"))),
         (Value::Bytes(a), Value::Bytes(b)) => Ok(Value::Bytes([a.as_ref(), b.as_ref()].concat().into())),
         (Value::List(a), Value::List(b)) => {
-            meter.work((a.len() + b.len()) as u64)?;
+            a.iter().chain(b.iter()).try_for_each(|item| meter.embed(item))?;
             Ok(a.iter().chain(b.iter()).cloned().collect::<Vec<_>>().into())
         }
         (Value::Duration(a), Value::Duration(b)) => duration(a.checked_add(*b)),
         (Value::Timestamp(time), Value::Duration(span)) | (Value::Duration(span), Value::Timestamp(time)) => {
-            timestamp(time.checked_add(*span))
+            timestamp(time.as_nanosecond() + span.as_nanos())
         }
         (Value::Null | Value::Bool(_) | Value::Map(_), _) => Err(no_overload(operators::ADD)),
         _ => Err(Failure::error("no such overload")),
@@ -167,8 +168,8 @@ fn subtract(a: &Value, b: &Value) -> Outcome {
         (Value::Uint(a), Value::Uint(b)) => unsigned_overflow(a.checked_sub(*b)),
         (Value::Double(a), Value::Double(b)) => Ok(Value::Double(a - b)),
         (Value::Duration(a), Value::Duration(b)) => duration(a.checked_sub(*b)),
-        (Value::Timestamp(a), Value::Timestamp(b)) => Ok(Value::Duration(a.duration_since(*b))),
-        (Value::Timestamp(time), Value::Duration(span)) => timestamp(time.checked_sub(*span)),
+        (Value::Timestamp(a), Value::Timestamp(b)) => duration(Some(a.duration_since(*b))),
+        (Value::Timestamp(time), Value::Duration(span)) => timestamp(time.as_nanosecond() - span.as_nanos()),
         (Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::Duration(_) | Value::Timestamp(_), _) => {
             Err(Failure::error("no such overload"))
         }
@@ -177,15 +178,17 @@ fn subtract(a: &Value, b: &Value) -> Outcome {
 }
 
 fn duration(result: Option<SignedDuration>) -> Outcome {
-    result
-        .map(Value::Duration)
-        .ok_or_else(|| Failure::error("duration overflow"))
+    overflow(
+        result
+            .filter(|span| i64::try_from(span.as_nanos()).is_ok())
+            .map(Value::Duration),
+    )
 }
 
-fn timestamp(result: Result<Timestamp, jiff::Error>) -> Outcome {
-    result
+fn timestamp(nanos: i128) -> Outcome {
+    time::from_nanos(nanos)
         .map(Value::Timestamp)
-        .map_err(|_| Failure::error("timestamp overflow"))
+        .ok_or_else(|| Failure::error("timestamp overflow"))
 }
 
 fn multiply(operator: &str, a: &Value, b: &Value) -> Outcome {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::eval::Evaluator;
-use super::functions::authorizer::{AccessCheck, Decisions};
+use super::check::CompileError;
+use super::eval::{Evaluator, Variables};
 use super::meter::{Failure, Meter, Outcome};
+use super::program::Program;
+use super::types::access::{AccessCheck, Decisions};
 use super::value::Value;
-use super::{CompileError, Program};
 
 /// The variables that expressions of a policy see.
 #[derive(Debug, Clone, Default)]
@@ -84,8 +85,17 @@ impl<'s> Scope<'s> {
         Ok(value)
     }
 
+    /// Evaluates an expression that shares no budget. The error does not quote the expression.
+    pub(crate) fn evaluate_alone(&mut self, program: &Program) -> Result<Value, String> {
+        self.run(program).0.map_err(|failure| match failure {
+            Failure::Error(error) => error,
+            Failure::CostLimit => COST_LIMIT.to_owned(),
+            Failure::Undecided(check) => Stop::Undecided(check).to_string(),
+        })
+    }
+
     fn run(&mut self, program: &Program) -> (Outcome, u64) {
-        let meter = Meter::new(self.decisions);
+        let meter = Meter::new(self.decisions, program.dialect);
         let mut evaluator = Evaluator {
             scope: self,
             meter,
@@ -94,13 +104,14 @@ impl<'s> Scope<'s> {
         let outcome = evaluator.evaluate(&program.tree);
         (outcome, evaluator.meter.cost())
     }
+}
 
-    pub(super) fn root(&self, name: &str) -> Option<Value> {
+impl Variables for Scope<'_> {
+    fn root(&self, name: &str) -> Option<Value> {
         self.input.roots.get(name).cloned()
     }
 
-    /// The value of `variables.name`, which is evaluated when it is first used.
-    pub(super) fn composed(&mut self, name: &str) -> Outcome {
+    fn composed(&mut self, name: &str) -> Outcome {
         if let Some(value) = self.known.get(name) {
             return value.clone().map_err(Failure::Error);
         }

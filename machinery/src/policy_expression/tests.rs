@@ -231,7 +231,7 @@ const EXTENDED: &[(&str, &str)] = &[
         "a 5% 101 1e 6869 10",
     ),
     ("'%.2f'.format([12345.678])", "12,345.68"),
-    ("'%e'.format([1052.032911275])", "1.052033\u{202f}×\u{202f}10⁰³"),
+    ("'%e'.format([1052.032911275])", "1.052033×10⁰³"),
     (
         "'%s'.format([['abc', 3.14, null, [9, 8], timestamp('2024-01-01T00:00:00Z')]])",
         "[\"abc\", 3.140000, null, [9, 8], timestamp(\"2024-01-01T00:00:00Z\")]",
@@ -340,7 +340,7 @@ const KUBERNETES: &[(&str, &str)] = &[
     ),
     (
         "url('https://example.com/with space/').getEscapedPath()",
-        "/with space/",
+        "/with%20space/",
     ),
     (
         "url('https://example.com/p?k1=a&k2=b&k2=c%20d').getQuery()",
@@ -366,7 +366,7 @@ const KUBERNETES: &[(&str, &str)] = &[
         "0",
     ),
     (
-        "isQuantity('1.3Gi') && !isQuantity('Gi') && !isQuantity('3zz') && !isQuantity('1..2')",
+        "isQuantity('1.3Gi') && !isQuantity('Ei') && !isQuantity('3zz') && !isQuantity('1..2')",
         "true",
     ),
     ("quantity('-5').sign() + sign(quantity('0'))", "-1"),
@@ -586,6 +586,17 @@ fn expressions_at_the_limits_do_not_overflow_the_stack() {
             drop(run(program.source()));
         }
     }
+}
+
+#[test]
+fn chains_of_macros_do_not_double_the_tree() {
+    gives(&[
+        (&format!("[2, 1]{}", ".sortBy(x, x)".repeat(14)), "[1, 2]"),
+        (
+            &format!("optional.of(0){}.value()", ".optMap(x, x + 1)".repeat(14)),
+            "14",
+        ),
+    ]);
 }
 
 proptest! {

@@ -10,11 +10,11 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value as Json;
 
-use super::functions::authorizer::{Check, Decision};
-use super::functions::format::Format;
-use super::functions::network::Cidr;
-use super::functions::quantity::Quantity;
-use super::functions::url::Url;
+use super::types::access::{Check, Decision};
+use super::types::format::Format;
+use super::types::network::Cidr;
+use super::types::quantity::Quantity;
+use super::types::url::Url;
 
 /// A value. Copies are cheap: what is large is shared.
 #[derive(Debug, Clone)]
@@ -249,7 +249,7 @@ impl Value {
             Self::Map(map) => map.is_empty(),
             Self::Duration(duration) => duration.is_zero(),
             Self::Struct(message) => message.fields.is_empty(),
-            Self::Optional(value) => value.is_none(),
+            Self::Timestamp(time) => *time == super::types::time::FIRST,
             _ => false,
         }
     }
@@ -303,7 +303,7 @@ impl Value {
             (Self::Quantity(a), Self::Quantity(b)) => a == b,
             (Self::Ip(a), Self::Ip(b)) => a == b,
             (Self::Cidr(a), Self::Cidr(b)) => a == b,
-            (Self::Url(a), Self::Url(b)) => a.text == b.text,
+            (Self::Url(a), Self::Url(b)) => a.parts == b.parts,
             (Self::Semver(a), Self::Semver(b)) => a.cmp_precedence(b).is_eq(),
             (Self::Format(a), Self::Format(b)) => a == b,
             (Self::Check(a), Self::Check(b)) => a == b,
@@ -380,7 +380,7 @@ impl fmt::Display for Value {
             Self::Bool(bool) => bool.fmt(out),
             Self::Int(int) => int.fmt(out),
             Self::Uint(uint) => uint.fmt(out),
-            Self::Double(double) => out.write_str(&super::functions::convert::double_text(*double)),
+            Self::Double(double) => out.write_str(&super::types::text::double_text(*double)),
             Self::String(text) | Self::Type(text) => out.write_str(text),
             Self::Bytes(bytes) => out.write_str(&String::from_utf8_lossy(bytes)),
             Self::List(items) => {
@@ -394,7 +394,7 @@ impl fmt::Display for Value {
                     .collect();
                 write!(out, "{{{}}}", entries.join(", "))
             }
-            Self::Duration(duration) => out.write_str(&super::functions::time::duration_text(*duration)),
+            Self::Duration(duration) => out.write_str(&super::types::text::duration_text(*duration)),
             Self::Timestamp(timestamp) => timestamp.fmt(out),
             Self::Optional(None) => out.write_str("optional.none()"),
             Self::Optional(Some(value)) => write!(out, "optional({value})"),

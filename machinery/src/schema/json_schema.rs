@@ -674,7 +674,8 @@ mod tests {
                 panic!("{list}")
             };
             assert_eq!(found.kind, ListKind::Map(vec!["name".to_owned()]));
-            assert!(matches!(&found.items.shape, Shape::Object(item) if item.is_atomic));
+            let is_atomic = list == "requesters";
+            assert!(matches!(&found.items.shape, Shape::Object(item) if item.is_atomic == is_atomic));
         }
     }
 }

@@ -68,7 +68,7 @@ impl Requirement {
         path: &FieldPath,
         key: &str,
         operator: Operator,
-        values: Vec<String>,
+        mut values: Vec<String>,
     ) -> Result<Self, ErrorList> {
         let mut errors = ErrorList::new();
         errors.extend(key_error(&path.child("key"), key));
@@ -91,6 +91,7 @@ impl Requirement {
             }
         }
         if errors.is_empty() {
+            values.sort_unstable();
             Ok(Self {
                 key: key.to_owned(),
                 operator,
@@ -113,7 +114,7 @@ impl Requirement {
         self.operator
     }
 
-    /// The values of the operator.
+    /// The values of the operator, sorted.
     #[must_use]
     pub fn values(&self) -> &[String] {
         &self.values
@@ -122,7 +123,7 @@ impl Requirement {
     /// Whether a label with this value, or an absent label, satisfies the requirement.
     #[must_use]
     pub fn matches(&self, label: Option<&str>) -> bool {
-        let has = |label: &str| self.values.iter().any(|value| value == label);
+        let has = |label: &str| self.values.binary_search_by_key(&label, String::as_str).is_ok();
         match self.operator {
             Operator::In | Operator::Equals | Operator::DoubleEquals => label.is_some_and(has),
             Operator::NotIn | Operator::NotEquals => !label.is_some_and(has),
@@ -182,9 +183,7 @@ pub(super) fn not_integers<'a>(
 impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = &self.key;
-        let mut values: Vec<&str> = self.values.iter().map(String::as_str).collect();
-        values.sort_unstable();
-        let values = values.join(",");
+        let values = self.values.join(",");
         match self.operator {
             Operator::In => write!(f, "{key} in ({values})"),
             Operator::NotIn => write!(f, "{key} notin ({values})"),

@@ -1,7 +1,9 @@
 //! Node selectors of core/v1. A node is selected when any term matches it. A term matches when all its requirements on
 //! labels and on `metadata.name` are satisfied; an empty term matches nothing.
 
-use drydock_proto::kinds::nodemaintenance::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 
 use super::label::{
     Operator, Requirement, Selector, key_and_value_errors, not_integers, set_operator_error, unknown_operator,
@@ -14,6 +16,8 @@ const NAME_FIELD: &str = "metadata.name";
 /// A node selector, compiled for matching many nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeMatcher {
+    /// The terms that only name a node: a selector that lists its nodes has one for each.
+    listed: BTreeSet<String>,
     terms: Vec<Term>,
 }
 
@@ -32,12 +36,13 @@ struct NameRequirement {
 impl NodeMatcher {
     /// Whether the node is selected; `label` returns the value of a label.
     pub fn matches<'a>(&self, name: &str, label: impl Fn(&str) -> Option<&'a str>) -> bool {
-        self.terms.iter().any(|term| {
-            term.names
-                .iter()
-                .all(|required| (required.name == name) == required.equal)
-                && term.labels.matches(&label)
-        })
+        self.listed.contains(name)
+            || self.terms.iter().any(|term| {
+                term.names
+                    .iter()
+                    .all(|required| (required.name == name) == required.equal)
+                    && term.labels.matches(&label)
+            })
     }
 }
 
@@ -47,6 +52,7 @@ impl TryFrom<&NodeSelector> for NodeMatcher {
     /// Fails with the errors of [`validate_node_selector`], except that a selector without terms is accepted.
     fn try_from(selector: &NodeSelector) -> Result<Self, ErrorList> {
         let path = FieldPath::new("nodeSelectorTerms");
+        let mut listed = BTreeSet::new();
         let mut terms = Vec::new();
         let mut errors = ErrorList::new();
         for (index, term) in selector.node_selector_terms.iter().enumerate() {
@@ -55,13 +61,18 @@ impl TryFrom<&NodeSelector> for NodeMatcher {
                 errors.extend(term_errors);
             } else if !term.match_expressions.is_empty() || !term.match_fields.is_empty() {
                 match Term::try_from(term) {
-                    Ok(term) => terms.push(term),
+                    Ok(term) => match term.names.as_slice() {
+                        [only] if only.equal && term.labels.is_everything() => {
+                            listed.insert(only.name.clone());
+                        }
+                        _ => terms.push(term),
+                    },
                     Err(term_errors) => errors.extend(term_errors),
                 }
             }
         }
         if errors.is_empty() {
-            Ok(Self { terms })
+            Ok(Self { listed, terms })
         } else {
             Err(errors)
         }

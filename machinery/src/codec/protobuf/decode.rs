@@ -73,6 +73,29 @@ pub fn decode_message(
     Ok(())
 }
 
+/// The message and number of the first field that [`decode_message`] would skip. Empty strings and messages do not count:
+/// Go writes them for fields that are not set.
+///
+/// # Errors
+/// Bytes that are not such a message.
+pub fn first_unknown_field(
+    bytes: &[u8],
+    message: &Message,
+) -> Result<Option<(&'static str, u64)>, Malformed> {
+    let mut reader = Reader::new(bytes);
+    while let Some((number, part)) = reader.next()? {
+        let found = match (message.field(number).map(|field| &field.kind), part) {
+            (Some(FieldKind::Message(inner)), Part::Bytes(bytes)) => first_unknown_field(bytes, inner)?,
+            (Some(_), _) | (None, Part::Bytes([])) => None,
+            (None, _) => Some((message.short_name(), number)),
+        };
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}
+
 /// The schema of a field.
 #[derive(Clone, Copy)]
 struct Place<'a> {

@@ -23,16 +23,33 @@ pub struct EncodeError {
 /// # Errors
 /// A member whose type does not fit its field.
 pub fn encode_message(object: &Value, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    write_message(object, message, FieldSets::Decoded, out)
+}
+
+/// How an object holds the `fieldsV1` of its managed fields.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FieldSets {
+    Decoded,
+    /// As strings with their JSON, which is what protobuf carries.
+    Raw,
+}
+
+pub(super) fn write_message(
+    object: &Value,
+    message: &Message,
+    sets: FieldSets,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
     for field in message.fields {
         let Some(value) = object.get(field.name).filter(|value| !value.is_null()) else {
             continue;
         };
         let written = match value {
             Value::Array(items) if field.is_repeated => {
-                items.iter().try_for_each(|item| write(item, field, out))
+                items.iter().try_for_each(|item| write(item, field, sets, out))
             }
             _ if field.is_repeated => Err(Unfit::Here),
-            value => write(value, field, out),
+            value => write(value, field, sets, out),
         };
         written.map_err(|unfit| match unfit {
             Unfit::Here => EncodeError {
@@ -51,7 +68,7 @@ enum Unfit {
 }
 
 /// Appends one value with its key.
-fn write(value: &Value, field: &Field, out: &mut Vec<u8>) -> Result<(), Unfit> {
+fn write(value: &Value, field: &Field, sets: FieldSets, out: &mut Vec<u8>) -> Result<(), Unfit> {
     let number = u64::from(field.number);
     match (&field.kind, value) {
         (FieldKind::Text | FieldKind::Bytes, Value::String(text)) => write_text(number, text, out),
@@ -89,6 +106,12 @@ fn write(value: &Value, field: &Field, out: &mut Vec<u8>) -> Result<(), Unfit> {
                 Ok(())
             })?;
         }
+        (FieldKind::FieldSet, Value::String(json)) if sets == FieldSets::Raw => {
+            delimited(number, out, |out| {
+                write_text(1, json, out);
+                Ok(())
+            })?;
+        }
         (FieldKind::FieldSet, value) => {
             let json = super::super::encode(value);
             delimited(number, out, |out| {
@@ -99,7 +122,7 @@ fn write(value: &Value, field: &Field, out: &mut Vec<u8>) -> Result<(), Unfit> {
         }
         (FieldKind::Message(inner), Value::Object(_)) => {
             delimited(number, out, |out| {
-                encode_message(value, inner, out).map_err(Unfit::Below)
+                write_message(value, inner, sets, out).map_err(Unfit::Below)
             })?;
         }
         _ => return Err(Unfit::Here),

@@ -21,7 +21,7 @@ use serde_json::{Map, Value};
 
 use crate::schema::Structural;
 
-pub use decode::decode_message;
+pub use decode::{decode_message, first_unknown_field};
 pub use encode::{EncodeError, encode_message};
 pub use view::MessageView;
 pub use wire::{key_bytes, write_bytes_key};
@@ -166,8 +166,20 @@ pub fn decode(bytes: &[u8], message: &Message, schema: Option<&Structural>) -> R
 /// # Errors
 /// A member whose type does not fit the message.
 pub fn encode(object: &Value, message: &Message) -> Result<Vec<u8>, EncodeError> {
+    enveloped(object, message, encode::FieldSets::Decoded)
+}
+
+/// Like [`encode()`], for an object in which each `fieldsV1` is a string with its JSON. That saves decoding them.
+///
+/// # Errors
+/// A member whose type does not fit the message.
+pub fn encode_with_raw_field_sets(object: &Value, message: &Message) -> Result<Vec<u8>, EncodeError> {
+    enveloped(object, message, encode::FieldSets::Raw)
+}
+
+fn enveloped(object: &Value, message: &Message, sets: encode::FieldSets) -> Result<Vec<u8>, EncodeError> {
     let mut raw = Vec::with_capacity(512);
-    encode_message(object, message, &mut raw)?;
+    encode::write_message(object, message, sets, &mut raw)?;
     let text = |member: &str| object.get(member).and_then(Value::as_str).unwrap_or_default();
     let mut out = Vec::with_capacity(raw.len() + 96);
     Envelope::write_start(text("apiVersion"), text("kind"), raw.len(), &mut out);

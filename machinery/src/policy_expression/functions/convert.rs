@@ -1,8 +1,12 @@
 //! The standard library without texts and times: conversions, `size`, `type`, `dyn`.
 
-use super::time::{self, duration_text};
-use super::{Function, Style, no_overload};
+use super::cel_crate;
+use super::signature::{Function, Style, no_overload};
+use crate::duration::parse_go_duration;
+use crate::policy_expression::dialect::Dialect;
 use crate::policy_expression::meter::{Failure, Meter, Outcome};
+use crate::policy_expression::types::text::duration_text;
+use crate::policy_expression::types::time;
 use crate::policy_expression::value::{Value, whole};
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -20,7 +24,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("uint", Style::Global, 1, 1),
 ];
 
-pub(super) fn call(name: &str, arguments: &[Value], _: &mut Meter<'_>) -> Outcome {
+pub(super) fn call(name: &str, arguments: &[Value], meter: &mut Meter<'_>) -> Outcome {
+    match (meter.dialect, name, arguments) {
+        (Dialect::Rule, "string", [Value::Double(double)]) => Ok(double.to_string().into()),
+        (Dialect::Rule, "double" | "duration" | "timestamp" | "uint", [Value::String(text)]) => {
+            convert(name, arguments).or_else(|error| {
+                let text = cel_crate::normalized(name, text).ok_or(error)?;
+                convert(name, &[text.as_str().into()])
+            })
+        }
+        _ => convert(name, arguments),
+    }
+}
+
+fn convert(name: &str, arguments: &[Value]) -> Outcome {
     let [value] = arguments else {
         return Err(no_overload(name, arguments));
     };
@@ -46,17 +63,17 @@ pub(super) fn call(name: &str, arguments: &[Value], _: &mut Meter<'_>) -> Outcom
         "duration" => match value {
             Value::Duration(_) => Ok(value.clone()),
             Value::Int(int) => Ok(Value::Duration(jiff::SignedDuration::from_nanos(*int))),
-            Value::String(text) => time::parse_duration(text)
-                .map(Value::Duration)
-                .ok_or_else(|| conversion(value, "google.protobuf.Duration")),
+            Value::String(text) => parse_go_duration(text)
+                .map(|nanos| Value::Duration(jiff::SignedDuration::from_nanos(nanos)))
+                .map_err(|_| conversion(value, "google.protobuf.Duration")),
             _ => Err(no_overload(name, arguments)),
         },
         "timestamp" => match value {
             Value::Timestamp(_) => Ok(value.clone()),
-            Value::Int(int) => jiff::Timestamp::from_second(*int)
+            Value::Int(int) => time::from_nanos(jiff::SignedDuration::from_secs(*int).as_nanos())
                 .map(Value::Timestamp)
-                .map_err(|_| Failure::error("timestamp overflow")),
-            Value::String(text) => time::parse_timestamp(text)
+                .ok_or_else(|| Failure::error("timestamp overflow")),
+            Value::String(text) => time::parse(text)
                 .map(Value::Timestamp)
                 .ok_or_else(|| conversion(value, "google.protobuf.Timestamp")),
             _ => Err(no_overload(name, arguments)),
@@ -77,7 +94,7 @@ fn int(value: &Value) -> Outcome {
         Value::Int(int) => Some(*int),
         Value::Uint(uint) => i64::try_from(*uint).ok(),
         Value::Double(double) => whole(double.trunc()).filter(|int| *int != i64::MIN),
-        Value::Timestamp(timestamp) => Some(timestamp.as_second()),
+        Value::Timestamp(timestamp) => Some(time::seconds(*timestamp)),
         Value::Duration(duration) => i64::try_from(duration.as_nanos()).ok(),
         Value::String(text) => return text.parse().map(Value::Int).map_err(|_| conversion(value, "int")),
         _ => return Err(no_overload("int", std::slice::from_ref(value))),
@@ -91,6 +108,7 @@ fn uint(value: &Value) -> Outcome {
         Value::Uint(uint) => Some(*uint),
         Value::Int(int) => u64::try_from(*int).ok(),
         Value::Double(double) => unsigned(*double),
+        Value::String(text) if text.starts_with('+') => return Err(conversion(value, "uint")),
         Value::String(text) => {
             return text
                 .parse()
@@ -122,8 +140,11 @@ fn double(value: &Value) -> Outcome {
         Value::Uint(uint) => Ok(Value::Double(*uint as f64)),
         Value::String(text) => text
             .parse()
+            .ok()
+            // Infinity must be spelled out; a number that overflows is an error.
+            .filter(|double: &f64| double.is_finite() || !text.contains(|c: char| c.is_ascii_digit()))
             .map(Value::Double)
-            .map_err(|_| conversion(value, "double")),
+            .ok_or_else(|| conversion(value, "double")),
         _ => Err(no_overload("double", std::slice::from_ref(value))),
     }
 }
@@ -156,22 +177,4 @@ fn string(value: &Value) -> Outcome {
         | Value::Cidr(_) => Ok(value.to_string().into()),
         _ => Err(no_overload("string", std::slice::from_ref(value))),
     }
-}
-
-/// A floating point number as the Go format `%g` shows it: an exponent for very large and very small numbers.
-pub(in crate::policy_expression) fn double_text(double: f64) -> String {
-    if double.is_nan() {
-        return "NaN".to_owned();
-    }
-    if double.is_infinite() {
-        return if double > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
-    }
-    let scientific = format!("{double:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or_default();
-    if (-4..21).contains(&exponent) {
-        return format!("{double}");
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{digits}e{sign}{:02}", exponent.abs())
 }

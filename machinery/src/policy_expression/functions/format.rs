@@ -1,12 +1,14 @@
 //! Named formats of strings: `format.dns1123Label().validate(name)`.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use std::sync::LazyLock;
 
-use super::url::Url;
-use super::{Function, Style, no_overload, time};
+use regex::Regex;
+
+use super::signature::{Function, Style, no_overload};
 use crate::names::{dns_label_errors, dns_subdomain_errors, label_key_errors, label_value_errors};
 use crate::policy_expression::meter::{Meter, Outcome};
+use crate::policy_expression::types::format::Format;
+use crate::policy_expression::types::url::Url;
 use crate::policy_expression::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -26,22 +28,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("format.uuid", Style::Member, 0, 0),
     ("validate", Style::Member, 1, 1),
 ];
-
-/// A named format.
-#[derive(Debug, Clone, Copy)]
-pub struct Format {
-    /// The name.
-    pub name: &'static str,
-    /// The length of its pattern, as costs count it.
-    pub(super) pattern: u64,
-    errors: fn(&str) -> Vec<String>,
-}
-
-impl PartialEq for Format {
-    fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
-    }
-}
 
 /// The formats by the names of their functions.
 static FORMATS: [(&str, Format); 13] = [
@@ -182,12 +168,8 @@ pub(super) fn call(name: &str, arguments: &[Value], _: &mut Meter<'_>) -> Outcom
 
 /// What stands for a prefix that may end in a dash.
 fn prefix(text: &str) -> String {
-    match text.strip_suffix('-') {
-        Some(before) if !before.is_empty() => {
-            let mut masked: String = before.chars().take(before.chars().count() - 1).collect();
-            masked.push('a');
-            masked
-        }
+    match text.as_bytes() {
+        [before @ .., _, b'-'] => format!("{}a", String::from_utf8_lossy(before)),
         _ => text.to_owned(),
     }
 }
@@ -218,9 +200,16 @@ fn dns1035(text: &str) -> Vec<String> {
     errors
 }
 
+type Syntax = LazyLock<Result<Regex, regex::Error>>;
+
+fn fits(syntax: &Syntax, text: &str) -> bool {
+    syntax.as_ref().is_ok_and(|regex| regex.is_match(text))
+}
+
 fn byte(text: &str) -> Vec<String> {
+    static BASE64: Syntax = LazyLock::new(|| Regex::new("^[[:alnum:]+/]+={0,2}$"));
     valid(
-        !text.is_empty() && STANDARD.decode(text).is_ok(),
+        text.len().is_multiple_of(4) && fits(&BASE64, text),
         "invalid base64",
     )
 }
@@ -231,25 +220,26 @@ fn date(text: &str) -> Vec<String> {
 }
 
 fn datetime(text: &str) -> Vec<String> {
-    valid(time::parse_timestamp(text).is_some(), "invalid datetime")
+    static TIME: Syntax = LazyLock::new(|| {
+        Regex::new("^([01][0-9]|2[0-3])(:[0-5][0-9]){2}(.[0-9]+)?([zZ]|[+-][0-9]{2}:[0-9]{2})$")
+    });
+    let mut parts = text.split(['t', 'T']);
+    let has_date = parts.next().is_some_and(|day| date(day).is_empty());
+    valid(
+        has_date && parts.next().is_some_and(|time| fits(&TIME, time)),
+        "invalid datetime",
+    )
 }
 
 fn uri(text: &str) -> Vec<String> {
-    match Url::parse(text) {
-        Ok(_) => Vec::new(),
+    match Url::check(text) {
+        Ok(()) => Vec::new(),
         Err(error) => vec![format!("parse \"{text}\": {error}")],
     }
 }
 
 fn uuid(text: &str) -> Vec<String> {
-    let digits: String = text.chars().filter(|c| *c != '-').collect();
-    let dashes = text.len() == 32
-        || [8, 13, 18, 23]
-            .iter()
-            .all(|at| text.as_bytes().get(*at) == Some(&b'-'));
-    let shaped = digits.len() == 32 && digits.chars().all(|c| c.is_ascii_hexdigit()) && dashes;
-    valid(
-        shaped && (text.len() == 32 || text.len() == 36),
-        "does not match the UUID format",
-    )
+    static UUID: Syntax =
+        LazyLock::new(|| Regex::new("^[[:xdigit:]]{8}(-?[[:xdigit:]]{4}){4}[[:xdigit:]]{8}$"));
+    valid(fits(&UUID, text), "does not match the UUID format")
 }

@@ -3,10 +3,13 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::{Function, Style, no_overload};
+use super::signature::{Function, Style, no_overload};
 use crate::policy_expression::meter::{Failure, Meter, Outcome};
 use crate::policy_expression::operation::{add, parts};
 use crate::policy_expression::value::Value;
+
+/// The most items of `lists.range`.
+const MAX_RANGE: u64 = 1_000_000;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     ("@sortBy", Style::Member, 1, 1),
@@ -75,20 +78,29 @@ fn place(index: Option<usize>) -> Value {
 fn range(size: i64, meter: &mut Meter<'_>) -> Outcome {
     let count = u64::try_from(size)
         .map_err(|_| Failure::Error(format!("lists.range: size must be non-negative, got {size}")))?;
+    // Checked before the list takes memory.
+    if count > MAX_RANGE {
+        return Err(Failure::CostLimit);
+    }
     meter.work(count)?;
     Ok((0..size).map(Value::Int).collect::<Vec<_>>().into())
 }
 
-fn is_sorted(list: &[Value]) -> Outcome {
-    for pair in list.windows(2) {
-        let [a, b] = pair else { continue };
-        match a.compare(b) {
-            None => return Err(Failure::error("no such overload")),
-            Some(Ordering::Greater) => return Ok(false.into()),
-            Some(_) => {}
-        }
+/// Each item must be of a type with an order. Kubernetes skips pairs of different types.
+fn check_ordered(list: &[Value]) -> Result<(), Failure> {
+    let has_order = |item: &Value| matches!(item, Value::Double(_)) || item.compare(item).is_some();
+    if list.iter().all(has_order) {
+        Ok(())
+    } else {
+        Err(Failure::error("no such overload"))
     }
-    Ok(true.into())
+}
+
+fn is_sorted(list: &[Value]) -> Outcome {
+    if !list.is_sorted_by(|a, b| a.compare(b) != Some(Ordering::Greater)) {
+        return Ok(false.into());
+    }
+    check_ordered(list).map(|()| true.into())
 }
 
 fn sum(list: &[Value], meter: &mut Meter<'_>) -> Outcome {
@@ -110,13 +122,15 @@ fn extreme(list: &[Value], name: &str, replaced: Ordering) -> Outcome {
     let Some((first, rest)) = list.split_first() else {
         return Err(Failure::Error(format!("{name} called on empty list")));
     };
-    rest.iter()
-        .try_fold(first, |best, item| match best.compare(item) {
-            None => Err(Failure::error("no such overload")),
-            Some(order) if order == replaced => Ok(item),
-            Some(_) => Ok(best),
-        })
-        .cloned()
+    check_ordered(list)?;
+    let best = rest.iter().fold(first, |best, item| {
+        if best.compare(item) == Some(replaced) {
+            item
+        } else {
+            best
+        }
+    });
+    Ok(best.clone())
 }
 
 fn contains(list: &[Value], other: &[Value], meter: &mut Meter<'_>) -> Result<bool, Failure> {

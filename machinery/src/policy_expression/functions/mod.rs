@@ -1,42 +1,31 @@
 //! The functions of expressions, one file for each library of Kubernetes. [`LIBRARIES`] lists them all.
 
-pub(super) mod authorizer;
-pub(super) mod convert;
+mod authorizer;
+mod cel_crate;
+mod convert;
 pub(super) mod cost;
-pub(super) mod format;
+mod format;
 mod lists;
-pub(super) mod network;
+mod network;
 mod optional;
-pub(super) mod pattern;
-pub(super) mod quantity;
+mod pattern;
+mod quantity;
+mod signature;
 mod text;
 mod text_format;
-pub(super) mod time;
-pub(super) mod url;
+mod time;
+mod url;
 mod version;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use cel::IdedExpr;
-use cel::common::ast::Expr;
+use cel::common::ast::{Expr, SelectExpr};
 
+use self::signature::{Function, Style, no_overload};
 use super::meter::{Failure, Meter, Outcome};
 use super::value::Value;
-
-/// How a function is called.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Style {
-    /// `f(x)`
-    Global,
-    /// `x.f()`
-    Member,
-    /// Both.
-    Either,
-}
-
-/// A function: its name, how it is called, and how many arguments it takes at least and at most, without the target.
-type Function = (&'static str, Style, usize, usize);
 
 /// Computes a function of a library; the target is the first argument.
 type Call = fn(&str, &[Value], &mut Meter<'_>) -> Outcome;
@@ -103,35 +92,46 @@ pub(super) fn call(name: &str, arguments: &[Value], meter: &mut Meter<'_>) -> Ou
     outcome
 }
 
-/// The error of a call with arguments of other types.
-pub(super) fn no_overload(name: &str, arguments: &[Value]) -> Failure {
-    let types: Vec<&str> = arguments.iter().map(Value::type_name).collect();
-    Failure::Error(format!("no such overload: {name}({})", types.join(", ")))
-}
+const TYPES: [&str; 19] = [
+    "bool",
+    "bytes",
+    "double",
+    "google.protobuf.Duration",
+    "google.protobuf.Timestamp",
+    "int",
+    "kubernetes.NamedFormat",
+    "kubernetes.Quantity",
+    "kubernetes.Semver",
+    "kubernetes.URL",
+    "list",
+    "map",
+    "net.CIDR",
+    "net.IP",
+    "null_type",
+    "optional_type",
+    "string",
+    "type",
+    "uint",
+];
 
 /// The name of the type that an identifier names, if it does.
 pub(super) fn type_named(name: &str) -> Option<&'static str> {
-    const TYPES: [&str; 17] = [
-        "bool",
-        "bytes",
-        "double",
-        "google.protobuf.Duration",
-        "google.protobuf.Timestamp",
-        "int",
-        "kubernetes.NamedFormat",
-        "kubernetes.Quantity",
-        "kubernetes.Semver",
-        "kubernetes.URL",
-        "list",
-        "map",
-        "net.CIDR",
-        "net.IP",
-        "null_type",
-        "string",
-        "uint",
-    ];
-    TYPES
-        .into_iter()
-        .chain(["optional_type", "type"])
-        .find(|known| *known == name)
+    TYPES.into_iter().find(|known| *known == name)
+}
+
+/// The name of the type that a selection such as `net.IP` names, if it does.
+pub(super) fn type_selected(select: &SelectExpr) -> Option<&'static str> {
+    TYPES.into_iter().find(|name| spells(select, name))
+}
+
+fn spells(select: &SelectExpr, name: &str) -> bool {
+    let package = name
+        .strip_suffix(&select.field)
+        .and_then(|rest| rest.strip_suffix('.'));
+    !select.test
+        && package.is_some_and(|package| match &select.operand.expr {
+            Expr::Ident(root) => root.trim_start_matches('.') == package,
+            Expr::Select(inner) => spells(inner, package),
+            _ => false,
+        })
 }

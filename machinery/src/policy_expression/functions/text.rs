@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Function, Style, no_overload, text_format};
+use super::signature::{Function, Style, no_overload};
+use super::text_format;
 use crate::policy_expression::meter::{Failure, Meter, Outcome};
+use crate::policy_expression::types::text::{MAX_BYTES, quoted};
 use crate::policy_expression::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -24,9 +26,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("trim", Style::Member, 0, 0),
     ("upperAscii", Style::Member, 0, 0),
 ];
-
-/// The largest text that a function may make, in bytes.
-pub(super) const MAX_BYTES: usize = 8 * 1024 * 1024;
 
 pub(super) fn call(name: &str, arguments: &[Value], meter: &mut Meter<'_>) -> Outcome {
     if name == "join" {
@@ -198,26 +197,4 @@ fn join(arguments: &[Value], meter: &mut Meter<'_>) -> Outcome {
         }
     }
     Ok(out.into())
-}
-
-/// The text in quotes, with escapes for what would not print.
-pub(super) fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for character in text.chars() {
-        match character {
-            '\u{7}' => out.push_str("\\a"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{b}' => out.push_str("\\v"),
-            '\\' => out.push_str("\\\\"),
-            '"' => out.push_str("\\\""),
-            other => out.push(other),
-        }
-    }
-    out.push('"');
-    out
 }

@@ -1,9 +1,8 @@
 //! `'%s is %d'.format([a, b])`, as version 2 of the library of strings, which Kubernetes uses, shows values: fractions in
 //! English, with groups of three digits.
 
-use super::convert::double_text;
-use super::text::{MAX_BYTES, quoted};
 use crate::policy_expression::meter::{Failure, Meter, Outcome};
+use crate::policy_expression::types::text::{MAX_BYTES, double_text, quoted};
 use crate::policy_expression::value::{Key, Value};
 
 /// The digits after the point if the clause has no precision.
@@ -96,7 +95,7 @@ fn shown(value: &Value) -> Result<String, String> {
                 .iter()
                 .map(|(key, value)| {
                     let key = match key {
-                        Key::String(text) => quoted(text),
+                        Key::String(text) => go_quoted(text),
                         key => key.value().to_string(),
                     };
                     Ok((key, literal(value)?))
@@ -110,11 +109,12 @@ fn shown(value: &Value) -> Result<String, String> {
             format!("{{{}}}", entries.join(", "))
         }
         Value::Double(double) => double_text(*double),
+        Value::Bytes(bytes) => String::from_utf8(bytes.to_vec())
+            .map_err(|_| "invalid UTF-8 in bytes, cannot convert to string")?,
         Value::Null
         | Value::Bool(_)
         | Value::Int(_)
         | Value::Uint(_)
-        | Value::Bytes(_)
         | Value::Timestamp(_)
         | Value::Duration(_)
         | Value::Type(_) => value.to_string(),
@@ -131,8 +131,8 @@ fn shown(value: &Value) -> Result<String, String> {
 /// A value within a list or map.
 fn literal(value: &Value) -> Result<String, String> {
     match value {
-        Value::String(text) => Ok(quoted(text)),
-        Value::Bytes(bytes) => Ok(format!("b{}", quoted(&String::from_utf8_lossy(bytes)))),
+        Value::String(text) => Ok(go_quoted(text)),
+        Value::Bytes(bytes) => Ok(format!("b{}", go_quoted(&String::from_utf8_lossy(bytes)))),
         Value::Timestamp(_) => Ok(format!("timestamp({})", quoted(&value.to_string()))),
         Value::Duration(_) => Ok(format!("duration({})", quoted(&value.to_string()))),
         Value::Double(double) if double.is_finite() => Ok(format!("{double:.6}")),
@@ -146,6 +146,19 @@ fn literal(value: &Value) -> Result<String, String> {
         | Value::Type(_) => shown(value),
         other => Err(format!("no formatting function for {}", other.type_name())),
     }
+}
+
+/// As Go's `%q`, which also escapes what is not printable.
+fn go_quoted(text: &str) -> String {
+    // Rust knows the same printable characters, but escapes a combining mark at the start of a text.
+    let prints = |c: char| format!(" {c}").escape_debug().count() == 2;
+    let escaped = |c: char| match u32::from(c) {
+        _ if c.is_ascii_graphic() || prints(c) => c.to_string(),
+        code @ ..0x80 => format!(r"\x{code:02x}"),
+        code @ 0x80..0x1_0000 => format!(r"\u{code:04x}"),
+        code => format!(r"\U{code:08x}"),
+    };
+    quoted(text).chars().map(escaped).collect()
 }
 
 fn decimal(value: &Value) -> Result<String, String> {
@@ -203,22 +216,23 @@ fn fixed(double: f64, precision: usize) -> String {
         }
         grouped.push(digit);
     }
-    let sign = if double.is_sign_negative() { "-" } else { "" };
+    let sign = if double < 0.0 { "-" } else { "" };
     format!("{sign}{grouped}{rest}")
 }
 
-fn scientific(double: f64, precision: usize) -> String {
+/// Kubernetes takes the precision of `%e` as the width.
+fn scientific(double: f64, width: usize) -> String {
     if let Some(text) = infinite(double) {
         return text.to_owned();
     }
-    let text = format!("{double:.precision$e}");
+    let text = format!("{double:.DEFAULT_PRECISION$e}");
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let sign = if exponent.starts_with('-') { "⁻" } else { "" };
     let exponent: String = format!("{:0>2}", exponent.trim_start_matches('-'))
         .chars()
         .filter_map(|digit| SUPERSCRIPTS.get(digit.to_digit(10)? as usize))
         .collect();
-    format!("{digits}\u{202f}×\u{202f}10{sign}{exponent}")
+    format!("{:>width$}", format!("{digits}×10{sign}{exponent}"))
 }
 
 fn signed(int: i64, digits: impl Fn(u64) -> String) -> String {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use semver::Version;
 
-use super::{Function, Style, no_overload};
+use super::signature::{Function, Style, no_overload};
 use crate::policy_expression::meter::{Failure, Meter, Outcome};
 use crate::policy_expression::value::Value;
 
@@ -55,21 +55,19 @@ fn parse(text: &str, normalize: bool) -> Outcome {
 /// The text with three numbers without leading zeros, and without the `v` before them.
 fn normalized(text: &str) -> String {
     let text = text.strip_prefix('v').unwrap_or(text);
-    let end = text.find(['-', '+']).unwrap_or(text.len());
-    let (numbers, rest) = text.split_at_checked(end).unwrap_or((text, ""));
-    let mut parts: Vec<&str> = numbers
-        .split('.')
+    let mut parts: Vec<String> = text
+        .splitn(3, '.')
         .map(|part| {
             let trimmed = part.trim_start_matches('0');
-            if trimmed.is_empty() && !part.is_empty() {
-                "0"
+            if part.len() < 2 {
+                part.to_owned()
+            } else if trimmed.starts_with(|c: char| c.is_ascii_digit()) {
+                trimmed.to_owned()
             } else {
-                trimmed
+                format!("0{trimmed}")
             }
         })
         .collect();
-    while parts.len() < 3 {
-        parts.push("0");
-    }
-    format!("{}{rest}", parts.join("."))
+    parts.resize(3, "0".to_owned());
+    parts.join(".")
 }

@@ -281,3 +281,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn values_match_in_whatever_order_they_are_given() {
+    let values = ["c", "a", "d", "", "a"];
+    let given = values.map(str::to_owned).into();
+    let requirement = Requirement::new(&FieldPath::root(), "k", Operator::In, given).unwrap();
+    assert!(values.iter().all(|value| requirement.matches(Some(value))));
+    assert!(!requirement.matches(Some("b")));
+}
