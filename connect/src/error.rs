@@ -1,0 +1,74 @@
+//! Errors of loading a kubeconfig and its credentials.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why a server cannot be used. Each message is complete, and none quotes a file, a URL or the output of a credential
+/// plugin, since all three can contain secrets.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A file is missing.
+    #[error("{0} does not exist")]
+    NoFile(PathBuf),
+    /// A file cannot be read or written.
+    #[error("{0}: {1}")]
+    File(PathBuf, io::Error),
+    /// A kubeconfig cannot be parsed from this line on.
+    #[error("{0}: invalid YAML or a value of the wrong type at line {1}")]
+    Syntax(PathBuf, u64),
+    /// The kubeconfig lacks this context, cluster or user.
+    #[error("the {0} {1:?} does not exist")]
+    NoEntry(&'static str, String),
+    /// Nothing names a server.
+    #[error("no server is configured: use a kubeconfig whose current-context names a cluster")]
+    NoServer,
+    /// There is no service account to fall back to.
+    #[error("--kubeconfig is not set and there is no pod service account: {0}")]
+    NotInPod(Box<kube::config::InClusterError>),
+    /// A setting, and what it must be.
+    #[error("{0} must be {1}")]
+    Invalid(&'static str, &'static str),
+    /// A credential plugin, and how it failed.
+    #[error("the credential plugin {0:?} {1}")]
+    Plugin(String, String),
+    /// The OIDC provider issued no token.
+    #[error("cannot refresh the OIDC id-token: {0}")]
+    Oidc(String),
+    /// A certificate cannot be used.
+    #[error(transparent)]
+    Certificate(#[from] crate::tls::Rejected),
+    /// TLS cannot be set up.
+    #[error("cannot set up TLS: {0}")]
+    Tls(rustls::Error),
+}
+
+impl Error {
+    pub(crate) fn of_file(path: &Path, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::NotFound => Self::NoFile(path.to_owned()),
+            _ => Self::File(path.to_owned(), error),
+        }
+    }
+}
+
+/// An error and its sources.
+pub(crate) fn chain<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |error| error.source())
+}
+
+/// The messages of an error and its sources, each once.
+#[must_use]
+pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    chain(error)
+        .map(ToString::to_string)
+        .fold(error.to_string(), |text, more| {
+            if text.contains(&more) {
+                text
+            } else {
+                format!("{text}: {more}")
+            }
+        })
+}

@@ -1,0 +1,31 @@
+//! Builds the Kubernetes clients of all Drydock programs, by client-go's rules.
+//!
+//! `kubeconfig` reads files, and `select` picks a cluster and a user from them. A [`Target`] joins the result with its
+//! `credentials` and its `proxy`, and makes clients: `dial` opens their connections, `transport` sends their requests.
+//! [`tls`] verifies certificates, for our servers too.
+
+mod authorization;
+mod credentials;
+mod dial;
+mod error;
+mod kubeconfig;
+mod proxy;
+mod select;
+mod target;
+pub mod tls;
+mod transport;
+mod url;
+
+pub use self::dial::{Options, Protocol};
+pub use self::error::{Error, with_causes};
+pub use self::kubeconfig::{Cluster, Context, User};
+pub use self::select::Overrides;
+pub use self::target::Target;
+
+#[cfg(test)]
+mod tests;
+
+/// Every guarded value is replaced as a whole, so a poisoned lock is still consistent.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,0 +1,55 @@
+//! Certificates as Kubernetes uses them. rustls follows the rules of the web, which exclude some that Go accepts.
+
+mod bundle;
+mod client;
+mod rejected;
+mod server;
+pub mod signature;
+
+use std::sync::{Arc, LazyLock};
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, InconsistentKeys};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+pub use self::client::ClientVerifier;
+pub use self::rejected::{Rejected, handshake_error};
+pub use self::server::ServerVerifier;
+use crate::Error;
+
+static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+
+/// A client certificate of any X.509 version and its key, from PEM.
+///
+/// # Errors
+/// One of them is malformed or unsupported, or they do not belong together.
+pub fn identity(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, Error> {
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(chain)
+        .collect::<Result<_, _>>()
+        .unwrap_or_default();
+    let leaf = chain
+        .first()
+        .ok_or(Error::Invalid("the client certificate", "PEM"))?;
+    let key = PrivateKeyDer::from_pem_slice(key)
+        .map_err(|_| Error::Invalid("the client key", "an unencrypted private key in PEM"))?;
+    let rejected = |cause| Rejected::new(leaf, cause);
+    let key = PROVIDER.key_provider.load_private_key(key).map_err(rejected)?;
+    if key.public_key().as_deref() != Some(parse(leaf).map_err(rejected)?.public_key().raw) {
+        return Err(rejected(InconsistentKeys::KeyMismatch.into()).into());
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+fn parse(der: &[u8]) -> Result<X509Certificate<'_>, rustls::Error> {
+    match X509Certificate::from_der(der) {
+        Ok(([], certificate)) => Ok(certificate),
+        _ => Err(CertificateError::BadEncoding.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests;
