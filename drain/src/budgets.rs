@@ -1,0 +1,351 @@
+//! What PDBs, and so the eviction API, say about a pod.
+
+use std::collections::BTreeMap;
+
+use drydock_client::reason::Reason;
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+/// What a budget means for an eviction now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// It allows some disruptions.
+    Allows(i32),
+    /// It allows none now, and may allow one later.
+    Exhausted {
+        /// Healthy pods.
+        healthy: i32,
+        /// How many must stay healthy.
+        wanted: i32,
+    },
+    /// It can never allow one: all of its pods must be healthy, or it counts none of those that it selects.
+    Never {
+        /// How many pods it counts, all of which must stay healthy. Pods without a controller may not count.
+        expected: i32,
+    },
+    /// The disruption controller has not looked at its current version.
+    NotObserved,
+    /// The disruption controller cannot compute it.
+    NotComputable(String),
+}
+
+/// The name of a budget.
+#[must_use]
+pub fn name(budget: &PodDisruptionBudget) -> &str {
+    budget.metadata.name.as_deref().unwrap_or_default()
+}
+
+/// The budgets that select the pod.
+#[must_use]
+pub fn of_pod<'a>(pod: &Pod, budgets: &'a [PodDisruptionBudget]) -> Vec<&'a PodDisruptionBudget> {
+    let none = BTreeMap::new();
+    let labels = pod.metadata.labels.as_ref().unwrap_or(&none);
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    budgets
+        .iter()
+        .filter(|budget| selects(budget, namespace, labels))
+        .collect()
+}
+
+/// The selector of the budget. A budget without one, or with an invalid one, selects nothing.
+#[must_use]
+pub fn selector_of(budget: &PodDisruptionBudget) -> Option<Selector> {
+    Selector::try_from(budget.spec.as_ref()?.selector.as_ref()?).ok()
+}
+
+/// Whether the budget selects a pod of this namespace and these labels.
+#[must_use]
+pub fn selects(budget: &PodDisruptionBudget, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+    budget.metadata.namespace.as_deref().unwrap_or_default() == namespace
+        && selector_of(budget)
+            .is_some_and(|selector| selector.matches(|key| labels.get(key).map(String::as_str)))
+}
+
+/// The state of a pod, as far as the eviction API reads it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    /// Pending, ended or terminating: no PDB applies.
+    NotRunning,
+    /// Running and not ready.
+    Unready,
+    /// Running and ready.
+    Ready,
+}
+
+impl Health {
+    /// The health of a pod in this state.
+    #[must_use]
+    pub fn new(phase: Option<&str>, is_terminating: bool, is_ready: bool) -> Self {
+        if is_terminating || matches!(phase, Some("Pending" | "Succeeded" | "Failed")) {
+            Self::NotRunning
+        } else if is_ready {
+            Self::Ready
+        } else {
+            Self::Unready
+        }
+    }
+
+    /// The health of the pod.
+    #[must_use]
+    pub fn of(pod: &Pod) -> Self {
+        let mut conditions = pod
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        Self::new(
+            pod.status.as_ref().and_then(|status| status.phase.as_deref()),
+            pod.metadata.deletion_timestamp.is_some(),
+            conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True"),
+        )
+    }
+}
+
+/// Whether a pod whose only PDB this is can be evicted without using up a disruption.
+#[must_use]
+pub fn exempts(budget: &PodDisruptionBudget, health: Health) -> bool {
+    let policy = budget
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());
+    let is_met = budget.status.as_ref().is_some_and(|status| {
+        status.desired_healthy > Some(0) && status.current_healthy >= status.desired_healthy
+    });
+    match health {
+        Health::NotRunning => true,
+        Health::Unready => policy == Some("AlwaysAllow") || is_met,
+        Health::Ready => false,
+    }
+}
+
+/// Why the eviction API would now reject a pod that these PDBs select.
+#[must_use]
+pub fn rejection(health: Health, selecting: &[&PodDisruptionBudget]) -> Option<Reason> {
+    match selecting {
+        [] => None,
+        [budget] if exempts(budget, health) => None,
+        [budget] => match verdict(budget) {
+            Verdict::Allows(_) => None,
+            Verdict::Exhausted { .. } | Verdict::Never { .. } => Some(Reason::Budget),
+            Verdict::NotObserved => Some(Reason::BudgetNotObserved),
+            Verdict::NotComputable(_) => Some(Reason::BudgetNotComputable),
+        },
+        _ => (health != Health::NotRunning).then_some(Reason::MultipleBudgets),
+    }
+}
+
+/// What the budget means for an eviction now.
+#[must_use]
+pub fn verdict(budget: &PodDisruptionBudget) -> Verdict {
+    let Some(status) = &budget.status else {
+        return Verdict::NotObserved;
+    };
+    // A failed sync does not advance observedGeneration, so it is checked first.
+    let failed = status
+        .conditions
+        .iter()
+        .flatten()
+        .find(|condition| condition.reason == "SyncFailed" && condition.status == "False");
+    if let Some(condition) = failed {
+        return Verdict::NotComputable(condition.message.clone());
+    }
+    if status.observed_generation.unwrap_or_default() < budget.metadata.generation.unwrap_or_default() {
+        return Verdict::NotObserved;
+    }
+    let allowed = status.disruptions_allowed.unwrap_or_default();
+    let expected = status.expected_pods.unwrap_or_default();
+    let wanted = status.desired_healthy.unwrap_or_default();
+    if allowed > 0 {
+        return Verdict::Allows(allowed);
+    }
+    let healthy = status.current_healthy.unwrap_or_default();
+    let counts_none = expected == 0 && healthy > 0;
+    if counts_none || (expected > 0 && wanted >= expected) {
+        return Verdict::Never { expected };
+    }
+    Verdict::Exhausted { healthy, wanted }
+}
+
+/// How many replicas would let one pod leave; `None` when more replicas do not help, since the budget counts from the top.
+#[must_use]
+pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> {
+    let (Verdict::Never { expected: 1.. } | Verdict::Exhausted { .. }) = verdict(budget) else {
+        return None;
+    };
+    match budget.spec.as_ref()?.min_available.as_ref()? {
+        IntOrString::Int(minimum) => Some(minimum.saturating_add(1)),
+        IntOrString::String(percent) => {
+            // The disruption controller rounds up, so the rest must amount to a whole pod.
+            let rest = 100_u8
+                .checked_sub(percent.strip_suffix('%')?.parse().ok()?)
+                .filter(|rest| *rest > 0)?;
+            let replicas = i32::from(100_u8.div_ceil(rest));
+            (Some(replicas) > budget.status.as_ref()?.expected_pods).then_some(replicas)
+        }
+    }
+}
+
+/// The verdict as a sentence.
+#[must_use]
+pub fn describe(budget: &PodDisruptionBudget) -> String {
+    let name = name(budget);
+    match verdict(budget) {
+        Verdict::Allows(1) => format!("The budget {name} allows 1 disruption."),
+        Verdict::Allows(count) => format!("The budget {name} allows {count} disruptions."),
+        Verdict::Exhausted { healthy, wanted } => {
+            format!(
+                "The budget {name} allows no disruption now: {healthy} pods are healthy, {wanted} must be."
+            )
+        }
+        Verdict::Never { expected: 0 } => {
+            format!(
+                "The budget {name} can never allow a disruption: it counts pods of controllers, and those that it selects have none."
+            )
+        }
+        Verdict::Never { expected: 1 } => {
+            format!("The budget {name} can never allow a disruption: its only pod must be healthy.")
+        }
+        Verdict::Never { expected } => {
+            format!(
+                "The budget {name} can never allow a disruption: all of its {expected} pods must be healthy."
+            )
+        }
+        Verdict::NotObserved => {
+            format!(
+                "The budget {name} is not computed yet: the disruption controller has not seen its current version."
+            )
+        }
+        Verdict::NotComputable(why) => format!("The budget {name} cannot be computed: {why}"),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    pub(crate) fn budget(name: &str, selector: &Value, status: &Value) -> PodDisruptionBudget {
+        serde_json::from_value(json!({
+            "metadata": {"name": name, "namespace": "shop", "generation": 1},
+            "spec": {"selector": selector},
+            "status": status,
+        }))
+        .unwrap()
+    }
+
+    pub(crate) fn counts(healthy: i32, wanted: i32, expected: i32, allowed: i32) -> Value {
+        json!({
+            "observedGeneration": 1, "currentHealthy": healthy, "desiredHealthy": wanted,
+            "expectedPods": expected, "disruptionsAllowed": allowed,
+        })
+    }
+
+    #[test]
+    fn verdict_tells_now_from_never() {
+        let everything = json!({});
+        for (status, expected) in [
+            (counts(3, 2, 3, 1), Verdict::Allows(1)),
+            (
+                counts(2, 2, 3, 0),
+                Verdict::Exhausted {
+                    healthy: 2,
+                    wanted: 2,
+                },
+            ),
+            (counts(3, 3, 3, 0), Verdict::Never { expected: 3 }),
+            // Pods without a controller, under maxUnavailable.
+            (counts(1, 0, 0, 0), Verdict::Never { expected: 0 }),
+            (
+                counts(0, 1, 0, 0),
+                Verdict::Exhausted {
+                    healthy: 0,
+                    wanted: 1,
+                },
+            ),
+        ] {
+            assert_eq!(verdict(&budget("b", &everything, &status)), expected);
+        }
+        let mut stale = counts(3, 2, 3, 1);
+        stale["observedGeneration"] = json!(0);
+        assert_eq!(verdict(&budget("b", &everything, &stale)), Verdict::NotObserved);
+        let mut failed = counts(0, 0, 0, 0);
+        failed["conditions"] = json!([{
+            "type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "no scale",
+            "lastTransitionTime": "2026-01-01T00:00:00Z",
+        }]);
+        let failed = budget("b", &everything, &failed);
+        assert_eq!(verdict(&failed), Verdict::NotComputable("no scale".to_owned()));
+        assert_eq!(describe(&failed), "The budget b cannot be computed: no scale");
+    }
+
+    #[test]
+    fn rejections_follow_the_eviction_api() {
+        let pdb = |status| budget("b", &json!({}), &status);
+        let (open, met, unmet) = (
+            pdb(counts(3, 2, 3, 1)),
+            pdb(counts(2, 2, 3, 0)),
+            pdb(counts(1, 2, 3, 0)),
+        );
+        let mut lenient = unmet.clone();
+        lenient.spec.as_mut().unwrap().unhealthy_pod_eviction_policy = Some("AlwaysAllow".to_owned());
+        let new = pdb(json!({}));
+        let failed = pdb(json!({"conditions": [{
+            "type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "no scale",
+            "lastTransitionTime": "2026-01-01T00:00:00Z",
+        }]}));
+        for (selecting, reason, holds_unready) in [
+            (vec![], None, false),
+            (vec![&open], None, false),
+            (vec![&met], Some(Reason::Budget), false),
+            (vec![&unmet], Some(Reason::Budget), true),
+            (vec![&lenient], Some(Reason::Budget), false),
+            (vec![&new], Some(Reason::BudgetNotObserved), true),
+            (vec![&failed], Some(Reason::BudgetNotComputable), true),
+            (vec![&open, &lenient], Some(Reason::MultipleBudgets), true),
+        ] {
+            assert_eq!(rejection(Health::Ready, &selecting), reason);
+            assert_eq!(
+                rejection(Health::Unready, &selecting),
+                reason.filter(|_| holds_unready)
+            );
+            assert_eq!(rejection(Health::NotRunning, &selecting), None);
+        }
+    }
+
+    #[test]
+    fn advised_replicas_open_the_budget() {
+        for (minimum, wanted, replicas) in [
+            (json!(3), 3, Some(4)),
+            (json!(5), 5, Some(6)),
+            (json!("80%"), 3, Some(5)),
+            (json!("100%"), 3, None),
+            (Value::Null, 3, None),
+        ] {
+            let mut pdb = budget("b", &json!({}), &counts(3, wanted, 3, 0));
+            pdb.spec.as_mut().unwrap().min_available = serde_json::from_value(minimum).unwrap();
+            assert_eq!(replicas_for_one_disruption(&pdb), replicas);
+        }
+    }
+
+    #[test]
+    fn budgets_select_pods_of_their_namespace_by_label() {
+        let pod: Pod = serde_json::from_value(json!({
+            "metadata": {"name": "db-0", "namespace": "shop", "labels": {"app": "db"}},
+        }))
+        .unwrap();
+        let status = counts(1, 1, 1, 0);
+        let mut elsewhere = budget("elsewhere", &json!({}), &status);
+        elsewhere.metadata.namespace = Some("other".to_owned());
+        let budgets = [
+            budget("all", &json!({}), &status),
+            budget("db", &json!({"matchLabels": {"app": "db"}}), &status),
+            budget("web", &json!({"matchLabels": {"app": "web"}}), &status),
+            budget("none", &Value::Null, &status),
+            elsewhere,
+        ];
+        let found: Vec<&str> = of_pod(&pod, &budgets).into_iter().map(name).collect();
+        assert_eq!(found, ["all", "db"]);
+    }
+}

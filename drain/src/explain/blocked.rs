@@ -1,0 +1,149 @@
+//! What blocks a pod. The request's condition `Blocked` decides; without it, the maintenance's blockers, then what the
+//! objects themselves show.
+
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequestStatus, IMPERATIVE_EVICTION};
+use drydock_client::reason::Reason;
+use drydock_machinery::placement::is_node_ready;
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::{Facts, State, blocker, order};
+use crate::budgets::{self, Health};
+use crate::hints::CONTROLLER_DOWN;
+use crate::pod_fields;
+use crate::times::timestamp;
+
+/// What blocks a pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Blocked {
+    /// One word, such as `Budget`.
+    pub reason: String,
+    /// Since when, as far as known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// A sentence with names and numbers.
+    pub message: String,
+}
+
+/// What blocks the pod; `None` when nothing is known to.
+pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
+    let reported = reported(facts);
+    if matches!(state, State::Evicted | State::Canceled) {
+        // A finished request that did not end its pod blocks a drain.
+        return reported.filter(|_| facts.pod.is_some_and(|pod| !pod_fields::is_terminal(pod)));
+    }
+    let status = facts.request.and_then(|request| request.status.as_ref());
+    let is_wanted = facts.request.is_some() || facts.draining().next().is_some();
+    // What the controller reported last may no longer be true.
+    if is_wanted
+        && !matches!(state, State::Terminating | State::LeftAlone)
+        && let Some(why) = facts.controller_down
+    {
+        return Some(found(CONTROLLER_DOWN, None, why));
+    }
+    // The request does not know of these.
+    if let Some(Reason::ComesBack | Reason::RequestObstructed) =
+        reported.as_ref().and_then(|one| Reason::parse(&one.reason))
+    {
+        return reported;
+    }
+    if let Some(condition) = status.and_then(|status| {
+        let mut conditions = status.conditions.iter();
+        conditions.find(|condition| condition.type_ == BLOCKED)
+    }) {
+        return (condition.status == "True").then(|| Blocked {
+            reason: condition.reason.clone(),
+            since: Some(condition.last_transition_time.0),
+            message: condition.message.clone(),
+        });
+    }
+    reported.or_else(|| match state {
+        State::LeftAlone => order::stays(facts).map(|(reason, message)| found(reason, None, message)),
+        State::Terminating => terminating(facts),
+        State::Evicting => refused(facts, status?),
+        _ => None,
+    })
+}
+
+/// What a maintenance says about the pod.
+fn reported(facts: &Facts<'_>) -> Option<Blocked> {
+    let (_, blocker) = blocker(facts)?;
+    if !blocker.pod.is_empty() && blocker.pod != pod_fields::name(facts.pod?) {
+        let message = format!(
+            "It stays with {}/{}, which Drydock needs.",
+            blocker.namespace, blocker.pod
+        );
+        return Some(found(&blocker.reason, None, &message));
+    }
+    Some(found(
+        &blocker.reason,
+        timestamp(blocker.since.as_ref()),
+        &blocker.message,
+    ))
+}
+
+fn found(reason: &str, since: Option<Timestamp>, message: &str) -> Blocked {
+    Blocked {
+        reason: reason.to_owned(),
+        since,
+        message: message.to_owned(),
+    }
+}
+
+/// What keeps a pod that is being deleted, once its grace period is over.
+fn terminating(facts: &Facts<'_>) -> Option<Blocked> {
+    let pod = facts.pod?;
+    // The time until which the pod may take to stop.
+    let deadline = timestamp(pod.metadata.deletion_timestamp.as_ref())?;
+    if deadline > facts.now {
+        return None;
+    }
+    if let Some(node) = facts.node.filter(|node| !is_node_ready(node)) {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let message =
+            format!("It is deleted, and its node {name} is not ready: nobody confirms that it has stopped.");
+        return Some(found(Reason::NodeUnreachable.as_str(), Some(deadline), &message));
+    }
+    let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
+    (!finalizers.is_empty()).then(|| {
+        let message = format!(
+            "It is deleted, and finalizers keep it: {}.",
+            finalizers.join(", ")
+        );
+        found(Reason::Finalizers.as_str(), Some(deadline), &message)
+    })
+}
+
+/// What the eviction API refuses for.
+fn refused(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Option<Blocked> {
+    let attempts = status.pod_eviction_status.as_ref()?.failed_api_eviction_counter;
+    if attempts == 0 {
+        return None;
+    }
+    let mut reports = status.interceptors.iter();
+    let report = reports.find(|report| report.name == IMPERATIVE_EVICTION);
+    let since = report.and_then(|report| timestamp(report.activation_time.as_ref()));
+    let budgets = budgets::of_pod(facts.pod?, facts.budgets);
+    let names: Vec<&str> = budgets.iter().map(|budget| budgets::name(budget)).collect();
+    Some(match budgets.as_slice() {
+        [] => found(
+            Reason::EvictionFailed.as_str(),
+            since,
+            report.map_or("", |report| &report.message),
+        ),
+        [one] => {
+            let reason = budgets::rejection(Health::Ready, &budgets)
+                .unwrap_or(Reason::Budget)
+                .as_str();
+            found(reason, since, &budgets::describe(one))
+        }
+        _ => {
+            let message = format!(
+                "More than one budget selects it, so it cannot be evicted: {}.",
+                names.join(", ")
+            );
+            found(Reason::MultipleBudgets.as_str(), since, &message)
+        }
+    })
+}

@@ -1,0 +1,146 @@
+//! The ways past a PDB.
+
+use drydock_client::reason::Reason;
+use drydock_machinery::placement::{Pinned, Placement, Volumes};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde_json::json;
+
+use super::Facts;
+use super::steps::{Advice, does, patch, says};
+use crate::budgets::{self, Health, Verdict};
+use crate::workloads::owner;
+use crate::{pod_fields, pods, shell};
+
+fn object(budget: &PodDisruptionBudget) -> String {
+    shell::object(
+        "pdb",
+        budgets::name(budget),
+        budget.metadata.namespace.as_deref().unwrap_or_default(),
+    )
+}
+
+pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
+    let Some(pod) = facts.pod else { return Vec::new() };
+    let list = does(
+        "See the budgets:",
+        format!("kubectl get pdb -n {}", pod_fields::namespace(pod)),
+    );
+    match budgets::of_pod(pod, facts.budgets).as_mut_slice() {
+        [] => vec![list],
+        [budget] => one(facts, pod, budget, reason),
+        several => {
+            // The one to keep comes first: a managed one would come back.
+            several.sort_by_key(|one| {
+                (
+                    owner(&one.metadata).is_none(),
+                    one.metadata.creation_timestamp.clone(),
+                )
+            });
+            let text = "Kubernetes evicts no pod with several PDBs.";
+            let others = several.iter().skip(1).map(|one| match owner(&one.metadata) {
+                Some(owner) => says(format!(
+                    "{text} {owner} manages one: remove it or narrow its selector there."
+                )),
+                None => does(
+                    format!("{text} Narrow the selector of this one, or delete it if no other pod needs it:"),
+                    format!("kubectl delete {}", object(one)),
+                ),
+            });
+            std::iter::once(list).chain(others).collect()
+        }
+    }
+}
+
+fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reason) -> Vec<Advice> {
+    let selector = budgets::selector_of(budget);
+    let selected = facts.surroundings.neighbours.iter().filter(|one| {
+        one.metadata.namespace == pod.metadata.namespace
+            && one.metadata.deletion_timestamp.is_none()
+            && !pod_fields::is_terminal(one)
+            && selector
+                .iter()
+                .any(|selector| selector.matches(|key| pod_fields::label(one, key)))
+    });
+    let (ready, unready): (Vec<&Pod>, Vec<&Pod>) = selected.partition(|one| pod_fields::is_ready(one));
+    let change = |text: &str, spec| patch(text, &object(budget), &budget.metadata, &spec);
+    // Only this form needs no scale subresource.
+    let all_but_one =
+        |healthy: usize| json!({"maxUnavailable": null, "minAvailable": healthy.saturating_sub(1)});
+    let healthy = budget
+        .status
+        .as_ref()
+        .and_then(|status| usize::try_from(status.current_healthy?).ok())
+        .unwrap_or_default();
+    let mut advice = vec![does("See the budget:", format!("kubectl get {}", object(budget)))];
+    match budgets::verdict(budget) {
+        Verdict::Allows(_) if reason != Reason::BudgetNotObserved => advice.push(says("It allows a disruption now: the next attempt should succeed.")),
+        Verdict::Allows(_) | Verdict::NotObserved => advice.push(says(
+            "If it lasts, check kube-controller-manager's disruption controller, and drydock-controller's permission to watch PDBs.",
+        )),
+        _ if Health::of(pod) == Health::Unready => advice.push(change("The pod is not ready itself. Let the PDB release such pods:", json!({"unhealthyPodEvictionPolicy": "AlwaysAllow"}))),
+        Verdict::NotComputable(_) | Verdict::Never { expected: 0 } => {
+            let text = "maxUnavailable and percentages need a controller with a scale subresource for every selected pod. Use a number in minAvailable";
+            advice.push(if ready.is_empty() { says(format!("{text}.")) } else { change(&format!("{text}:"), all_but_one(ready.len())) });
+        }
+        verdict @ (Verdict::Never { .. } | Verdict::Exhausted { .. }) => {
+            advice.extend(missing(facts, pod, &unready));
+            if let (Verdict::Never { expected }, []) = (verdict, unready.as_slice()) {
+                advice.extend(scale(facts, pod, budget, expected));
+            }
+            advice.push(change("Or, if the application can do with one pod less, lower the PDB:", all_but_one(healthy)));
+        }
+    }
+    advice
+}
+
+/// Why the PDB has, or will get, no healthy pod to spare.
+fn missing(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
+    if pods::is_daemon_set_pod(&pod.metadata) {
+        return vec![says(
+            "A DaemonSet's pods return only with their nodes: drain fewer nodes at a time.",
+        )];
+    }
+    let mut advice = Vec::new();
+    if let Some(other) = unready
+        .iter()
+        .max_by_key(|one| pod_fields::unschedulable(one).is_some())
+    {
+        let state = if pod_fields::unschedulable(other).is_some() {
+            "cannot be scheduled"
+        } else {
+            "is not ready"
+        };
+        let name = pod_fields::name(other);
+        advice.push(does(
+            format!("The PDB waits for {name}, which {state}. See why:"),
+            format!("kubectl describe pod {name} -n {}", pod_fields::namespace(pod)),
+        ));
+    }
+    let (nodes, volumes) = (Vec::from_iter(&facts.surroundings.nodes), Volumes::new());
+    if !nodes.is_empty() && Placement::new(&nodes, &[], &[], &volumes).elsewhere(pod) == Err(Pinned::NoNode) {
+        advice.push(does(
+            "No schedulable node can run a replacement. First add one, or complete a maintenance:",
+            "kubectl drydock status",
+        ));
+    }
+    advice
+}
+
+fn scale(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, expected: i32) -> Option<Advice> {
+    let workload = facts.surroundings.workloads.of(pod)?;
+    // The PDB may count the pods of other workloads too.
+    let replicas = workload
+        .replicas
+        .saturating_add(budgets::replicas_for_one_disruption(budget)? - expected);
+    Some(match workload.scaled_by() {
+        Some(owner) => says(format!(
+            "With {replicas} replicas one can be evicted. {owner} sets those of {}: raise them there.",
+            workload.name
+        )),
+        None => does(
+            "Run more replicas, so that one can be evicted:",
+            workload.scale(replicas)?,
+        ),
+    })
+}

@@ -1,0 +1,347 @@
+//! Why a pod is still there: whose turn it is, since when, what blocks, who asked, and what a person can do.
+
+mod advice;
+mod blocked;
+mod budget;
+mod order;
+mod steps;
+mod turns;
+
+use drydock_client::evictionrequest::{
+    CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
+    EvictionRequestStatus, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER,
+};
+use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, OWN_POD, RELEASED, RESTORED, Stage};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde::Serialize;
+use serde_json::Value;
+
+pub use self::blocked::Blocked;
+pub(crate) use self::order::why_it_stays;
+pub use self::steps::Advice;
+pub use self::turns::{Turn, TurnState};
+use crate::times::timestamp;
+use crate::workloads::Workloads;
+use crate::{pod_fields, pods};
+
+/// What is known about a pod. At least one of pod and request is there.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// The pod; `None` when it is gone.
+    pub pod: Option<&'a Pod>,
+    /// Its eviction request.
+    pub request: Option<&'a EvictionRequest>,
+    /// The node that it runs on.
+    pub node: Option<&'a Node>,
+    /// The budgets of its namespace.
+    pub budgets: &'a [PodDisruptionBudget],
+    /// The maintenances that select its node.
+    pub maintenances: &'a [&'a NodeMaintenance],
+    /// What only the advice needs.
+    pub surroundings: &'a Surroundings,
+    /// Why no controller acts.
+    pub controller_down: Option<&'a str>,
+    /// The current time.
+    pub now: Timestamp,
+}
+
+impl Facts<'_> {
+    fn draining(&self) -> impl Iterator<Item = &NodeMaintenance> {
+        self.maintenances
+            .iter()
+            .copied()
+            .filter(|one| one.spec.stage == Stage::Drain)
+    }
+
+    /// Whether a drain of its node would wait for the pod, or names it.
+    #[must_use]
+    pub fn concerns_drain(&self) -> bool {
+        order::stays(self).is_none()
+            || blocker(self).is_some_and(|(_, one)| self.pod.map(pod_fields::name) == Some(&one.pod))
+    }
+}
+
+/// The objects around a pod, as far as they could be read.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// The pods of its namespace.
+    pub neighbours: Vec<Pod>,
+    /// The pods on its node, or on all nodes of the drain.
+    pub on_nodes: Vec<Pod>,
+    /// All nodes.
+    pub nodes: Vec<Node>,
+    /// The workloads of its namespace.
+    pub workloads: Workloads,
+}
+
+/// Where a pod is on its way out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum State {
+    /// Nobody has asked for its eviction.
+    NotRequested,
+    /// Asked for; no interceptor has a turn yet.
+    Pending,
+    /// An interceptor has its turn.
+    Intercepted,
+    /// The eviction API is called.
+    Evicting,
+    /// It is being deleted.
+    Terminating,
+    /// It is gone, or has ended.
+    Evicted,
+    /// Its request was canceled.
+    Canceled,
+    /// Drains leave it alone.
+    LeftAlone,
+}
+
+/// A party that asked for the eviction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Asker {
+    /// The name of the requester.
+    pub name: String,
+    /// For node maintenances: their names and reasons.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub maintenances: Vec<String>,
+    /// For the eviction bridge: the user who asked last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+}
+
+/// Why a pod is still there.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Explanation {
+    /// The namespace of the pod.
+    pub namespace: String,
+    /// The name of the pod.
+    pub pod: String,
+    /// The node that it runs on.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// What created it, such as `deployment/web`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
+    /// Where it is on its way out.
+    pub state: State,
+    /// The name of its request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// Since when its eviction is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_at: Option<Timestamp>,
+    /// Who asked.
+    pub asked_by: Vec<Asker>,
+    /// The turns of its interceptors, in order.
+    pub turns: Vec<Turn>,
+    /// What blocks it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
+    /// Whether the active interceptor forbids the cancellation of the request.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cancellation_forbidden: bool,
+    /// From when the pod is deleted instead of evicted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignore_budgets_after: Option<Timestamp>,
+    /// How often the eviction API has refused.
+    pub failed_attempts: i32,
+    /// When the eviction API is called again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_attempt: Option<Timestamp>,
+    /// The outcome of a request that is final.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<String>,
+    /// What its budgets say, as sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub budgets: Vec<String>,
+    /// Annotations by which other programs are told to leave it alone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub habits: Vec<String>,
+    /// What a person can do.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub advice: Vec<Advice>,
+}
+
+/// Explains a pod.
+#[must_use]
+pub fn explain(facts: &Facts<'_>) -> Explanation {
+    let reference = facts.request.and_then(|request| request.spec.target.pod.as_ref());
+    let pod_name = facts.pod.map_or_else(
+        || reference.map(|pod| pod.name.clone()).unwrap_or_default(),
+        |pod| pod_fields::name(pod).to_owned(),
+    );
+    let namespace = facts.pod.map_or_else(
+        || {
+            let metadata = facts.request.map(|request| &request.metadata);
+            metadata
+                .and_then(|metadata| metadata.namespace.clone())
+                .unwrap_or_default()
+        },
+        |pod| pod_fields::namespace(pod).to_owned(),
+    );
+    let state = state(facts);
+    let empty = EvictionRequestStatus::default();
+    let status = facts
+        .request
+        .and_then(|request| request.status.as_ref())
+        .unwrap_or(&empty);
+    let is_final = matches!(state, State::Evicted | State::Canceled);
+    let eviction = status.pod_eviction_status.clone().unwrap_or_default();
+    let budgets = facts
+        .pod
+        .map_or_else(Vec::new, |pod| crate::budgets::of_pod(pod, facts.budgets));
+    let mut explanation = Explanation {
+        namespace,
+        pod: pod_name,
+        node: facts.pod.map(pod_fields::node).unwrap_or_default().to_owned(),
+        workload: facts.pod.and_then(pod_fields::workload),
+        state,
+        request: facts.request.and_then(|request| request.metadata.name.clone()),
+        requested_at: facts
+            .request
+            .and_then(|request| timestamp(request.metadata.creation_timestamp.as_ref())),
+        asked_by: facts
+            .request
+            .map_or_else(Vec::new, |request| askers(request, facts)),
+        turns: facts
+            .request
+            .map_or_else(Vec::new, |request| turns::turns(request, status)),
+        blocked: blocked::blocked(facts, state),
+        cancellation_forbidden: !is_final && status.is_cancellation_forbidden(),
+        ignore_budgets_after: facts
+            .request
+            .filter(|_| !is_final)
+            .and_then(|request| request.spec.ignore_budgets_after()),
+        failed_attempts: eviction.failed_api_eviction_counter,
+        next_attempt: timestamp(eviction.next_attempt_time.as_ref()).filter(|_| !is_final),
+        outcome: outcome(status),
+        budgets: budgets.into_iter().map(crate::budgets::describe).collect(),
+        habits: facts.pod.map_or_else(Vec::new, pod_fields::habits),
+        advice: Vec::new(),
+    };
+    explanation.advice = advice::advice(facts, &explanation);
+    explanation
+}
+
+/// Explains a blocker that is about no pod.
+#[must_use]
+pub fn explain_blocker(
+    maintenance: &NodeMaintenance,
+    node: &str,
+    blocked: Blocked,
+    now: Timestamp,
+) -> Explanation {
+    let facts = Facts {
+        pod: None,
+        request: None,
+        node: None,
+        budgets: &[],
+        maintenances: &[maintenance],
+        surroundings: &Surroundings::default(),
+        controller_down: None,
+        now,
+    };
+    let mut explanation = Explanation {
+        node: node.to_owned(),
+        state: State::NotRequested,
+        blocked: Some(blocked),
+        ..explain(&facts)
+    };
+    explanation.advice = advice::advice(&facts, &explanation);
+    explanation
+}
+
+/// The blocker that a maintenance reports for the pod, and the name of that maintenance. Without a request, a blocker
+/// of the whole node counts too.
+fn blocker<'a>(facts: &Facts<'a>) -> Option<(&'a str, &'a Blocker)> {
+    let pod = facts.pod?;
+    let mut all = facts.maintenances.iter().flat_map(|maintenance| {
+        let name = maintenance.metadata.name.as_deref().unwrap_or_default();
+        maintenance
+            .status
+            .iter()
+            .flat_map(|status| &status.blockers)
+            .map(move |blocker| (name, blocker))
+    });
+    let of_pod = all
+        .clone()
+        .find(|(_, one)| one.namespace == pod_fields::namespace(pod) && one.pod == pod_fields::name(pod));
+    let of_node = all.find(|(_, one)| {
+        one.node == pod_fields::node(pod)
+            && ([RESTORED, RELEASED].contains(&one.reason.as_str())
+                || (one.reason == OWN_POD && pods::is_daemon_set_pod(&pod.metadata)))
+    });
+    of_pod.or(of_node.filter(|_| facts.request.is_none()))
+}
+
+fn state(facts: &Facts<'_>) -> State {
+    let status = facts.request.and_then(|request| request.status.as_ref());
+    let is = |type_: &str| status.is_some_and(|status| status.is_condition_true(type_));
+    if is(EVICTED) || facts.pod.is_none_or(pod_fields::is_terminal) {
+        return State::Evicted;
+    }
+    if is(CANCELED) {
+        return State::Canceled;
+    }
+    if facts
+        .pod
+        .is_some_and(|pod| pod.metadata.deletion_timestamp.is_some())
+    {
+        return State::Terminating;
+    }
+    let active = status.and_then(|status| status.active_interceptors.first());
+    match (facts.request, active) {
+        (None, _) if order::stays(facts).is_some() => State::LeftAlone,
+        (None, _) if blocker(facts).is_some_and(|(_, blocker)| blocker.reason == OWN_POD) => State::LeftAlone,
+        (None, _) => State::NotRequested,
+        (Some(_), None) => State::Pending,
+        (Some(_), Some(active)) if active == IMPERATIVE_EVICTION => State::Evicting,
+        (Some(_), Some(_)) => State::Intercepted,
+    }
+}
+
+fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
+    let requesters = request.spec.requesters.iter();
+    requesters
+        .map(|requester| {
+            let mut maintenances = Vec::new();
+            if requester.name == NODE_MAINTENANCE_REQUESTER {
+                for maintenance in facts.draining() {
+                    let name = maintenance.metadata.name.clone().unwrap_or_default();
+                    let reason = &maintenance.spec.reason;
+                    maintenances.push(if reason.is_empty() {
+                        name
+                    } else {
+                        format!("{name}: {reason}")
+                    });
+                }
+            }
+            let is_bridge = requester.name == EVICTION_BRIDGE_REQUESTER;
+            Asker {
+                name: requester.name.clone(),
+                maintenances,
+                user: is_bridge.then(|| asked_by_user(request)).flatten(),
+            }
+        })
+        .collect()
+}
+
+/// The user who asked the eviction bridge last.
+fn asked_by_user(request: &EvictionRequest) -> Option<String> {
+    let annotations = request.metadata.annotations.as_ref()?;
+    let asked: Value = serde_json::from_str(annotations.get(EVICTION_BRIDGE_ANNOTATION)?).ok()?;
+    asked.get("by")?.as_str().map(str::to_owned)
+}
+
+fn outcome(status: &EvictionRequestStatus) -> Option<String> {
+    let condition = status.conditions.iter().find(|condition| {
+        condition.status == "True" && [EVICTED, CANCELED].contains(&condition.type_.as_str())
+    })?;
+    Some(format!(
+        "{} ({}): {}",
+        condition.type_, condition.reason, condition.message
+    ))
+}

@@ -1,0 +1,92 @@
+//! A pod's place in the plans of its node.
+
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType};
+use drydock_client::reason::Reason;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::Facts;
+use crate::plan::{Exemption, Protection, Rules, Treatment};
+use crate::pods::{self, Profile};
+
+/// A word and a sentence for a pod that a drain does not wait for.
+pub(crate) fn why_it_stays(pod: &Pod, treatment: Treatment) -> Option<(&'static str, &'static str)> {
+    if pods::is_static(&pod.metadata) {
+        return Some((
+            Reason::StaticPod.as_str(),
+            "Static pods stay: only the kubelet of the node can end them.",
+        ));
+    }
+    let Treatment::Stay(exemption) = treatment else {
+        return None;
+    };
+    Some(match exemption {
+        Exemption::Finished => ("Finished", "Finished pods stay."),
+        Exemption::NotSelected => (
+            "NotSelected",
+            "Pods that the drain's pod selector does not match stay.",
+        ),
+        Exemption::Skipped | Exemption::NoEntry => {
+            ("NotSelected", "Pods that the drain plan leaves out stay.")
+        }
+        Exemption::Ignored => (
+            Reason::DaemonSetPod.as_str(),
+            "The drain ignores pods of DaemonSets.",
+        ),
+        Exemption::Tolerant => (
+            Reason::DaemonSetPod.as_str(),
+            "Pods of DaemonSets that tolerate the drain taint stay.",
+        ),
+    })
+}
+
+/// Why none of the drains of its node waits for the pod. Without one, why a drain without options would not.
+pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
+    let pod = facts.pod?;
+    let under = |spec: &NodeMaintenanceSpec| why_it_stays(pod, Rules::of(spec).treat(&Profile::of(pod)));
+    let each = facts.draining().map(|one| under(&one.spec));
+    each.reduce(Option::and)
+        .unwrap_or_else(|| under(&NodeMaintenanceSpec::default()))
+}
+
+/// The drains that do not evict the pod without consent, unless it has an interceptor of its own.
+pub(super) fn protections<'a>(
+    facts: &'a Facts<'_>,
+) -> impl Iterator<Item = (&'a NodeMaintenance, Protection)> {
+    facts
+        .draining()
+        .filter_map(|one| match Rules::of(&one.spec).treat(&Profile::of(facts.pod?)) {
+            Treatment::Block(_, protection) => Some((one, protection)),
+            Treatment::Evict(_) | Treatment::Stay(_) => None,
+        })
+}
+
+/// A pod that the drain takes only after an entry that PDBs alone block, which an entry timeout would end.
+pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMaintenance) -> Option<&'a Pod> {
+    let blockers = maintenance.status.as_ref()?.blockers.iter();
+    let mut blockers = blockers
+        .filter(|one| one.reason != Reason::OwnPod.as_str())
+        .peekable();
+    blockers.peek()?;
+    if maintenance.spec.entry_timeout_seconds.is_some()
+        || !blockers.all(|one| Reason::is_by_budget(&one.reason))
+    {
+        return None;
+    }
+    let rules = Rules::of(&maintenance.spec);
+    let entry = |pod: &Pod| match rules.treat(&Profile::of(pod)) {
+        Treatment::Evict(entry) if pods::pod_type(&pod.metadata) == PodType::Default => Some(entry),
+        _ => None,
+    };
+    let own = entry(facts.pod?)?;
+    if facts
+        .request
+        .is_none_or(drydock_client::evictionrequest::EvictionRequest::is_finished)
+    {
+        return facts.pod.filter(|_| own > 0);
+    }
+    facts
+        .surroundings
+        .on_nodes
+        .iter()
+        .find(|other| entry(other) > Some(own))
+}

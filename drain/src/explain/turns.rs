@@ -1,0 +1,107 @@
+//! What each interceptor of a request has done.
+
+use std::cmp::Ordering;
+
+use drydock_client::evictionrequest::{
+    CANCELED, DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EvictionRequest, EvictionRequestStatus,
+    IMPERATIVE_EVICTION, InterceptorStatus,
+};
+use jiff::{SignedDuration, Timestamp};
+use serde::Serialize;
+
+use crate::times::timestamp;
+
+/// The state of a turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum TurnState {
+    /// It comes later.
+    Waiting,
+    /// It is now.
+    Active,
+    /// It has completed.
+    Done,
+    /// It was skipped: it had not reported in time, or a requester's deadline had passed.
+    PassedOver,
+    /// The request was canceled while it was active.
+    Canceled,
+}
+
+/// The turn of an interceptor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Turn {
+    /// The name of the interceptor.
+    pub name: String,
+    /// Where it is.
+    pub state: TurnState,
+    /// When it began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// When it ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
+    /// The last heartbeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<Timestamp>,
+    /// When it expects to be done.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_finish: Option<Timestamp>,
+    /// Without a heartbeat until then, the next one has its turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Timestamp>,
+    /// What it says.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+pub(super) fn turns(request: &EvictionRequest, status: &EvictionRequestStatus) -> Vec<Turn> {
+    let window = request
+        .spec
+        .heartbeat_deadline_seconds
+        .unwrap_or(DEFAULT_HEARTBEAT_DEADLINE_SECONDS);
+    let none = InterceptorStatus::default();
+    let targets = status.target_interceptors.iter();
+    let current = targets.clone().rposition(|one| {
+        status.active_interceptors.contains(&one.name) || status.processed_interceptors.contains(&one.name)
+    });
+    targets
+        .enumerate()
+        .map(|(index, target)| {
+            let report = status
+                .interceptors
+                .iter()
+                .find(|report| report.name == target.name);
+            let report = report.unwrap_or(&none);
+            let is_active = status.active_interceptors.contains(&target.name);
+            let ended = timestamp(report.completion_time.as_ref());
+            let state = match Some(index).cmp(&current) {
+                Ordering::Greater => TurnState::Waiting,
+                _ if ended.is_some() && !is_active => TurnState::Done,
+                Ordering::Equal if status.is_condition_true(CANCELED) => TurnState::Canceled,
+                Ordering::Equal if is_active || status.is_finished() => TurnState::Active,
+                _ => TurnState::PassedOver,
+            };
+            let since =
+                timestamp(report.activation_time.as_ref()).or_else(|| timestamp(report.start_time.as_ref()));
+            let heartbeat = timestamp(report.heartbeat_time.as_ref());
+            // The last one has no deadline: nobody comes after it.
+            let deadline = since
+                .max(heartbeat)
+                .filter(|_| is_active && target.name != IMPERATIVE_EVICTION && ended.is_none())
+                .and_then(|from| {
+                    from.checked_add(SignedDuration::from_secs(i64::from(window)))
+                        .ok()
+                });
+            Turn {
+                name: target.name.clone(),
+                state,
+                since,
+                ended,
+                heartbeat,
+                expected_finish: timestamp(report.expected_finish_time.as_ref()).filter(|_| is_active),
+                deadline: deadline.map(|own| request.spec.deadline().unwrap_or(own).min(own)),
+                message: report.message.clone(),
+            }
+        })
+        .collect()
+}

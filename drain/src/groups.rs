@@ -1,0 +1,33 @@
+//! Pods of a `PodGroup` (`spec.schedulingGroup`). The older `spec.workloadRef` has no disruption mode: its pods go one by one.
+
+use serde_json::Value;
+
+/// The versions of `scheduling.k8s.io` that have `podgroups`, in order of preference.
+pub const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
+
+/// Whether the pods of a `PodGroup` with this spec may only be disrupted together. An unknown mode counts as that.
+#[must_use]
+pub fn goes_together(spec: &Value) -> bool {
+    match spec.get("disruptionMode") {
+        None | Some(Value::Null) => false,
+        // v1alpha2 has a string, later versions a union.
+        Some(mode) => mode != "Pod" && mode.get("single").is_none(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_mode_is_read_in_every_version() {
+        for mode in [Value::Null, json!("Pod"), json!({"single": {}})] {
+            assert!(!goes_together(&json!({"disruptionMode": mode})), "{mode}");
+        }
+        for mode in [json!("PodGroup"), json!({"all": {}}), json!({"future": {}})] {
+            assert!(goes_together(&json!({"disruptionMode": mode})), "{mode}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What to do about blockers that concern Drydock itself. Every command gives the same hints.
+
+use drydock_client::nodemaintenance::{OWN_POD, OWN_POD_WAITING, RELEASED, RESTORED, RESTORED_ANNOTATION};
+
+/// The reason that the plugin reports while no controller acts.
+pub const CONTROLLER_DOWN: &str = "ControllerDown";
+/// The command that finds out why.
+pub const DOCTOR: &str = "kubectl drydock doctor";
+/// What an own pod that stays means for the work on its node.
+pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot it, but while it is down \
+    Drydock may be unavailable, and then no namespace can be deleted. Do not delete the node.";
+
+/// A sentence and a command for a blocker of a maintenance.
+#[must_use]
+pub fn hint(reason: &str, maintenance: &str) -> Option<(String, Option<String>)> {
+    let (text, command) = match reason {
+        OWN_POD => return Some((REBOOT.to_owned(), None)),
+        OWN_POD_WAITING => ("A pod of Drydock waits for another replica. If that lasts:".to_owned(), DOCTOR.to_owned()),
+        CONTROLLER_DOWN => (
+            "Without the controller nothing is cordoned, evicted or returned, and the status is stale. Find the cause:".to_owned(),
+            DOCTOR.to_owned(),
+        ),
+        RESTORED => (
+            format!(
+                "{maintenance} was restored from a backup and skips nodes that are back in service. Cancel it, or \
+                 confirm that it may take them again:"
+            ),
+            format!("kubectl annotate nodemaintenances.coordination.k8s.io {maintenance} {RESTORED_ANNOTATION}-"),
+        ),
+        RELEASED => (
+            format!("{maintenance} skips nodes that were released by force. End it before you drain them again:"),
+            format!("kubectl drydock complete {maintenance}"),
+        ),
+        _ => return None,
+    };
+    Some((text, Some(command)))
+}

@@ -1,0 +1,15 @@
+//! The rules of a drain as pure functions, so that the plugin predicts what the controller does.
+
+pub mod budgets;
+pub mod explain;
+pub mod groups;
+pub mod hints;
+pub mod interceptors;
+pub mod plan;
+pub mod pod_fields;
+pub mod pods;
+pub mod preflight;
+pub mod shell;
+pub mod surge;
+pub mod times;
+pub mod workloads;

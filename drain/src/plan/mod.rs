@@ -1,0 +1,246 @@
+//! What a maintenance, with its plan and its options, does with a pod. Start at [`Rules::treat`].
+
+mod entry;
+
+use drydock_client::nodemaintenance::{
+    DEFAULT_PLAN_PRIORITIES, DaemonSetPods, DrainPlanEntry, NodeMaintenanceSpec, PodPolicy, PodType,
+};
+use drydock_client::reason::Reason;
+use drydock_machinery::selector::Selector;
+use jiff::{SignedDuration, Timestamp};
+
+use crate::pods::Profile;
+
+pub use entry::{DRAIN_LABEL, Entry, PlanPosition, SKIP, TargetedFrom, entries};
+
+/// What a maintenance does with a pod. Numbers are indexes into [`Rules::entries`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Treatment {
+    /// It is requested to leave when this entry is reached.
+    Evict(usize),
+    /// It stays, and blocks the drain at this entry.
+    Block(usize, Protection),
+    /// It stays, and does not count against `Drained`.
+    Stay(Exemption),
+}
+
+/// Why a pod is not evicted without consent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    /// No controller would recreate it.
+    Unmanaged,
+    /// Its emptyDir data would be lost.
+    EmptyDir,
+}
+
+impl Protection {
+    /// The reason of its blocker.
+    #[must_use]
+    pub const fn reason(self) -> Reason {
+        match self {
+            Self::Unmanaged => Reason::UnmanagedPod,
+            Self::EmptyDir => Reason::EmptyDirPod,
+        }
+    }
+
+    /// The field of the spec that gives consent.
+    #[must_use]
+    pub const fn field(self) -> &'static str {
+        match self {
+            Self::Unmanaged => "unmanagedPods",
+            Self::EmptyDir => "emptyDirPods",
+        }
+    }
+}
+
+/// Why a drain leaves a pod alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exemption {
+    /// Its phase is Succeeded or Failed.
+    Finished,
+    /// It does not match `spec.podSelector`.
+    NotSelected,
+    /// It is a DaemonSet pod or a static pod, and `spec.daemonSetPods` is `Ignore`.
+    Ignored,
+    /// It is a DaemonSet pod that tolerates the drain taint.
+    Tolerant,
+    /// The plan leaves it out by [`DRAIN_LABEL`].
+    Skipped,
+    /// No entry matches it, which needs a plan without the default entries.
+    NoEntry,
+}
+
+/// The spec of a maintenance, compiled. A value of an option that this version does not know evicts nothing.
+#[derive(Debug, Clone)]
+pub struct Rules {
+    /// The entries that the drain walks, in order.
+    pub entries: Vec<Entry>,
+    /// The spec.
+    pub spec: NodeMaintenanceSpec,
+    /// `None` when the selector is invalid. It then matches no pod.
+    selector: Option<Selector>,
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Self::of_stored(NodeMaintenanceSpec::default())
+    }
+}
+
+impl Rules {
+    /// The rules of any spec: missing default entries are added, as the server would.
+    #[must_use]
+    pub fn of(spec: &NodeMaintenanceSpec) -> Self {
+        let mut spec = spec.clone();
+        for pod_type in PodType::KNOWN {
+            for pod_priority in DEFAULT_PLAN_PRIORITIES {
+                let entry = DrainPlanEntry {
+                    pod_type: PodType::from(*pod_type),
+                    pod_priority,
+                    pod_selector: None,
+                };
+                if !spec.drain_plan.contains(&entry) {
+                    spec.drain_plan.push(entry);
+                }
+            }
+        }
+        Self::of_stored(spec)
+    }
+
+    /// The rules of a spec whose plan the server has completed.
+    #[must_use]
+    pub fn of_stored(spec: NodeMaintenanceSpec) -> Self {
+        let mut rules = Self {
+            entries: entries(&spec.drain_plan),
+            selector: match &spec.pod_selector {
+                None => Some(Selector::everything()),
+                Some(selector) => Selector::try_from(selector).ok(),
+            },
+            spec,
+        };
+        if !rules.drains_daemon_sets() {
+            rules
+                .entries
+                .retain(|entry| entry.wire.pod_type == PodType::Default);
+        }
+        rules
+    }
+
+    /// Whether the drain has a DaemonSet step and a Static step.
+    #[must_use]
+    pub fn drains_daemon_sets(&self) -> bool {
+        matches!(self.spec.daemon_set_pods, None | Some(DaemonSetPods::Drain))
+    }
+
+    /// Whether `spec.podSelector` can leave pods out.
+    #[must_use]
+    pub fn is_selective(&self) -> bool {
+        !self.selector.as_ref().is_some_and(Selector::is_everything)
+    }
+
+    /// What the maintenance does with the pod.
+    #[must_use]
+    pub fn treat(&self, pod: &Profile<'_>) -> Treatment {
+        if let Some(exemption) = self.exemption(pod) {
+            return Treatment::Stay(exemption);
+        }
+        match (
+            self.entries.iter().position(|entry| is_match(entry, pod)),
+            self.protection(pod),
+        ) {
+            (Some(entry), None) => Treatment::Evict(entry),
+            (Some(entry), Some(protection)) => Treatment::Block(entry, protection),
+            (None, _) if self.skips(pod) => Treatment::Stay(Exemption::Skipped),
+            (None, _) => Treatment::Stay(Exemption::NoEntry),
+        }
+    }
+
+    /// Whether the pod counts against `Drained`. Static pods do only under the controller's `--static-pods=required`.
+    #[must_use]
+    pub fn has_to_leave(&self, pod: &Profile<'_>, now: Timestamp) -> bool {
+        self.takes(pod) && !pod.is(&PodType::Static) && self.waits_until(pod).is_none_or(|until| now < until)
+    }
+
+    /// Whether the pod is evicted or blocks.
+    #[must_use]
+    pub fn takes(&self, pod: &Profile<'_>) -> bool {
+        !matches!(self.treat(pod), Treatment::Stay(_))
+    }
+
+    /// When the drain stops waiting for a terminating pod.
+    #[must_use]
+    pub fn waits_until(&self, pod: &Profile<'_>) -> Option<Timestamp> {
+        after(
+            pod.deleted?,
+            self.spec.escalation.as_ref()?.ignore_terminating_after_seconds,
+        )
+    }
+
+    /// What exempts the pod whatever the entries are.
+    fn exemption(&self, pod: &Profile<'_>) -> Option<Exemption> {
+        let label = |key: &str| pod.labels.get(key).map(String::as_str);
+        if pod.is_terminal {
+            Some(Exemption::Finished)
+        } else if !self
+            .selector
+            .as_ref()
+            .is_some_and(|selector| selector.matches(label))
+        {
+            Some(Exemption::NotSelected)
+        } else if !self.drains_daemon_sets() && !pod.is(&PodType::Default) {
+            Some(Exemption::Ignored)
+        } else {
+            pod.is_tolerant_daemon_set_pod.then_some(Exemption::Tolerant)
+        }
+    }
+
+    fn skips(&self, pod: &Profile<'_>) -> bool {
+        self.entries
+            .iter()
+            .any(|entry| entry.spares(pod.pod_type, pod.priority, pod.labels))
+    }
+
+    fn protection(&self, pod: &Profile<'_>) -> Option<Protection> {
+        let blocks = |policy: &Option<PodPolicy>| !matches!(policy, None | Some(PodPolicy::Evict));
+        if pod.has_own_interceptor || pod.deleted.is_some() || pod.is(&PodType::Static) {
+            None
+        } else if !pod.has_controller && blocks(&self.spec.unmanaged_pods) {
+            Some(Protection::Unmanaged)
+        } else {
+            (pod.has_empty_dir && blocks(&self.spec.empty_dir_pods)).then_some(Protection::EmptyDir)
+        }
+    }
+}
+
+/// When an option in seconds that counts from `since` takes effect; `None` if it is not set.
+#[must_use]
+pub fn after(since: Timestamp, seconds: Option<i32>) -> Option<Timestamp> {
+    since.checked_add(SignedDuration::from_secs(seconds?.into())).ok()
+}
+
+/// From when the pod is a drain target of its node, with the targets that are recorded there and the plans that drain it;
+/// `None` if it is none. The record lacks the entries that are not reached and states those that are with raised
+/// priorities, so which pods are left alone is up to the plans.
+#[must_use]
+pub fn targeted_from<'a>(
+    pod: &Profile<'_>,
+    recorded: &[Entry],
+    plans: impl Iterator<Item = &'a Rules> + Clone,
+) -> Option<TargetedFrom> {
+    let plans = plans.filter(|rules| rules.exemption(pod).is_none());
+    plans.clone().next()?;
+    if recorded.iter().any(|entry| is_match(entry, pod)) && !plans.clone().any(|rules| rules.skips(pod)) {
+        return Some(TargetedFrom::Always);
+    }
+    plans
+        .filter_map(|rules| rules.entries.iter().find(|entry| is_match(entry, pod)))
+        .map(|entry| TargetedFrom::Level(entry.position.clone()))
+        .min()
+}
+
+fn is_match(entry: &Entry, pod: &Profile<'_>) -> bool {
+    entry.matches(pod.pod_type, pod.priority, pod.labels)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+use super::Exemption::{Finished, Ignored, NotSelected, Tolerant};
+use super::Protection::{EmptyDir, Unmanaged};
+use super::Treatment::{Block, Evict, Stay};
+use super::*;
+use crate::pods::{MIRROR_ANNOTATION, workload};
+
+fn rules(spec: Value) -> Rules {
+    Rules::of(&serde_json::from_value(spec).unwrap())
+}
+
+/// A pod under a controller of this kind; without one if the kind is empty.
+fn pod(kind: &str, mut pod: Value) -> Pod {
+    pod["metadata"]["ownerReferences"] =
+        json!([{"kind": kind, "name": "web-5d4f", "controller": !kind.is_empty()}]);
+    serde_json::from_value(pod).unwrap()
+}
+
+#[test]
+fn each_option_changes_the_treatment_of_its_pods_only() {
+    let options = [
+        json!({}),
+        json!({"daemonSetPods": "Ignore"}),
+        json!({"unmanagedPods": "Block", "emptyDirPods": "FromALaterVersion"}),
+    ]
+    .map(rules);
+    let scratch = json!({"spec": {"volumes": [{"name": "v", "emptyDir": {}}]}});
+    let tolerant = json!({"spec": {"tolerations": [{"operator": "Exists"}]}});
+    let mirror = json!({"metadata": {"annotations": {MIRROR_ANNOTATION: ""}}});
+    let terminating = json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}});
+    for (kind, more, expected) in [
+        ("Job", json!({"spec": {"priority": 2_000_000_000}}), [Evict(1); 3]),
+        ("Node", json!({}), [Evict(0); 3]),
+        ("", json!({}), [Evict(0), Evict(0), Block(0, Unmanaged)]),
+        ("", terminating, [Evict(0); 3]),
+        ("", json!({"status": {"phase": "Failed"}}), [Stay(Finished); 3]),
+        ("Job", scratch, [Evict(0), Evict(0), Block(0, EmptyDir)]),
+        ("DaemonSet", json!({}), [Evict(4), Stay(Ignored), Evict(4)]),
+        (
+            "DaemonSet",
+            tolerant,
+            [Stay(Tolerant), Stay(Ignored), Stay(Tolerant)],
+        ),
+        ("", mirror, [Evict(8), Stay(Ignored), Evict(8)]),
+    ] {
+        let pod = pod(kind, more);
+        let mut profile = Profile::of(&pod);
+        assert_eq!(
+            options.each_ref().map(|rules| rules.treat(&profile)),
+            expected,
+            "{pod:?}"
+        );
+        profile.has_own_interceptor = true;
+        assert_eq!(options[2].treat(&profile), expected[0], "{pod:?}");
+    }
+}
+
+#[test]
+fn a_pod_selector_filters_and_an_invalid_one_selects_nothing() {
+    let pod = pod("Job", json!({"metadata": {"labels": {"app": "web"}}}));
+    for (operator, expected) in [
+        ("In", Evict(0)),
+        ("NotIn", Stay(NotSelected)),
+        ("Like", Stay(NotSelected)),
+    ] {
+        let expression = json!({"key": "app", "operator": operator, "values": ["web"]});
+        let rules = rules(json!({"podSelector": {"matchExpressions": [expression]}}));
+        assert_eq!(rules.treat(&Profile::of(&pod)), expected);
+    }
+    assert!(!rules(json!({"podSelector": {}})).is_selective());
+}
+
+#[test]
+fn a_terminating_pod_counts_until_the_escalation() {
+    let pod = pod(
+        "Job",
+        json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:10Z"}}),
+    );
+    let rules = rules(json!({"escalation": {"ignoreTerminatingAfterSeconds": 5}}));
+    let counts = |second| rules.has_to_leave(&Profile::of(&pod), Timestamp::from_second(second).unwrap());
+    assert_eq!([counts(14), counts(15)], [true, false]);
+}
+
+#[test]
+fn the_workload_of_a_replica_set_is_its_deployment() {
+    for (kind, hash, expected) in [
+        ("ReplicaSet", "5d4f", Some(("Deployment", "web"))),
+        ("ReplicaSet", "other", Some(("ReplicaSet", "web-5d4f"))),
+        ("Deployment", "5d4f", Some(("Deployment", "web-5d4f"))),
+        ("Node", "5d4f", None),
+    ] {
+        let pod = pod(kind, json!({"metadata": {"labels": {"pod-template-hash": hash}}}));
+        assert_eq!(workload(&pod.metadata), expected);
+    }
+}

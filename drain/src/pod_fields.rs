@@ -1,0 +1,163 @@
+//! Reads fields of pods, for reports to people.
+
+use k8s_openapi::api::core::v1::{Pod, PodCondition};
+
+use crate::pods::{self, ComesBack};
+
+/// Annotations by which other programs are told to leave a pod alone, with the value that says so.
+const HABITS: [(&str, &str); 3] = [
+    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+    ("karpenter.sh/do-not-disrupt", "true"),
+    ("karpenter.sh/do-not-evict", "true"),
+];
+
+/// The name of a pod.
+#[must_use]
+pub fn name(pod: &Pod) -> &str {
+    pod.metadata.name.as_deref().unwrap_or_default()
+}
+
+/// The namespace of a pod.
+#[must_use]
+pub fn namespace(pod: &Pod) -> &str {
+    pod.metadata.namespace.as_deref().unwrap_or_default()
+}
+
+/// The UID of a pod.
+#[must_use]
+pub fn uid(pod: &Pod) -> &str {
+    pod.metadata.uid.as_deref().unwrap_or_default()
+}
+
+/// `NAMESPACE/NAME`.
+#[must_use]
+pub fn full_name(pod: &Pod) -> String {
+    format!("{}/{}", namespace(pod), name(pod))
+}
+
+/// The node that a pod runs on; empty before it is scheduled.
+#[must_use]
+pub fn node(pod: &Pod) -> &str {
+    pod.spec
+        .as_ref()
+        .and_then(|spec| spec.node_name.as_deref())
+        .unwrap_or_default()
+}
+
+/// The phase of a pod.
+#[must_use]
+pub fn phase(pod: &Pod) -> &str {
+    pod.status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref())
+        .unwrap_or("Unknown")
+}
+
+/// The value of an annotation.
+#[must_use]
+pub fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// The value of a label.
+#[must_use]
+pub fn label<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
+    pod.metadata.labels.as_ref()?.get(key).map(String::as_str)
+}
+
+pub(crate) fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
+    pod.status
+        .as_ref()?
+        .conditions
+        .iter()
+        .flatten()
+        .find(|one| one.type_ == type_)
+}
+
+/// Whether it is ready and not terminating.
+#[must_use]
+pub fn is_ready(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_none()
+        && condition(pod, "Ready").is_some_and(|one| one.status == "True")
+}
+
+/// Whether it has ended: phase Succeeded or Failed.
+#[must_use]
+pub fn is_terminal(pod: &Pod) -> bool {
+    pods::is_terminal(Some(phase(pod)))
+}
+
+/// The scheduler's message, if it found no node for the pod.
+pub(crate) fn unschedulable(pod: &Pod) -> Option<&str> {
+    let condition = condition(pod, "PodScheduled").filter(|one| one.status == "False")?;
+    Some(condition.message.as_deref().unwrap_or_default())
+}
+
+/// Its workload as `kubectl` names it: `deployment/web`. Whoever creates a pod chooses this text.
+#[must_use]
+pub fn workload(pod: &Pod) -> Option<String> {
+    pods::workload(&pod.metadata).map(|(kind, name)| format!("{}/{name}", kind.to_lowercase()))
+}
+
+/// Why its replacement can land on a cordoned node.
+pub(crate) fn comes_back(pod: &Pod) -> Option<ComesBack> {
+    // A binding by the scheduler leaves the field without a manager.
+    let names_node = pod.metadata.managed_fields.iter().flatten().any(|entry| {
+        entry.manager.as_deref() == Some("kube-controller-manager")
+            && entry
+                .fields_v1
+                .iter()
+                .any(|fields| fields.0.pointer("/f:spec/f:nodeName").is_some())
+    });
+    let tolerations = pod.spec.as_ref()?.tolerations.as_deref().unwrap_or_default();
+    pods::comes_back(&pod.metadata, tolerations, names_node)
+}
+
+/// The annotations that tell other programs to leave the pod alone, as `KEY=VALUE`. Drydock shows them, and does not act
+/// on them.
+#[must_use]
+pub fn habits(pod: &Pod) -> Vec<String> {
+    HABITS
+        .iter()
+        .filter(|(key, value)| annotation(pod, key) == Some(value))
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(overlay: &Value) -> Pod {
+        serde_json::from_value(overlay.clone()).unwrap()
+    }
+
+    fn owned(kind: &str, name: &str) -> Value {
+        json!([{"apiVersion": "v1", "kind": kind, "name": name, "uid": "1", "controller": true}])
+    }
+
+    #[test]
+    fn workload_of_a_replica_set_is_its_deployment() {
+        let labels = json!({"pod-template-hash": "5d4f"});
+        for (kind, name, labels, expected) in [
+            ("ReplicaSet", "web-5d4f", &labels, Some("deployment/web")),
+            ("ReplicaSet", "web", &labels, Some("replicaset/web")),
+            ("ReplicaSet", "web-5d4f", &json!({}), Some("replicaset/web-5d4f")),
+            ("StatefulSet", "db", &json!({}), Some("statefulset/db")),
+            ("Node", "node-a", &json!({}), None),
+        ] {
+            let pod = pod(&json!({"metadata": {"labels": labels, "ownerReferences": owned(kind, name)}}));
+            assert_eq!(workload(&pod).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn habits_are_shown_only_with_the_value_that_protects() {
+        let key = HABITS[0].0;
+        let with = |value: &str| pod(&json!({"metadata": {"annotations": {key: value}}}));
+        assert_eq!(habits(&with("false")), [format!("{key}=false")]);
+        assert!(habits(&with("true")).is_empty());
+    }
+}

@@ -1,0 +1,218 @@
+//! The classes of pods that a drain treats differently.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use drydock_client::evictionrequest::{
+    DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, IMPERATIVE_EVICTION,
+    REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
+};
+use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT, PodType};
+use drydock_machinery::placement::matches_taint;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+
+/// The annotation of a mirror pod, which represents a static pod in the API.
+pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+/// The taint of nodes with `spec.unschedulable`.
+const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
+
+static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
+
+/// What the [rules](crate::plan::Rules) of a maintenance read of a pod.
+#[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct Profile<'a> {
+    /// The rank of its type.
+    pub pod_type: usize,
+    /// Its priority.
+    pub priority: i32,
+    /// Its labels.
+    pub labels: &'a BTreeMap<String, String>,
+    /// Its `deletionTimestamp`.
+    pub deleted: Option<Timestamp>,
+    /// Whether its phase is Succeeded or Failed.
+    pub is_terminal: bool,
+    /// See [`is_tolerant_daemon_set_pod`].
+    pub is_tolerant_daemon_set_pod: bool,
+    /// Whether a controller owns it.
+    pub has_controller: bool,
+    /// Whether it has an emptyDir volume.
+    pub has_empty_dir: bool,
+    /// Whether one of its interceptors is [its own](is_own_interceptor).
+    pub has_own_interceptor: bool,
+}
+
+impl<'a> Profile<'a> {
+    /// The profile of a pod. The caller sets `has_own_interceptor`, which depends on other objects.
+    #[must_use]
+    pub fn of(pod: &'a Pod) -> Self {
+        let (metadata, spec) = (&pod.metadata, pod.spec.as_ref());
+        let tolerations = spec
+            .and_then(|spec| spec.tolerations.as_deref())
+            .unwrap_or_default();
+        let volumes = spec.and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
+        Self {
+            pod_type: pod_type(metadata).rank().unwrap_or_default(),
+            priority: spec.and_then(|spec| spec.priority).unwrap_or_default(),
+            labels: metadata.labels.as_ref().unwrap_or(&NO_LABELS),
+            deleted: metadata.deletion_timestamp.as_ref().map(|time| time.0),
+            is_terminal: is_terminal(pod.status.as_ref().and_then(|status| status.phase.as_deref())),
+            is_tolerant_daemon_set_pod: is_tolerant_daemon_set_pod(metadata, tolerations),
+            has_controller: controller(metadata).is_some(),
+            has_empty_dir: volumes.iter().any(|volume| volume.empty_dir.is_some()),
+            has_own_interceptor: false,
+        }
+    }
+
+    /// Whether the pod has this type.
+    #[must_use]
+    pub fn is(&self, pod_type: &PodType) -> bool {
+        pod_type.rank() == Some(self.pod_type)
+    }
+}
+
+/// Whether an interceptor comes with the application. The built-in ones save no data.
+#[must_use]
+pub fn is_own_interceptor(name: &str) -> bool {
+    ![
+        IMPERATIVE_EVICTION,
+        DAEMON_SET_INTERCEPTOR,
+        DEPLOYMENT_INTERCEPTOR,
+        STATEFUL_SET_INTERCEPTOR,
+        REPLICA_SET_INTERCEPTOR,
+        HPA_INTERCEPTOR,
+    ]
+    .contains(&name)
+}
+
+/// Whether all containers ended without a restart: phase Succeeded or Failed.
+#[must_use]
+pub fn is_terminal(phase: Option<&str>) -> bool {
+    matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+/// The reference to the owner that controls a pod.
+#[must_use]
+pub fn controller(pod: &ObjectMeta) -> Option<&OwnerReference> {
+    let mut owners = pod.owner_references.iter().flatten();
+    owners.find(|owner| owner.controller == Some(true))
+}
+
+/// Kind and name of what a person would edit. A `ReplicaSet` with the hash of a Deployment in its name stands for the
+/// Deployment.
+#[must_use]
+pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
+    let owner = controller(pod).filter(|owner| owner.kind != "Node")?;
+    let hash = pod
+        .labels
+        .as_ref()
+        .and_then(|labels| labels.get("pod-template-hash"));
+    let deployment = hash
+        .filter(|_| owner.kind == "ReplicaSet")
+        .and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-'));
+    Some(
+        deployment.map_or((owner.kind.as_str(), owner.name.as_str()), |name| {
+            ("Deployment", name)
+        }),
+    )
+}
+
+/// Whether it is a mirror pod. Only the node's kubelet can end the static pod behind it.
+///
+/// Its owner does not matter: whoever creates a pod chooses its owners. The annotation can be set only together with a node
+/// and never changed, and a kubelet deletes mirror pods that mirror nothing.
+#[must_use]
+pub fn is_static(pod: &ObjectMeta) -> bool {
+    pod.annotations
+        .iter()
+        .any(|all| all.contains_key(MIRROR_ANNOTATION))
+}
+
+/// Whether a DaemonSet controls it.
+#[must_use]
+pub fn is_daemon_set_pod(pod: &ObjectMeta) -> bool {
+    controller(pod).is_some_and(|owner| owner.kind == "DaemonSet")
+}
+
+/// Its type in a drain plan.
+#[must_use]
+pub fn pod_type(pod: &ObjectMeta) -> PodType {
+    if is_static(pod) {
+        PodType::Static
+    } else if is_daemon_set_pod(pod) {
+        PodType::DaemonSet
+    } else {
+        PodType::Default
+    }
+}
+
+/// Whether a DaemonSet controls it and creates it again although the node has the drain taint. Such pods are left
+/// alone by maintenances.
+#[must_use]
+pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) -> bool {
+    pod_type(pod) == PodType::DaemonSet && tolerations.iter().any(tolerates_drain_taint)
+}
+
+/// Why a cordon does not keep the pods of a controller away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ComesBack {
+    /// No scheduler places them.
+    NamesNode,
+    /// They have a toleration without a key.
+    ToleratesEverything,
+    /// They tolerate the cordon's taint by its key.
+    ToleratesCordon,
+}
+
+impl fmt::Display for ComesBack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NamesNode => f.write_str("its pods set spec.nodeName"),
+            Self::ToleratesEverything => {
+                f.write_str("its pods have the toleration {operator: Exists} without a key")
+            }
+            Self::ToleratesCordon => write!(f, "its pods have a toleration of {UNSCHEDULABLE_TAINT}"),
+        }
+    }
+}
+
+/// Why its controller may create it again on its node, although that is unschedulable. `names_node` tells whether its
+/// creator set `spec.nodeName`. Pods of DaemonSets are kept away by the drain taint.
+#[must_use]
+pub fn comes_back(pod: &ObjectMeta, tolerations: &[Toleration], names_node: bool) -> Option<ComesBack> {
+    if controller(pod).is_none() || pod_type(pod) != PodType::Default {
+        return None;
+    }
+    if names_node {
+        return Some(ComesBack::NamesNode);
+    }
+    let toleration = tolerations.iter().find(|one| tolerates_cordon(one))?;
+    Some(match toleration.key.as_deref() {
+        None | Some("") => ComesBack::ToleratesEverything,
+        Some(_) => ComesBack::ToleratesCordon,
+    })
+}
+
+/// Whether the toleration tolerates the drain taint.
+#[must_use]
+pub fn tolerates_drain_taint(toleration: &Toleration) -> bool {
+    tolerates(toleration, DRAIN_TAINT, DRAIN_TAINT_EFFECT)
+}
+
+/// Whether the toleration tolerates the taint of unschedulable nodes.
+#[must_use]
+pub fn tolerates_cordon(toleration: &Toleration) -> bool {
+    tolerates(toleration, UNSCHEDULABLE_TAINT, "NoSchedule")
+}
+
+/// Whether the toleration tolerates a taint without a value, by the rules of the scheduler.
+fn tolerates(toleration: &Toleration, key: &str, effect: &str) -> bool {
+    let taint = Taint {
+        key: key.to_owned(),
+        effect: effect.to_owned(),
+        ..Taint::default()
+    };
+    matches_taint(toleration, &taint)
+}

@@ -1,0 +1,93 @@
+//! Whether the program of an interceptor seems to run.
+
+use drydock_client::evictionrequest::EvictionRequest;
+use jiff::Timestamp;
+
+use crate::pods::is_own_interceptor;
+use crate::times::timestamp;
+
+/// Whether an interceptor has been heard of. Nothing else tells whether its program runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Heard {
+    /// It has reported, last at this time.
+    Last(Timestamp),
+    /// It had a turn and reported nothing: since when, in how many requests.
+    Silent(Timestamp, usize),
+    /// No request has been its turn.
+    NeverAsked,
+    /// The controller or the eviction API: part of Drydock.
+    BuiltIn,
+}
+
+/// How long an interceptor may be silent after its activation before it counts as silent.
+const SILENT_AFTER_SECONDS: i64 = 120;
+
+/// What the requests of the cluster say about an interceptor.
+#[must_use]
+pub fn heard(name: &str, requests: &[EvictionRequest], now: Timestamp) -> Heard {
+    if !is_own_interceptor(name) {
+        return Heard::BuiltIn;
+    }
+    let reports = requests
+        .iter()
+        .filter_map(|request| request.status.as_ref())
+        .flat_map(|status| &status.interceptors)
+        .filter(|report| report.name == name);
+    let mut last: Option<Timestamp> = None;
+    let mut silent: Option<(Timestamp, usize)> = None;
+    for report in reports {
+        let times = [&report.start_time, &report.heartbeat_time];
+        let reported = times
+            .into_iter()
+            .filter_map(|time| timestamp(time.as_ref()))
+            .max();
+        last = last.max(reported);
+        if reported.is_none()
+            && let Some(activated) = timestamp(report.activation_time.as_ref())
+            && now.duration_since(activated).as_secs() > SILENT_AFTER_SECONDS
+        {
+            let (since, count) = silent.unwrap_or((activated, 0));
+            silent = Some((since.min(activated), count + 1));
+        }
+    }
+    match (last, silent) {
+        (Some(last), _) => Heard::Last(last),
+        (None, Some((since, count))) => Heard::Silent(since, count),
+        (None, None) => Heard::NeverAsked,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn interceptor_is_silent_only_when_it_never_answered() {
+        let now: Timestamp = "2026-01-01T01:00:00Z".parse().unwrap();
+        let request = |report: Value| -> EvictionRequest {
+            serde_json::from_value(json!({"status": {"interceptors": [report]}})).unwrap()
+        };
+        let silent = request(json!({"name": "a.example.com", "activationTime": "2026-01-01T00:10:00Z"}));
+        let recent = request(json!({"name": "a.example.com", "activationTime": "2026-01-01T00:59:00Z"}));
+        let answered = request(json!({
+            "name": "a.example.com", "activationTime": "2026-01-01T00:10:00Z",
+            "startTime": "2026-01-01T00:11:00Z", "heartbeatTime": "2026-01-01T00:12:00Z",
+        }));
+        let heard = |requests: &[EvictionRequest]| super::heard("a.example.com", requests, now);
+        let at = |text: &str| text.parse::<Timestamp>().unwrap();
+        assert_eq!(heard(&[]), Heard::NeverAsked);
+        assert_eq!(heard(std::slice::from_ref(&recent)), Heard::NeverAsked);
+        assert_eq!(
+            heard(&[silent.clone(), recent]),
+            Heard::Silent(at("2026-01-01T00:10:00Z"), 1)
+        );
+        assert_eq!(
+            heard(&[silent, answered]),
+            Heard::Last(at("2026-01-01T00:12:00Z"))
+        );
+        assert_eq!(super::heard(IMPERATIVE_EVICTION, &[], now), Heard::BuiltIn);
+    }
+}

@@ -1,0 +1,119 @@
+//! Whether each workload keeps serving: surged, protected by a PDB, or down.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+
+use super::facts::Facts;
+use super::report::Severity::{Notes, Warns};
+use super::report::{Finding, Report};
+use crate::{budgets, pod_fields, pods};
+
+/// What a workload interceptor does for a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Handover {
+    /// It waits for a replacement.
+    Surged,
+    /// It lets a few pods go at a time.
+    Paced,
+    /// It waits for a replacement in vain, for this reason.
+    TimesOut(String),
+    /// Nothing, for this reason.
+    None(String),
+}
+
+/// A pod that the drain wants to evict.
+pub(super) struct Move<'a> {
+    pub(super) pod: &'a Pod,
+    pub(super) handover: Handover,
+    /// The PDB that limits its eviction.
+    pub(super) budget: Option<&'a PodDisruptionBudget>,
+}
+
+/// The workload that the pod serves for.
+fn service(pod: &Pod) -> Option<(&str, String)> {
+    let (kind, _) = pods::workload(&pod.metadata)?;
+    let serves = pod_fields::is_ready(pod) && !["DaemonSet", "Job"].contains(&kind);
+    serves.then_some((pod_fields::namespace(pod), pod_fields::workload(pod)?))
+}
+
+pub(super) fn report(facts: &Facts, moves: &[Move<'_>], report: &mut Report) {
+    let mut workloads: BTreeMap<_, (usize, Vec<&Move<'_>>)> = BTreeMap::new();
+    for one in moves {
+        if let Some(key) = service(one.pod) {
+            workloads.entry(key).or_default().1.push(one);
+        }
+    }
+    for key in facts.all_pods.iter().filter_map(service) {
+        workloads.entry(key).and_modify(|(ready, _)| *ready += 1);
+    }
+    for ((_, name), (ready, moves)) in workloads {
+        let finding = judge(facts, &name, ready.max(moves.len()), &moves);
+        for one in moves {
+            report.add(one.pod, finding.clone());
+        }
+    }
+}
+
+fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Finding {
+    let exposed: Vec<_> = moves
+        .iter()
+        .filter(|one| one.handover != Handover::Surged)
+        .collect();
+    let Some(last) = exposed.last() else {
+        return Notes.finding(
+            "Surged",
+            format!("{name} is surged: each pod is evicted once its replacement is available."),
+        );
+    };
+    let why = match &last.handover {
+        Handover::TimesOut(why) | Handover::None(why) => format!(" It is not surged: {why}."),
+        Handover::Surged | Handover::Paced => String::new(),
+    };
+    // A PDB that covers other workloads too may allow all of this one to go.
+    let keeps_one = |budget: &&PodDisruptionBudget| {
+        let allowed = budget
+            .status
+            .as_ref()
+            .and_then(|status| status.disruptions_allowed);
+        usize::try_from(allowed.unwrap_or_default()).unwrap_or_default() < ready
+    };
+    if ready == 1 {
+        let scale = facts
+            .workloads
+            .of(last.pod)
+            .and_then(|workload| workload.scale(2));
+        Warns
+            .finding(
+                "SingleReplica",
+                format!("{name} will be down when its only ready replica is evicted.{why}"),
+            )
+            .with_command(scale)
+    } else if let Some(budget) = last.budget.filter(keeps_one) {
+        Notes.finding(
+            "Protected",
+            format!("{name} is protected by the PDB {}.{why}", budgets::name(budget)),
+        )
+    } else if last.handover == Handover::Paced {
+        Notes.finding(
+            "Paced",
+            format!("The pods of {name} are evicted maxUnavailable at a time."),
+        )
+    } else if exposed.len() == ready {
+        Warns.finding(
+            "AllReplicas",
+            format!(
+                "{name} will be down: all {ready} ready replicas are evicted, and no PDB keeps one.{why}"
+            ),
+        )
+    } else {
+        Notes.finding(
+            "FewerReplicas",
+            format!(
+                "{name} keeps {} of {ready} ready replicas.{why}",
+                ready - exposed.len()
+            ),
+        )
+    }
+}

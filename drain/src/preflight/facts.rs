@@ -1,0 +1,139 @@
+//! The objects that a prediction rests on.
+
+use std::collections::BTreeMap;
+
+use drydock_client::evictioninterceptor::EvictionInterceptor;
+use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, STATEFUL_SET_INTERCEPTOR};
+use drydock_client::nodemaintenance::{Escalation, NodeMaintenance, NodeMaintenanceSpec};
+use drydock_machinery::interceptors::Declarations;
+use drydock_machinery::names::AllowedNames;
+use drydock_machinery::placement::Volumes;
+use k8s_openapi::api::core::v1::{
+    Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota,
+};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde_json::Value;
+
+use crate::interceptors::{self, Declared, RuleSource};
+use crate::pod_fields;
+use crate::surge::{self, Consent, Mode, Skip};
+use crate::workloads::Workloads;
+
+/// A pod with all its fields, also those that typed clients do not know.
+#[derive(Debug, Clone)]
+pub struct FoundPod {
+    /// The pod.
+    pub pod: Pod,
+    /// The same as JSON.
+    pub object: Value,
+}
+
+/// What the checks look at.
+#[derive(Debug, Default)]
+pub struct Facts {
+    /// The plan and the options of the drain.
+    pub spec: NodeMaintenanceSpec,
+    /// The names of the nodes to drain.
+    pub nodes: Vec<String>,
+    /// Every pod on these nodes.
+    pub pods: Vec<FoundPod>,
+    /// Every pod of the cluster, or at least of the namespaces of those pods.
+    pub all_pods: Vec<Pod>,
+    /// All nodes; empty if they cannot be listed.
+    pub all_nodes: Vec<Node>,
+    /// The budgets of these namespaces.
+    pub budgets: Vec<PodDisruptionBudget>,
+    /// The claims of these namespaces.
+    pub claims: Vec<PersistentVolumeClaim>,
+    /// The quotas of these namespaces.
+    pub quotas: Vec<ResourceQuota>,
+    /// The workloads of these namespaces.
+    pub workloads: Workloads,
+    /// All volumes.
+    pub volumes: Vec<PersistentVolume>,
+    /// The namespaces, by name.
+    pub namespaces: BTreeMap<String, Namespace>,
+    /// All rules that register interceptors.
+    pub rules: Vec<EvictionInterceptor>,
+    /// All eviction requests.
+    pub requests: Vec<EvictionRequest>,
+    /// All maintenances.
+    pub maintenances: Vec<NodeMaintenance>,
+    /// The unfinished pods that Drydock needs, on any node.
+    pub own: Vec<Pod>,
+    /// The controller's `--surge`.
+    pub surge: Mode,
+    /// Why no controller acts.
+    pub controller_down: Option<String>,
+}
+
+impl Facts {
+    /// The interceptors that the pod's request will have.
+    #[must_use]
+    pub fn interceptors(&self, found: &FoundPod) -> Declared {
+        let is_paced = self.workloads.of(&found.pod).is_some_and(|workload| {
+            self.surge != Mode::Off
+                && workload.deployment.is_none()
+                && surge::opt_in(&workload.metadata) == Ok(Some(true))
+        });
+        let name = match self.consent(found) {
+            Some(Ok(_)) => Some(DEPLOYMENT_INTERCEPTOR),
+            _ => is_paced.then_some(STATEFUL_SET_INTERCEPTOR),
+        };
+        let built_in = name.map(|name| RuleSource {
+            name,
+            priority: 10_000,
+            is_controller: true,
+        });
+        interceptors::of_pod(
+            &found.object,
+            &self.rules,
+            self.namespace(&found.pod),
+            built_in.as_slice(),
+            &AllowedNames::default(),
+        )
+    }
+
+    /// Whether the pod's Deployment takes part in surge; `None` if none is known.
+    pub(super) fn consent(&self, found: &FoundPod) -> Option<Result<Consent, Skip>> {
+        let workload = self
+            .workloads
+            .of(&found.pod)
+            .filter(|one| one.deployment.is_some())?;
+        let is_named = Declarations::of_pod(&found.object).names(DEPLOYMENT_INTERCEPTOR);
+        let namespace = self.namespace(&found.pod).map(|one| &one.metadata);
+        Some(surge::select(
+            self.surge,
+            is_named,
+            false,
+            &workload.metadata,
+            namespace,
+        ))
+    }
+
+    pub(super) fn namespace(&self, pod: &Pod) -> Option<&Namespace> {
+        self.namespaces.get(pod_fields::namespace(pod))
+    }
+
+    pub(super) fn escalation(&self) -> Escalation {
+        self.spec.escalation.clone().unwrap_or_default()
+    }
+
+    pub(super) fn is_own(&self, pod: &Pod) -> bool {
+        self.own.iter().any(|own| {
+            own.metadata.namespace == pod.metadata.namespace && own.metadata.name == pod.metadata.name
+        })
+    }
+
+    pub(super) fn bound_volumes(&self) -> Volumes {
+        let by_name: BTreeMap<_, _> = self.volumes.iter().map(|one| (&one.metadata.name, one)).collect();
+        let bound = self.claims.iter().filter_map(|claim| {
+            let volume = *by_name.get(&claim.spec.as_ref()?.volume_name)?;
+            Some((
+                (claim.metadata.namespace.clone()?, claim.metadata.name.clone()?),
+                volume.clone(),
+            ))
+        });
+        bound.collect()
+    }
+}

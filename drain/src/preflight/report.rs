@@ -1,0 +1,85 @@
+//! Findings, and how equal ones of several pods become one.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Pod;
+use serde::Serialize;
+
+use crate::pod_fields;
+
+/// How much a finding matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum Severity {
+    /// A drain does not end until somebody does something.
+    Blocks,
+    /// A drain ends, and something suffers or takes long.
+    Warns,
+    /// Good to know.
+    Notes,
+}
+
+/// Something that a drain will meet.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Finding {
+    /// How much it matters.
+    pub severity: Severity,
+    /// One word for the check, such as `BudgetNever`.
+    pub check: &'static str,
+    /// The node that it is about.
+    pub node: String,
+    /// The pods that it is about, as `NAMESPACE/NAME`.
+    pub pods: Vec<String>,
+    /// A sentence.
+    pub message: String,
+    /// A command that shows more or helps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+}
+
+impl Severity {
+    pub(super) fn finding(self, check: &'static str, message: impl Into<String>) -> Finding {
+        Finding {
+            severity: self,
+            check,
+            node: String::new(),
+            pods: Vec::new(),
+            message: message.into(),
+            command: None,
+        }
+    }
+}
+
+impl Finding {
+    pub(super) fn with_command(mut self, command: impl Into<Option<String>>) -> Self {
+        self.command = command.into();
+        self
+    }
+}
+
+/// The pods of each finding.
+#[derive(Debug, Default)]
+pub(super) struct Report(BTreeMap<Finding, Vec<String>>);
+
+impl Report {
+    pub(super) fn on_node(&mut self, node: &str, mut finding: Finding) -> &mut Vec<String> {
+        node.clone_into(&mut finding.node);
+        self.0.entry(finding).or_default()
+    }
+
+    pub(super) fn add(&mut self, pod: &Pod, finding: Finding) {
+        self.on_node(pod_fields::node(pod), finding)
+            .push(pod_fields::full_name(pod));
+    }
+
+    /// By node, those that block first.
+    pub(super) fn into_findings(self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self
+            .0
+            .into_iter()
+            .map(|(finding, pods)| Finding { pods, ..finding })
+            .collect();
+        findings.sort_by(|a, b| a.node.cmp(&b.node));
+        findings
+    }
+}

@@ -1,0 +1,153 @@
+//! What happens to a pod's request before its eviction: interceptors, and what blocks an existing request.
+
+use std::collections::BTreeMap;
+
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_client::reason::Reason;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::activity::{Heard, heard};
+use super::facts::Facts;
+use super::report::Finding;
+use super::report::Severity::{Blocks, Notes, Warns};
+use crate::interceptors::Declared;
+use crate::pod_fields;
+use crate::times::ago;
+
+const RULES: &str = "kubectl get evictioninterceptors";
+
+pub(super) struct Requests<'a> {
+    facts: &'a Facts,
+    /// The unfinished ones, by the UID of their pod.
+    open: BTreeMap<&'a str, &'a EvictionRequest>,
+    /// By the name of the interceptor.
+    activity: BTreeMap<String, Option<Finding>>,
+    now: Timestamp,
+}
+
+impl<'a> Requests<'a> {
+    pub(super) fn new(facts: &'a Facts, now: Timestamp) -> Self {
+        let open = facts.requests.iter().filter(|one| !one.is_finished());
+        let open = open
+            .filter_map(|one| Some((one.metadata.name.as_deref()?, one)))
+            .collect();
+        Self {
+            facts,
+            open,
+            activity: BTreeMap::new(),
+            now,
+        }
+    }
+
+    pub(super) fn check(&mut self, pod: &Pod, declared: &Declared) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(self.blocked(pod));
+        for fault in &declared.warnings {
+            findings.push(Warns.finding(
+                "InterceptorSkipped",
+                format!("A declaration of an interceptor is faulty: {fault}"),
+            ));
+        }
+        let waits = self.facts.escalation().skip_interceptors_after_seconds != Some(0);
+        for fault in declared.unreadable.iter().filter(|_| waits) {
+            let message = format!(
+                "The eviction waits for a correction, for one heartbeat deadline (20 minutes by default) at most: {fault}"
+            );
+            findings.push(Warns.finding(Reason::InterceptorAnnotation.as_str(), message));
+        }
+        if let Some(excess) = &declared.excess {
+            findings.push(Blocks.finding(
+                "TooManyInterceptors",
+                format!("The pod's request will be canceled, since {excess}."),
+            ));
+        }
+        if let Some(why) = &declared.unknown_rule {
+            let is_skipped = self.facts.escalation().skip_interceptors_after_seconds.is_some();
+            let severity = if is_skipped { Warns } else { Blocks };
+            findings.push(
+                severity
+                    .finding(Reason::InterceptorRule.as_str(), why)
+                    .with_command(RULES.to_owned()),
+            );
+        }
+        for interceptor in declared.interceptors.iter().filter(|_| waits) {
+            let known = self.activity.entry(interceptor.name.clone());
+            findings.extend(
+                known
+                    .or_insert_with_key(|name| activity(name, self.facts, self.now))
+                    .clone(),
+            );
+        }
+        findings
+    }
+
+    /// What only an attempt shows.
+    fn blocked(&self, pod: &Pod) -> Option<Finding> {
+        use Reason as R;
+        let status = self.open.get(pod_fields::uid(pod))?.status.as_ref()?;
+        let condition = status
+            .conditions
+            .iter()
+            .find(|one| one.type_ == BLOCKED && one.status == "True")?;
+        let reason = Reason::parse(&condition.reason)?;
+        let severity = match reason {
+            R::Webhook if self.facts.escalation().ignore_budgets_after_seconds.is_some() => Warns,
+            R::Webhook | R::ClockSkew | R::Restored | R::NotDeleting => Blocks,
+            R::Throttled | R::EvictionFailed | R::ReplacementUnschedulable | R::ReplacementNotReady => Warns,
+            // These follow from the objects and the options, or are no reasons of a request.
+            R::Budget
+            | R::MultipleBudgets
+            | R::BudgetNotObserved
+            | R::BudgetNotComputable
+            | R::NamespaceTerminating
+            | R::Finalizers
+            | R::NodeUnreachable
+            | R::StuckTerminating
+            | R::InterceptorSilent
+            | R::InterceptorRule
+            | R::InterceptorAnnotation
+            | R::StaticPod
+            | R::DaemonSetPod
+            | R::RequestRefused
+            | R::RequestObstructed
+            | R::ComesBack
+            | R::NoNodeSelected
+            | R::OwnPod
+            | R::OwnPodWaiting
+            | R::Released
+            | R::VolumeAttached
+            | R::UnmanagedPod
+            | R::EmptyDirPod
+            | R::PodGroup
+            | R::CancellationForbidden => return None,
+        };
+        let finding = severity.finding(
+            reason.as_str(),
+            format!("The pod's request is blocked already: {}", condition.message),
+        );
+        Some(finding.with_command(format!(
+            "kubectl drydock explain pod/{} -n {}",
+            pod_fields::name(pod),
+            pod_fields::namespace(pod)
+        )))
+    }
+}
+
+fn activity(name: &str, facts: &Facts, now: Timestamp) -> Option<Finding> {
+    let finding = match heard(name, &facts.requests, now) {
+        Heard::BuiltIn | Heard::Last(_) => return None,
+        Heard::Silent(since, requests) => Warns.finding(
+            Reason::InterceptorSilent.as_str(),
+            format!(
+                "{name} does not seem to run: since {} ago it had {requests} turns and never reported. Each turn \
+                 lasts until its deadline.",
+                ago(Some(since), now)
+            ),
+        ),
+        Heard::NeverAsked => Notes.finding(
+            "InterceptorUnknown",
+            format!("{name} comes first, and has never been heard of: make sure that its program runs."),
+        ),
+    };
+    Some(finding.with_command(RULES.to_owned()))
+}

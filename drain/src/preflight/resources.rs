@@ -1,0 +1,100 @@
+//! What a pod takes of a node or a quota.
+
+use std::collections::BTreeMap;
+
+use drydock_machinery::policy_expression::Quantity as Amount;
+use k8s_openapi::api::core::v1::{Pod, ResourceQuota, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+/// Billionths of each resource.
+pub(super) type Amounts = BTreeMap<String, i128>;
+type Quantities = BTreeMap<String, Quantity>;
+
+/// One whole unit.
+pub(super) const ONE: i128 = 1_000_000_000;
+/// How the names of host ports begin. Each is a resource of which a node has one.
+pub(super) const HOST_PORT: &str = "host port ";
+
+pub(super) fn amounts(quantities: Option<&Quantities>) -> Amounts {
+    let all = quantities.into_iter().flatten();
+    all.filter_map(|(name, quantity)| Some((name.clone(), Amount::parse(&quantity.0).ok()?.nanos())))
+        .collect()
+}
+
+fn merge(into: &mut Amounts, other: Amounts, by: fn(i128, i128) -> i128) {
+    for (name, amount) in other {
+        let known = into.entry(name).or_default();
+        *known = by(*known, amount);
+    }
+}
+
+/// As the scheduler counts: sidecars run with the containers, other init containers before them.
+fn total(pod: &Pod, part: fn(&ResourceRequirements) -> Option<&Quantities>) -> Amounts {
+    let (mut running, mut peak) = (Amounts::new(), Amounts::new());
+    let Some(spec) = &pod.spec else { return running };
+    for container in spec.init_containers.iter().flatten() {
+        let mut starting = amounts(container.resources.as_ref().and_then(part));
+        merge(&mut starting, running.clone(), i128::saturating_add);
+        if container.restart_policy.as_deref() == Some("Always") {
+            running = starting;
+        } else {
+            merge(&mut peak, starting, i128::max);
+        }
+    }
+    for container in &spec.containers {
+        merge(
+            &mut running,
+            amounts(container.resources.as_ref().and_then(part)),
+            i128::saturating_add,
+        );
+    }
+    merge(&mut running, peak, i128::max);
+    running.extend(amounts(spec.resources.as_ref().and_then(part)));
+    merge(
+        &mut running,
+        amounts(spec.overhead.as_ref()),
+        i128::saturating_add,
+    );
+    running.retain(|_, amount| *amount > 0);
+    running
+}
+
+pub(super) fn requests(pod: &Pod) -> Amounts {
+    let mut requests = total(pod, |resources| resources.requests.as_ref());
+    requests.insert("pods".to_owned(), ONE);
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    for port in containers.flat_map(|one| one.ports.iter().flatten()) {
+        if let Some(number @ 1..) = port.host_port {
+            requests.insert(
+                format!(
+                    "{HOST_PORT}{number}/{}",
+                    port.protocol.as_deref().unwrap_or("TCP")
+                ),
+                ONE,
+            );
+        }
+    }
+    requests
+}
+
+/// Whether the quota rejects one more pod like this. Quotas with scopes are not evaluated.
+pub(super) fn exceeds(quota: &ResourceQuota, pod: &Pod) -> bool {
+    let is_scoped = quota
+        .spec
+        .iter()
+        .any(|spec| spec.scopes.is_some() || spec.scope_selector.is_some());
+    let applies = !is_scoped && quota.metadata.namespace == pod.metadata.namespace;
+    let Some(status) = quota.status.as_ref().filter(|_| applies) else {
+        return false;
+    };
+    let (requests, limits) = (requests(pod), total(pod, |resources| resources.limits.as_ref()));
+    let used = amounts(status.used.as_ref());
+    amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
+        let needed = match name.strip_prefix("limits.") {
+            Some(name) => limits.get(name),
+            None => requests.get(name.trim_start_matches("requests.").trim_start_matches("count/")),
+        };
+        needed
+            .is_some_and(|needed| needed.saturating_add(used.get(name).copied().unwrap_or_default()) > *hard)
+    })
+}

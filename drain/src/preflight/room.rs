@@ -1,0 +1,185 @@
+//! Places replacements on the nodes that stay in service, each on the first where it fits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_machinery::placement::{Pinned, Placement, is_node_ready};
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::core::v1::{Node, Pod};
+
+use super::resources::{Amounts, HOST_PORT, ONE, amounts, requests};
+use crate::pod_fields;
+use crate::surge::Constraints;
+
+/// Why a replacement fits nowhere. Later variants are closer to a fit.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum NoRoom {
+    #[error("no other node is schedulable")]
+    NoNode,
+    #[error("its node selector, node affinity or tolerations rule out the other schedulable nodes")]
+    Constraints,
+    #[error("the volume of claim {0} cannot be used on another schedulable node")]
+    Volume(String),
+    #[error("its pod anti-affinity rules out the other nodes")]
+    AntiAffinity,
+    #[error("the other nodes lack free {0}")]
+    Resource(String),
+}
+
+struct OpenNode<'a> {
+    node: &'a Node,
+    allocatable: Amounts,
+    /// By the priority of the pods.
+    used: BTreeMap<i32, Amounts>,
+}
+
+impl OpenNode<'_> {
+    fn add(&mut self, pod: &Pod) {
+        let used = self.used.entry(priority(pod)).or_default();
+        for (name, amount) in requests(pod) {
+            let sum = used.entry(name).or_default();
+            *sum = sum.saturating_add(amount);
+        }
+    }
+
+    /// A resource that is short even after preempting the pods below this priority.
+    fn lacks(&self, needed: &Amounts, priority: i32) -> Option<String> {
+        let short = needed.iter().find(|(name, amount)| {
+            let used = self
+                .used
+                .range(priority..)
+                .filter_map(|(_, used)| used.get(*name));
+            let all = match self.allocatable.get(*name) {
+                Some(all) => *all,
+                None if name.starts_with(HOST_PORT) => ONE,
+                // Nodes of standalone mode report no capacity.
+                None if self.allocatable.is_empty() => i128::MAX,
+                None => 0,
+            };
+            used.copied().fold(**amount, i128::saturating_add) > all
+        });
+        short.map(|(name, _)| name.clone())
+    }
+}
+
+fn priority(pod: &Pod) -> i32 {
+    pod.spec
+        .as_ref()
+        .and_then(|spec| spec.priority)
+        .unwrap_or_default()
+}
+
+fn domain<'a>(node: &'a Node, key: &str) -> Option<&'a String> {
+    node.metadata.labels.as_ref()?.get(key)
+}
+
+/// The cluster as the drain changes it.
+pub(super) struct Room<'a> {
+    /// Without pods: they move, so anti-affinity is checked here.
+    placement: &'a Placement<'a>,
+    open: BTreeMap<&'a str, OpenNode<'a>>,
+    /// Where each pod or its replacement runs, by namespace and name.
+    located: BTreeMap<&'a str, BTreeMap<&'a str, (&'a Pod, &'a Node)>>,
+}
+
+impl<'a> Room<'a> {
+    pub(super) fn new(placement: &'a Placement<'a>, pods: &'a [Pod]) -> Self {
+        let mut room = Self {
+            placement,
+            open: BTreeMap::new(),
+            located: BTreeMap::new(),
+        };
+        for (&name, &node) in &placement.nodes {
+            let is_cordoned = node.spec.iter().any(|spec| spec.unschedulable == Some(true));
+            if is_node_ready(node) && !is_cordoned && !placement.closing.contains(name) {
+                let allocatable = amounts(
+                    node.status
+                        .as_ref()
+                        .and_then(|status| status.allocatable.as_ref()),
+                );
+                room.open.insert(
+                    name,
+                    OpenNode {
+                        node,
+                        allocatable,
+                        used: BTreeMap::new(),
+                    },
+                );
+            }
+        }
+        for pod in pods {
+            if !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none() {
+                room.put(pod, pod_fields::node(pod));
+            }
+        }
+        room
+    }
+
+    pub(super) fn has_schedulable_node(&self, pod: &Pod, constraints: &Constraints) -> bool {
+        let open = self.open.values().map(|open| open.node);
+        self.placement.nodes.is_empty() || constraints.allow_any(open, self.placement.node_of(pod))
+    }
+
+    /// Records that the pod, or its replacement, runs on this node.
+    pub(super) fn put(&mut self, pod: &'a Pod, node: &str) {
+        if let Some(open) = self.open.get_mut(node) {
+            open.add(pod);
+        }
+        if let Some(node) = self.placement.nodes.get(node) {
+            let namespace = self.located.entry(pod_fields::namespace(pod)).or_default();
+            namespace.insert(pod_fields::name(pod), (pod, node));
+        }
+    }
+
+    /// A node for the replacement; an empty name if the nodes are unknown. In a surge the pod itself is still there.
+    pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<&'a str, NoRoom> {
+        if self.placement.nodes.is_empty() {
+            return Ok("");
+        }
+        let mut replacement = pod.clone();
+        let spec = replacement.spec.get_or_insert_default();
+        spec.node_name = None;
+        let preempts_below = if spec.preemption_policy.as_deref() == Some("Never") {
+            i32::MIN
+        } else {
+            priority(pod)
+        };
+        let (needed, taken) = (requests(pod), self.taken_domains(pod, is_surge));
+        let mut closest = NoRoom::NoNode;
+        for (name, open) in &self.open {
+            let is_taken = |(key, domains): &(&str, BTreeSet<&String>)| {
+                domain(open.node, key).is_some_and(|one| domains.contains(one))
+            };
+            let cause = match self.placement.fits(&replacement, open.node) {
+                Err(Pinned::NoNode) => NoRoom::Constraints,
+                Err(Pinned::Volume(claim)) => NoRoom::Volume(claim),
+                _ if taken.iter().any(is_taken) => NoRoom::AntiAffinity,
+                _ => match open.lacks(&needed, preempts_below) {
+                    Some(resource) => NoRoom::Resource(resource),
+                    None => return Ok(name),
+                },
+            };
+            closest = closest.max(cause);
+        }
+        Err(closest)
+    }
+
+    /// For each topology key of the pod's required anti-affinity, the domains that it must avoid.
+    fn taken_domains<'p>(&self, pod: &'p Pod, is_surge: bool) -> Vec<(&'p str, BTreeSet<&'a String>)> {
+        let apart = pod
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.affinity.as_ref()?.pod_anti_affinity.as_ref());
+        let terms =
+            apart.and_then(|apart| apart.required_during_scheduling_ignored_during_execution.as_ref());
+        let taken = terms.into_iter().flatten().filter_map(|term| {
+            let selector = Selector::try_from(term.label_selector.as_ref()?).ok()?;
+            let others = self.located.get(pod_fields::namespace(pod))?.values();
+            let domains = others
+                .filter(|(other, _)| is_surge || other.metadata.name != pod.metadata.name)
+                .filter(|(other, _)| selector.matches(|key| pod_fields::label(other, key)))
+                .filter_map(|(_, node)| domain(node, &term.topology_key));
+            Some((term.topology_key.as_str(), domains.collect()))
+        });
+        taken.collect()
+    }
+}

@@ -1,0 +1,85 @@
+//! What keeps a pod after its eviction.
+
+use drydock_client::reason::Reason;
+use drydock_machinery::placement::is_node_ready;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, Pod};
+
+use super::facts::Facts;
+use super::report::Finding;
+use super::report::Severity::{Blocks, Warns};
+use crate::{pod_fields, times};
+
+/// How long after its grace period a pod counts as stuck.
+const OVERDUE: SignedDuration = SignedDuration::from_secs(30);
+/// A grace period above this many seconds is worth a warning.
+const LONG_GRACE: u64 = 600;
+/// The Job controller removes this finalizer as soon as the pod has ended.
+const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
+
+pub(super) fn check(facts: &Facts, pod: &Pod, node: Option<&Node>, now: Timestamp) -> Option<Finding> {
+    let (severity, outlook) = match facts.escalation().ignore_terminating_after_seconds {
+        Some(seconds) => (
+            Warns,
+            format!("The drain stops waiting {seconds} s after the grace period."),
+        ),
+        None => (Blocks, "--ignore-terminating-after limits the wait.".to_owned()),
+    };
+    let grace = facts
+        .spec
+        .grace_period_seconds
+        .or(pod.spec.as_ref()?.termination_grace_period_seconds);
+    let deleted = times::timestamp(pod.metadata.deletion_timestamp.as_ref());
+    // Without a grace period, kube-apiserver does not wait for the kubelet.
+    if let Some(node) = node.filter(|node| !is_node_ready(node) && (grace != Some(0) || deleted.is_some())) {
+        let mut conditions = node
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let finding = if taints.any(|taint| taint.key == "node.kubernetes.io/out-of-service") {
+            Warns.finding(
+                "NodeNotReady",
+                "The node is out of service: Kubernetes force-deletes its pods.",
+            )
+        } else if conditions.any(|one| one.type_ == "Ready" && one.status == "False") {
+            Warns.finding(
+                "NodeNotReady",
+                format!("The node is not ready: its kubelet may be unable to stop pods. {outlook}"),
+            )
+        } else {
+            severity.finding(
+                Reason::NodeUnreachable.as_str(),
+                format!("The node is unreachable: evicted pods stay Terminating. {outlook}"),
+            )
+        };
+        return Some(finding.with_command(format!("kubectl describe node {}", pod_fields::node(pod))));
+    }
+    let finalizers = pod.metadata.finalizers.iter().flatten().map(String::as_str);
+    let finalizers = finalizers
+        .filter(|one| *one != JOB_TRACKING)
+        .collect::<Vec<_>>()
+        .join(", ");
+    let is_overdue = deleted.is_some_and(|deleted| now.duration_since(deleted) > OVERDUE);
+    Some(match (is_overdue, finalizers.is_empty()) {
+        (true, true) => severity.finding(
+            Reason::StuckTerminating.as_str(),
+            format!("The pod is still terminating after its grace period. {outlook}"),
+        ),
+        (true, false) => severity.finding(
+            Reason::Finalizers.as_str(),
+            format!("The pod is deleted, and finalizers keep it: {finalizers}. {outlook}"),
+        ),
+        (false, false) => Warns.finding(
+            Reason::Finalizers.as_str(),
+            format!("Finalizers can keep the pod after its eviction: {finalizers}."),
+        ),
+        (false, true) => {
+            let grace = u64::try_from(grace?).ok().filter(|grace| *grace > LONG_GRACE)?;
+            Warns.finding(
+                "LongGracePeriod",
+                format!("The pod may take {} to terminate.", times::seconds(grace)),
+            )
+        }
+    })
+}

@@ -1,0 +1,43 @@
+//! The lowest deletion cost for a requested pod, so that a scale-down of its ReplicaSet takes it first.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::{Value, json};
+
+use super::annotation;
+
+/// The annotation that the ReplicaSet controller reads.
+pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+/// The cost before Drydock lowered it; empty if the pod had none.
+pub const FORMER_COST: &str = "evictionrequest.coordination.k8s.io/former-deletion-cost";
+
+const LOWEST: &str = "-2147483648";
+
+/// Whether Drydock has lowered the pod's cost.
+#[must_use]
+pub fn is_lowered(pod: &ObjectMeta) -> bool {
+    annotation(pod, FORMER_COST).is_some()
+}
+
+/// The patch that lowers the cost, unless the pod has changed.
+#[must_use]
+pub fn lower(pod: &ObjectMeta) -> Value {
+    patch(pod, Some(LOWEST), Some(annotation(pod, COST).unwrap_or_default()))
+}
+
+/// The patch that restores the cost, unless the pod has changed. A cost that somebody has set since stays.
+#[must_use]
+pub fn restore(pod: &ObjectMeta) -> Value {
+    let cost = match annotation(pod, COST) {
+        Some(LOWEST) => annotation(pod, FORMER_COST).filter(|cost| cost.parse::<i32>().is_ok()),
+        edited => edited,
+    };
+    patch(pod, cost, None)
+}
+
+fn patch(pod: &ObjectMeta, cost: Option<&str>, former: Option<&str>) -> Value {
+    json!({"metadata": {
+        "uid": pod.uid,
+        "resourceVersion": pod.resource_version,
+        "annotations": {COST: cost, FORMER_COST: former},
+    }})
+}

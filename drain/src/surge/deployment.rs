@@ -1,0 +1,255 @@
+//! Which pods of a Deployment are surged, and why not.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::apps::v1 as apps;
+use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolumeClaim, PodSpec};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::{Constraints, Mode, SURGE_ANNOTATION, opt_in};
+
+/// What a surge costs, for whoever is about to start one.
+pub const COSTS: &str = "A surged pod and its replacement run at the same time, as in a rolling update. Meanwhile a small \
+    Deployment reports Available=False, and topology spread can end skewed. Without room or quota for the replacement, \
+    the pod is evicted after the surge timeout.";
+
+const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+
+/// What the rules read of a Deployment.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Deployment {
+    /// `spec.replicas`.
+    pub replicas: usize,
+    /// `maxSurge`, in pods.
+    pub max_surge: usize,
+    /// `maxUnavailable`, in pods.
+    pub max_unavailable: usize,
+    /// `spec.minReadySeconds`.
+    pub min_ready_seconds: i32,
+    /// Whether the strategy is `Recreate`.
+    pub is_recreated: bool,
+    /// Whether the template can only run on one node.
+    pub is_pinned: bool,
+    /// Whether the Deployment controller has seen the current spec.
+    pub is_observed: bool,
+    /// The claims that all its pods share.
+    pub claims: Vec<String>,
+    /// Where its pods can run.
+    pub constraints: Constraints,
+}
+
+impl From<&apps::Deployment> for Deployment {
+    fn from(deployment: &apps::Deployment) -> Self {
+        let spec = &deployment.spec;
+        let replicas = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or_default();
+        let strategy = spec.strategy.clone().unwrap_or_default();
+        let limits = strategy.rolling_update.unwrap_or_default();
+        let or_default = |limit: Option<_>| limit.unwrap_or_else(|| IntOrString::String("25%".to_owned()));
+        let max_surge = hundredths(&or_default(limits.max_surge), replicas).div_ceil(100);
+        let pod = spec.template.spec.as_ref();
+        let volumes = pod.iter().flat_map(|pod| pod.volumes.iter().flatten());
+        let observed = deployment
+            .status
+            .as_ref()
+            .and_then(|status| status.observed_generation);
+        Self {
+            replicas,
+            max_surge,
+            // As in a rollout, the two are never both 0.
+            max_unavailable: scaled(&or_default(limits.max_unavailable), replicas)
+                .max(usize::from(max_surge == 0)),
+            min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
+            is_recreated: strategy.type_.as_deref() == Some("Recreate"),
+            is_pinned: pod.is_some_and(is_pinned),
+            is_observed: observed >= deployment.metadata.generation,
+            constraints: pod.map(Constraints::of).unwrap_or_default(),
+            claims: volumes
+                .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
+                .collect(),
+        }
+    }
+}
+
+/// A number, or a percentage of `total` rounded down.
+#[must_use]
+pub fn scaled(value: &IntOrString, total: usize) -> usize {
+    hundredths(value, total) / 100
+}
+
+fn hundredths(value: &IntOrString, total: usize) -> usize {
+    match value {
+        IntOrString::Int(count) => usize::try_from(*count).unwrap_or_default().saturating_mul(100),
+        IntOrString::String(text) => {
+            total.saturating_mul(text.trim_end_matches('%').parse().unwrap_or_default())
+        }
+    }
+}
+
+fn is_pinned(pod: &PodSpec) -> bool {
+    let affinity_nodes = || -> Option<BTreeSet<_>> {
+        let affinity = pod.affinity.as_ref()?.node_affinity.as_ref()?;
+        let required = affinity
+            .required_during_scheduling_ignored_during_execution
+            .as_ref()?;
+        required.node_selector_terms.iter().map(only_node).collect()
+    };
+    pod.node_name.as_ref().is_some_and(|name| !name.is_empty())
+        || pod
+            .node_selector
+            .as_ref()
+            .is_some_and(|labels| labels.contains_key(HOSTNAME_LABEL))
+        || affinity_nodes().is_some_and(|nodes| nodes.len() == 1)
+}
+
+fn only_node(term: &NodeSelectorTerm) -> Option<&String> {
+    let labels = term.match_expressions.iter().flatten();
+    // The only field that can be selected is the node's name.
+    let mut by_name = labels
+        .filter(|label| label.key == HOSTNAME_LABEL)
+        .chain(term.match_fields.iter().flatten());
+    by_name.find_map(|requirement| match requirement.values.as_deref() {
+        Some([node]) if requirement.operator == "In" => Some(node),
+        _ => None,
+    })
+}
+
+/// Whether pods on two nodes cannot both mount the claim.
+#[must_use]
+pub fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
+    let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_deref());
+    let has = |mode: &str| modes.unwrap_or_default().iter().any(|listed| listed == mode);
+    has("ReadWriteOncePod") || (has("ReadWriteOnce") && !has("ReadWriteMany"))
+}
+
+/// Whether the PDB means "never", whatever the number of replicas. A surge would open it.
+#[must_use]
+pub fn never_allows(budget: &PodDisruptionBudget) -> bool {
+    budget.spec.as_ref().is_some_and(|spec| {
+        spec.max_unavailable
+            .as_ref()
+            .is_some_and(|limit| scaled(limit, 100) == 0)
+            || matches!(&spec.min_available, Some(IntOrString::String(share)) if share == "100%")
+    })
+}
+
+/// Why the interceptor applies to a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consent {
+    /// By `--surge=all` alone.
+    Implied,
+    /// By an annotation, or by name on the pod.
+    Explicit,
+}
+
+/// Why a pod is not surged. Displays as a clause.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant's message describes it")]
+pub enum Skip {
+    #[error("the controller runs with --surge=off")]
+    Off,
+    #[error("neither the Deployment nor its Namespace has the annotation {SURGE_ANNOTATION}=true")]
+    NotAnnotated,
+    #[error("the {0} has the annotation {SURGE_ANNOTATION}=false")]
+    OptedOut(&'static str),
+    #[error("the pod has another interceptor with the role controller")]
+    OtherController,
+    #[error("the pod is terminating")]
+    Terminating,
+    #[error("the pod's node is unreachable")]
+    NodeUnreachable,
+    #[error("the pod is not ready")]
+    NotReady,
+    #[error("the Deployment is scaled to 0")]
+    NoReplicas,
+    #[error("the Deployment's strategy is Recreate")]
+    Recreate,
+    #[error("the Deployment's maxSurge is 0")]
+    NoSurge,
+    #[error("a replacement cannot share the claim {0} (ReadWriteOnce or ReadWriteOncePod)")]
+    ExclusiveClaim(String),
+    #[error("the pod template can only run on one node")]
+    Pinned,
+    #[error("the PDB {0} never allows a disruption")]
+    ClosedBudget(String),
+    #[error("every node is cordoned, not ready, or ruled out by taints, the node selector or node affinity")]
+    NoNode,
+}
+
+/// Whether the interceptor is among those of a Deployment's pod.
+///
+/// # Errors
+///
+/// Why it is not.
+pub fn select(
+    mode: Mode,
+    is_named_on_pod: bool,
+    has_other_controller: bool,
+    deployment: &ObjectMeta,
+    namespace: Option<&ObjectMeta>,
+) -> Result<Consent, Skip> {
+    let annotated = [("Deployment", Some(deployment)), ("Namespace", namespace)]
+        .into_iter()
+        .find_map(|(kind, object)| Some((kind, opt_in(object?).ok()??)));
+    match (mode, annotated) {
+        (Mode::Off, _) => Err(Skip::Off),
+        _ if is_named_on_pod => Ok(Consent::Explicit),
+        _ if has_other_controller => Err(Skip::OtherController),
+        (_, Some((_, true))) => Ok(Consent::Explicit),
+        (_, Some((kind, false))) => Err(Skip::OptedOut(kind)),
+        (Mode::Annotated, None) => Err(Skip::NotAnnotated),
+        (Mode::All, None) => Ok(Consent::Implied),
+    }
+}
+
+/// What the rules read of a pod and its surroundings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct PodFacts<'a> {
+    /// Whether the pod is ready.
+    pub is_ready: bool,
+    /// Whether it is being deleted.
+    pub is_terminating: bool,
+    /// Whether its node is ready.
+    pub is_node_ready: bool,
+    /// Whether any node is ready, is not cordoned, and meets the [`Constraints`].
+    pub has_schedulable_node: bool,
+    /// One of the Deployment's claims that [`is_exclusive`].
+    pub exclusive_claim: Option<&'a str>,
+    /// One of the pod's PDBs that [`never_allows`] a disruption.
+    pub closed_budget: Option<&'a str>,
+}
+
+/// What the interceptor does for a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    /// It waits for a replacement.
+    Surge,
+    /// It lets pods go `maxUnavailable` at a time.
+    Paced,
+}
+
+/// What the interceptor does for a pod that it was [selected](select) for.
+///
+/// # Errors
+///
+/// Why it completes at once.
+pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> Result<Method, Skip> {
+    let is_implied = consent == Consent::Implied;
+    match (pod.exclusive_claim, pod.closed_budget) {
+        _ if pod.is_terminating => Err(Skip::Terminating),
+        _ if !pod.is_node_ready => Err(Skip::NodeUnreachable),
+        _ if !pod.is_ready => Err(Skip::NotReady),
+        _ if deployment.replicas == 0 => Err(Skip::NoReplicas),
+        _ if deployment.is_recreated => Err(Skip::Recreate),
+        _ if deployment.is_pinned => Err(Skip::Pinned),
+        (Some(claim), _) => Err(Skip::ExclusiveClaim(claim.to_owned())),
+        (_, Some(budget)) if is_implied => Err(Skip::ClosedBudget(budget.to_owned())),
+        _ if deployment.max_surge == 0 && is_implied => Err(Skip::NoSurge),
+        _ if deployment.max_surge == 0 => Ok(Method::Paced),
+        // Whoever opted in may count on a node autoscaler.
+        _ if !pod.has_schedulable_node && is_implied => Err(Skip::NoNode),
+        _ => Ok(Method::Surge),
+    }
+}

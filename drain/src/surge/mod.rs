@@ -1,0 +1,31 @@
+//! Surge: a replacement first, then the eviction. Which pods get one, and the changes that Drydock makes to pods and
+//! autoscalers for it, each with its undo.
+
+mod constraints;
+pub mod deletion_cost;
+mod deployment;
+mod raise;
+mod release;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use drydock_client::evictionrequest::{
+    DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+pub use self::constraints::Constraints;
+pub use self::deployment::{
+    COSTS, Consent, Deployment, Method, PodFacts, Skip, is_exclusive, method, never_allows, scaled, select,
+};
+pub use self::raise::{RAISE_ANNOTATION, Raise};
+pub use self::release::{RELEASE_MARK, Release, controller_of, is_marked, undo_release};
+pub use self::settings::{
+    DEFAULT_TIMEOUT, InvalidAnnotation, MODE_ANNOTATION, Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION,
+    UnknownMode, opt_in, timeout,
+};
+
+fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    object.annotations.as_ref()?.get(key).map(String::as_str)
+}

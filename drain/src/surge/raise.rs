@@ -1,0 +1,73 @@
+//! An autoscaler's raised `minReplicas`. The baseline is recorded in the same write.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::annotation;
+
+/// The annotation with an autoscaler's [`Raise`].
+pub const RAISE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/raised";
+
+/// The record on an autoscaler.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Raise {
+    /// The `minReplicas` to restore.
+    pub min_replicas: usize,
+    /// The replicas before the raise. Only a minimum above them adds a pod.
+    pub replicas: usize,
+    /// The UIDs of the pods that each have an extra pod.
+    pub pods: BTreeSet<String>,
+}
+
+impl Raise {
+    /// Whether the autoscaler has a record, readable or not.
+    #[must_use]
+    pub fn is_on(autoscaler: &ObjectMeta) -> bool {
+        annotation(autoscaler, RAISE_ANNOTATION).is_some()
+    }
+
+    /// The autoscaler's record.
+    #[must_use]
+    pub fn of(autoscaler: &ObjectMeta) -> Option<Self> {
+        let raise: Self = serde_json::from_str(annotation(autoscaler, RAISE_ANNOTATION)?).ok()?;
+        (raise.min_replicas <= raise.replicas && !raise.pods.is_empty()).then_some(raise)
+    }
+
+    /// The `minReplicas` that goes with this record. Any other value is a user's edit.
+    #[must_use]
+    pub fn raised(&self) -> usize {
+        self.replicas.saturating_add(self.pods.len())
+    }
+
+    /// The patch that applies this record, unless the autoscaler has changed.
+    #[must_use]
+    pub fn patch(&self, autoscaler: &ObjectMeta) -> Value {
+        patch(autoscaler, self.raised(), Some(self))
+    }
+
+    /// The patch that removes the record and restores `minReplicas`, unless the autoscaler has changed. A user's edit stays.
+    #[must_use]
+    pub fn undo(autoscaler: &ObjectMeta, min_replicas: usize) -> Value {
+        let intact = Self::of(autoscaler).filter(|raise| raise.raised() == min_replicas);
+        patch(
+            autoscaler,
+            intact.map_or(min_replicas, |raise| raise.min_replicas),
+            None,
+        )
+    }
+}
+
+fn patch(autoscaler: &ObjectMeta, min_replicas: usize, raise: Option<&Raise>) -> Value {
+    json!({
+        "metadata": {
+            "uid": autoscaler.uid,
+            "resourceVersion": autoscaler.resource_version,
+            "annotations": {RAISE_ANNOTATION: raise.map(|raise| json!(raise).to_string())},
+        },
+        "spec": {"minReplicas": min_replicas},
+    })
+}

@@ -1,0 +1,143 @@
+//! A released pod is owned by its Deployment instead of its ReplicaSet, which therefore replaces it while it keeps
+//! serving. All state is on the pod. The patches are strategic merge patches, so other owners stay.
+
+use std::borrow::Cow;
+
+use drydock_machinery::names::dns_subdomain_errors;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::annotation;
+use crate::pods::controller;
+
+/// The key of a released pod's label, and of the annotation with its [`Release`]. The label's value is the pod's UID, so
+/// that a copy in a pod template marks nothing.
+pub const RELEASE_MARK: &str = "evictionrequest.coordination.k8s.io/surged";
+
+/// The longest name of an object. A Deployment's name is cut to fit those of its ReplicaSets.
+const MAX_NAME: usize = 253;
+
+/// The record on a released pod. Whoever may patch the pod can forge it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Release {
+    /// The name of the former owner.
+    pub replica_set: String,
+    /// Its UID.
+    pub replica_set_uid: String,
+    /// The UID of the EvictionRequest.
+    pub request_uid: String,
+    /// When the pod was released.
+    pub time: Timestamp,
+}
+
+impl Release {
+    /// The record of a pod that a Deployment controls.
+    #[must_use]
+    pub fn of(pod: &ObjectMeta) -> Option<Self> {
+        deployment_of(pod)?;
+        let release: Self = serde_json::from_str(annotation(pod, RELEASE_MARK)?).ok()?;
+        // The name becomes part of a URL.
+        (dns_subdomain_errors(&release.replica_set).is_empty() && !release.replica_set_uid.is_empty())
+            .then_some(release)
+    }
+
+    /// Whether the former owner is named as the Deployment names its ReplicaSets.
+    fn is_named_after(&self, deployment: &str) -> bool {
+        self.replica_set.rsplit_once('-').is_some_and(|(prefix, _)| {
+            prefix == deployment || (self.replica_set.len() == MAX_NAME && deployment.starts_with(prefix))
+        })
+    }
+
+    /// Whether the former owner has created this pod since the release.
+    #[must_use]
+    pub fn is_replacement(&self, pod: &ObjectMeta) -> bool {
+        let created = pod.creation_timestamp.as_ref();
+        controller(pod).is_some_and(|owner| owner.uid == self.replica_set_uid)
+            && pod.deletion_timestamp.is_none()
+            && created.is_some_and(|time| time.0.as_second() >= self.time.as_second())
+    }
+
+    /// The patch that releases the pod, unless it has changed.
+    #[must_use]
+    pub fn patch(&self, pod: &ObjectMeta, deployment: &ObjectMeta) -> Value {
+        let owners = [
+            json!({"$patch": "delete", "uid": self.replica_set_uid}),
+            json!({
+                "apiVersion": "apps/v1", "kind": "Deployment", "name": deployment.name, "uid": deployment.uid,
+                "controller": true,
+            }),
+        ];
+        patch(pod, &owners, Some(self))
+    }
+
+    fn former_owner(self) -> OwnerReference {
+        OwnerReference {
+            api_version: "apps/v1".to_owned(),
+            kind: "ReplicaSet".to_owned(),
+            name: self.replica_set,
+            uid: self.replica_set_uid,
+            controller: Some(true),
+            block_owner_deletion: Some(true),
+        }
+    }
+}
+
+/// Whether the pod is released, or has remains of a release.
+#[must_use]
+pub fn is_marked(pod: &ObjectMeta) -> bool {
+    let label = pod.labels.as_ref().and_then(|labels| labels.get(RELEASE_MARK));
+    (label.is_some() && label == pod.uid.as_ref())
+        || (deployment_of(pod).is_some() && annotation(pod, RELEASE_MARK).is_some())
+}
+
+/// The controller that replaces the pod: for a released pod, its former ReplicaSet.
+#[must_use]
+pub fn controller_of(pod: &ObjectMeta) -> Option<Cow<'_, OwnerReference>> {
+    match Release::of(pod) {
+        Some(release) => Some(Cow::Owned(release.former_owner())),
+        None => controller(pod).map(Cow::Borrowed),
+    }
+}
+
+/// The patch that undoes a release, unless the pod has changed. `replica_set` is what a GET of
+/// [`Release::replica_set`] found.
+///
+/// If the ReplicaSet is gone, the garbage collector deletes the pod. If the record cannot be trusted, the pod is left
+/// without a controller, and the ReplicaSet that selects it adopts it.
+#[must_use]
+pub fn undo_release(pod: &ObjectMeta, replica_set: Option<&ObjectMeta>) -> Value {
+    let mut owners = Vec::new();
+    if let Some(deployment) = deployment_of(pod) {
+        owners.push(json!({"$patch": "delete", "uid": deployment.uid}));
+        let trusted = Release::of(pod).filter(|release| {
+            replica_set.map_or(release.is_named_after(&deployment.name), |found| {
+                found.uid.as_ref() == Some(&release.replica_set_uid)
+                    && controller(found).is_some_and(|owner| owner.uid == deployment.uid)
+            })
+        });
+        owners.extend(trusted.map(|release| {
+            json!(OwnerReference {
+                block_owner_deletion: Some(replica_set.is_some()),
+                ..release.former_owner()
+            })
+        }));
+    }
+    patch(pod, &owners, None)
+}
+
+fn patch(pod: &ObjectMeta, owners: &[Value], release: Option<&Release>) -> Value {
+    json!({"metadata": {
+        "uid": pod.uid,
+        "resourceVersion": pod.resource_version,
+        "ownerReferences": owners,
+        "labels": {RELEASE_MARK: release.and(pod.uid.as_ref())},
+        "annotations": {RELEASE_MARK: release.map(|release| json!(release).to_string())},
+    }})
+}
+
+fn deployment_of(pod: &ObjectMeta) -> Option<&OwnerReference> {
+    controller(pod).filter(|owner| owner.kind == "Deployment" && owner.api_version == "apps/v1")
+}

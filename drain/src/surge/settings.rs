@@ -1,0 +1,119 @@
+//! The controller's mode, and the annotations that override it.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::annotation;
+
+/// `"true"` or `"false"`, on a workload, an autoscaler or a Namespace.
+pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
+/// Overrides `--surge-timeout` for one workload or autoscaler.
+pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
+/// The leader's [`Mode`], on its Lease.
+pub const MODE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-mode";
+/// The default of `--surge-timeout`.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// How many characters of an invalid value a message repeats.
+const MAX_QUOTED: usize = 64;
+
+/// The value of `--surge`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// No workload interceptor acts.
+    Off,
+    /// Deployments opt in.
+    #[default]
+    Annotated,
+    /// Deployments opt out.
+    All,
+}
+
+/// A text that is no [`Mode`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("must be off, annotated or all")]
+pub struct UnknownMode;
+
+impl Mode {
+    /// The mode on the controller's Lease.
+    #[must_use]
+    pub fn published(lease: &ObjectMeta) -> Option<Self> {
+        annotation(lease, MODE_ANNOTATION)?.parse().ok()
+    }
+}
+
+impl FromStr for Mode {
+    type Err = UnknownMode;
+
+    fn from_str(text: &str) -> Result<Self, UnknownMode> {
+        let mut modes = [Self::Off, Self::Annotated, Self::All].into_iter();
+        modes.find(|mode| mode.to_string() == text).ok_or(UnknownMode)
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Off => "off",
+            Self::Annotated => "annotated",
+            Self::All => "all",
+        })
+    }
+}
+
+/// An annotation whose value cannot be read. It counts as absent.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("The annotation {key} is ignored: {value:?} is not {expected}.")]
+pub struct InvalidAnnotation {
+    key: &'static str,
+    value: String,
+    expected: &'static str,
+}
+
+/// The value of [`SURGE_ANNOTATION`].
+///
+/// # Errors
+///
+/// If it is neither true nor false.
+pub fn opt_in(object: &ObjectMeta) -> Result<Option<bool>, InvalidAnnotation> {
+    read(object, SURGE_ANNOTATION, r#""true" or "false""#, |text| {
+        text.to_ascii_lowercase().parse().ok()
+    })
+}
+
+/// The value of [`TIMEOUT_ANNOTATION`].
+///
+/// # Errors
+///
+/// If it is not a positive duration.
+pub fn timeout(object: &ObjectMeta) -> Result<Option<Duration>, InvalidAnnotation> {
+    read(
+        object,
+        TIMEOUT_ANNOTATION,
+        "a positive duration such as 90s or 15m",
+        |text| {
+            drydock_machinery::duration::parse(text)
+                .ok()
+                .filter(|timeout| !timeout.is_zero())
+        },
+    )
+}
+
+fn read<T>(
+    object: &ObjectMeta,
+    key: &'static str,
+    expected: &'static str,
+    parse: fn(&str) -> Option<T>,
+) -> Result<Option<T>, InvalidAnnotation> {
+    let parsed = annotation(object, key).map(|text| {
+        parse(text.trim()).ok_or_else(|| InvalidAnnotation {
+            key,
+            value: text.chars().take(MAX_QUOTED).collect(),
+            expected,
+        })
+    });
+    parsed.transpose()
+}

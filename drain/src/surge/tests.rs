@@ -1,0 +1,252 @@
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::*;
+
+const HEALTHY: PodFacts<'static> = PodFacts {
+    is_ready: true,
+    is_terminating: false,
+    is_node_ready: true,
+    has_schedulable_node: true,
+    exclusive_claim: None,
+    closed_budget: None,
+};
+
+fn typed<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn annotated(key: &str, value: &str) -> ObjectMeta {
+    typed(json!({"annotations": {key: value}}))
+}
+
+fn deployment(spec: &Value) -> Deployment {
+    Deployment::from(&typed(json!({"spec": spec})))
+}
+
+#[test]
+fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
+    for (mode, is_named, has_other, on_deployment, on_namespace, expected) in [
+        (Mode::Off, true, false, "true", "true", Err(Skip::Off)),
+        (Mode::Annotated, false, false, "", "", Err(Skip::NotAnnotated)),
+        (Mode::Annotated, true, false, "false", "", Ok(Consent::Explicit)),
+        (
+            Mode::Annotated,
+            false,
+            false,
+            " True",
+            "false",
+            Ok(Consent::Explicit),
+        ),
+        (
+            Mode::Annotated,
+            false,
+            false,
+            "yes",
+            "true",
+            Ok(Consent::Explicit),
+        ),
+        (Mode::All, false, false, "", "", Ok(Consent::Implied)),
+        (Mode::All, false, true, "true", "", Err(Skip::OtherController)),
+        (
+            Mode::All,
+            false,
+            false,
+            "false",
+            "true",
+            Err(Skip::OptedOut("Deployment")),
+        ),
+        (
+            Mode::All,
+            false,
+            false,
+            "",
+            "false",
+            Err(Skip::OptedOut("Namespace")),
+        ),
+    ] {
+        let [deployment, namespace] =
+            [on_deployment, on_namespace].map(|value| annotated(SURGE_ANNOTATION, value));
+        assert_eq!(
+            select(mode, is_named, has_other, &deployment, Some(&namespace)),
+            expected
+        );
+    }
+}
+
+#[test]
+fn invalid_values_are_named() {
+    for value in ["", "10", "0s", "-1m", "soon\n"] {
+        let message = timeout(&annotated(TIMEOUT_ANNOTATION, value))
+            .unwrap_err()
+            .to_string();
+        assert!(message.contains(TIMEOUT_ANNOTATION) && message.contains(&format!("{value:?}")));
+    }
+    assert_eq!(
+        timeout(&annotated(TIMEOUT_ANNOTATION, " 9m60s")),
+        Ok(Some(DEFAULT_TIMEOUT))
+    );
+    assert!(opt_in(&annotated(SURGE_ANNOTATION, "yes")).is_err());
+}
+
+#[test]
+fn limits_are_rounded_as_in_a_rollout() {
+    for (replicas, limits, expected) in [
+        (1, json!({}), (1, 0)),
+        (5, json!({}), (2, 1)),
+        (3, json!({"maxSurge": "0%", "maxUnavailable": "10%"}), (0, 1)),
+        (3, json!({"maxSurge": 7, "maxUnavailable": 2}), (7, 2)),
+    ] {
+        let found = deployment(&json!({"replicas": replicas, "strategy": {"rollingUpdate": limits}}));
+        assert_eq!((found.max_surge, found.max_unavailable), expected);
+    }
+}
+
+#[test]
+fn a_template_is_pinned_if_it_allows_one_node() {
+    let term = |operator: &str, nodes: &[&str]| json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": operator, "values": nodes}]});
+    let affinity = |terms: &[Value]| json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}});
+    let by_field = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["a"]}]});
+    for (pod, is_pinned) in [
+        (json!({"nodeName": "a"}), true),
+        (json!({"nodeSelector": {"kubernetes.io/hostname": "a"}}), true),
+        (json!({"nodeSelector": {"pool": "a"}}), false),
+        (affinity(&[term("In", &["a"]), by_field]), true),
+        (affinity(&[term("In", &["a", "b"])]), false),
+        (affinity(&[term("In", &["a"]), term("In", &["b"])]), false),
+        (affinity(&[term("In", &["a"]), term("NotIn", &["a"])]), false),
+    ] {
+        let found = method(
+            Consent::Explicit,
+            &deployment(&json!({"template": {"spec": pod}})),
+            &HEALTHY,
+        );
+        assert_eq!(found.err(), is_pinned.then_some(Skip::Pinned), "{pod}");
+    }
+}
+
+#[test]
+fn opting_in_overrides_only_what_is_a_precaution() {
+    let check = |change: fn(&mut Deployment, &mut PodFacts<'_>), skip: Skip, explicit: Option<Method>| {
+        let (mut deployment, mut pod) = (deployment(&json!({})), HEALTHY);
+        change(&mut deployment, &mut pod);
+        assert_eq!(method(Consent::Implied, &deployment, &pod), Err(skip.clone()));
+        assert_eq!(method(Consent::Explicit, &deployment, &pod), explicit.ok_or(skip));
+    };
+    check(|_, pod| pod.is_ready = false, Skip::NotReady, None);
+    check(|_, pod| pod.is_terminating = true, Skip::Terminating, None);
+    check(|_, pod| pod.is_node_ready = false, Skip::NodeUnreachable, None);
+    check(|spec, _| spec.is_recreated = true, Skip::Recreate, None);
+    check(
+        |_, pod| pod.exclusive_claim = Some("c"),
+        Skip::ExclusiveClaim("c".into()),
+        None,
+    );
+    check(|spec, _| spec.max_surge = 0, Skip::NoSurge, Some(Method::Paced));
+    check(
+        |_, pod| pod.closed_budget = Some("b"),
+        Skip::ClosedBudget("b".into()),
+        Some(Method::Surge),
+    );
+    check(
+        |_, pod| pod.has_schedulable_node = false,
+        Skip::NoNode,
+        Some(Method::Surge),
+    );
+}
+
+#[test]
+fn budgets_that_mean_never() {
+    for (spec, expected) in [
+        (json!({"maxUnavailable": 0}), true),
+        (json!({"maxUnavailable": "0%"}), true),
+        (json!({"minAvailable": "100%"}), true),
+        (json!({"maxUnavailable": "1%"}), false),
+        (json!({"minAvailable": 100}), false),
+    ] {
+        assert_eq!(never_allows(&typed(json!({"spec": spec}))), expected, "{spec}");
+    }
+}
+
+#[test]
+fn an_undo_makes_only_a_replica_set_of_the_deployment_the_owner() {
+    let owned = |uid: &str, owner: &str| -> ObjectMeta {
+        typed(json!({"uid": uid, "ownerReferences": [
+            {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": owner, "controller": true},
+        ]}))
+    };
+    for (name, found, is_restored) in [
+        ("web-abc", Some(owned("rs", "d")), true),
+        ("web-abc", None, true),
+        ("adopted", Some(owned("rs", "d")), true),
+        ("web-abc", Some(owned("rs", "other")), false),
+        ("web-abc", Some(owned("other", "d")), false),
+        ("web-db-abc", None, false),
+        ("web-a/../b", None, false),
+    ] {
+        let record = json!({"replicaSet": name, "replicaSetUid": "rs", "requestUid": "r", "time": "2026-01-01T00:00:00Z"});
+        let mut pod = owned("pod", "d");
+        pod.annotations = annotated(RELEASE_MARK, &record.to_string()).annotations;
+        assert!(is_marked(&pod));
+        let owners = &undo_release(&pod, found.as_ref())["metadata"]["ownerReferences"];
+        assert_eq!(owners[0], json!({"$patch": "delete", "uid": "d"}));
+        assert_eq!(
+            owners[1]["uid"],
+            json!(is_restored.then_some("rs")),
+            "{name} {found:?}"
+        );
+    }
+    assert!(!is_marked(&typed(
+        json!({"uid": "copy", "labels": {RELEASE_MARK: "pod"}})
+    )));
+}
+
+#[test]
+fn an_undo_keeps_the_edit_of_a_user() {
+    let autoscaler = annotated(
+        RAISE_ANNOTATION,
+        r#"{"minReplicas": 2, "replicas": 4, "pods": ["a"]}"#,
+    );
+    assert_eq!(Raise::undo(&autoscaler, 5)["spec"]["minReplicas"], 2);
+    assert_eq!(Raise::undo(&autoscaler, 3)["spec"]["minReplicas"], 3);
+
+    let restored = |pod: &Value| {
+        deletion_cost::restore(&typed(pod["metadata"].clone()))["metadata"]["annotations"]
+            [deletion_cost::COST]
+            .clone()
+    };
+    assert_eq!(
+        restored(&deletion_cost::lower(&ObjectMeta::default())),
+        Value::Null
+    );
+    let mut pod = deletion_cost::lower(&annotated(deletion_cost::COST, "7"));
+    assert_eq!(restored(&pod), "7");
+    pod["metadata"]["annotations"][deletion_cost::COST] = json!("9");
+    assert_eq!(restored(&pod), "9");
+}
+
+#[test]
+fn a_replacement_needs_a_node_that_its_template_allows() {
+    let (none, tainted) = (json!([]), json!([{"key": "gpu", "effect": "NoSchedule"}]));
+    let term = json!({"matchExpressions": [{"key": "pool", "operator": "NotIn", "values": ["a"]}]});
+    let affinity = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}});
+    for (pod, other, own, expected) in [
+        (json!({}), &none, &none, true),
+        (json!({}), &tainted, &none, false),
+        (json!({}), &tainted, &tainted, true),
+        (json!({"tolerations": [{"key": "gpu"}]}), &tainted, &none, true),
+        (json!({"nodeSelector": {"pool": "a"}}), &none, &none, true),
+        (json!({"nodeSelector": {"pool": "b"}}), &none, &none, false),
+        (
+            json!({"affinity": {"nodeAffinity": affinity}}),
+            &none,
+            &none,
+            false,
+        ),
+    ] {
+        let [other, own] = [other, own]
+            .map(|taints| typed(json!({"metadata": {"labels": {"pool": "a"}}, "spec": {"taints": taints}})));
+        let constraints = deployment(&json!({"template": {"spec": pod}})).constraints;
+        assert_eq!(constraints.allow_any([&other], [&own]), expected, "{pod}");
+    }
+}

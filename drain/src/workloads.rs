@@ -1,0 +1,126 @@
+//! The workloads of pods, and who else writes them: advice must not be undone by an object's owner.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use crate::{pod_fields, pods, surge};
+
+/// Labels and annotations by which tools mark their objects. Those that drive Helm come before it.
+const TOOLS: [(&str, &str); 6] = [
+    ("argocd.argoproj.io/tracking-id", "Argo CD"),
+    ("argocd.argoproj.io/instance", "Argo CD"),
+    ("kustomize.toolkit.fluxcd.io/name", "Flux"),
+    ("helm.toolkit.fluxcd.io/name", "Flux"),
+    ("kapp.k14s.io/app", "kapp"),
+    ("meta.helm.sh/release-name", "Helm"),
+];
+
+/// Who would revert a change of the object.
+pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
+    if let Some(owner) = pods::controller(object).or_else(|| object.owner_references.as_ref()?.first()) {
+        // References are free text, which must not become a sentence of the advice.
+        let word = |text: &str| {
+            text.replace(
+                |one: char| !one.is_ascii_alphanumeric() && !"-.".contains(one),
+                "?",
+            )
+        };
+        return Some(format!("{} {}", word(&owner.kind), word(&owner.name)));
+    }
+    let has = |key: &str| {
+        object
+            .labels
+            .iter()
+            .chain(&object.annotations)
+            .any(|all| all.contains_key(key))
+    };
+    TOOLS
+        .iter()
+        .find(|(key, _)| has(key))
+        .map(|(_, tool)| (*tool).to_owned())
+}
+
+/// A Deployment or a `StatefulSet`.
+#[derive(Debug, Clone)]
+pub(crate) struct Workload {
+    /// As kubectl names it: `deployment/web`.
+    pub(crate) name: String,
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) replicas: i32,
+    pub(crate) deployment: Option<surge::Deployment>,
+    autoscaler: Option<String>,
+}
+
+impl Workload {
+    /// Who would revert a change of its replicas.
+    pub(crate) fn scaled_by(&self) -> Option<String> {
+        self.autoscaler.clone().or_else(|| owner(&self.metadata))
+    }
+
+    /// The command that scales it, if that lasts. A second server with an embedded store would serve other objects, and
+    /// the members of etcd are fixed.
+    pub(crate) fn scale(&self, replicas: i32) -> Option<String> {
+        let is_fixed =
+            ["statefulset/drydock-apiserver", "statefulset/drydock-etcd"].contains(&self.name.as_str());
+        let namespace = self.metadata.namespace.as_deref()?;
+        (!is_fixed && replicas > self.replicas && self.scaled_by().is_none())
+            .then(|| format!("kubectl scale {} -n {namespace} --replicas={replicas}", self.name))
+    }
+}
+
+/// The workloads that could be read, by namespace and name.
+#[derive(Debug, Clone, Default)]
+pub struct Workloads(BTreeMap<(String, String), Workload>);
+
+impl Workloads {
+    /// Keeps what reports need of these objects.
+    #[must_use]
+    pub fn new(
+        deployments: &[Deployment],
+        sets: &[StatefulSet],
+        autoscalers: &[HorizontalPodAutoscaler],
+    ) -> Self {
+        let mut all = BTreeMap::new();
+        let mut add = |kind: &str, metadata: &ObjectMeta, replicas: Option<i32>, deployment| {
+            let name = format!("{kind}/{}", metadata.name.as_deref().unwrap_or_default());
+            let key = (metadata.namespace.clone().unwrap_or_default(), name.clone());
+            all.insert(
+                key,
+                Workload {
+                    name,
+                    metadata: metadata.clone(),
+                    replicas: replicas.unwrap_or(1),
+                    deployment,
+                    autoscaler: None,
+                },
+            );
+        };
+        for one in deployments {
+            add("deployment", &one.metadata, one.spec.replicas, Some(one.into()));
+        }
+        for one in sets {
+            add("statefulset", &one.metadata, one.spec.replicas, None);
+        }
+        for one in autoscalers {
+            let target = &one.spec.scale_target_ref;
+            let name = format!("{}/{}", target.kind.to_lowercase(), target.name);
+            if let Some(workload) = all.get_mut(&(one.metadata.namespace.clone().unwrap_or_default(), name)) {
+                workload.autoscaler = one
+                    .metadata
+                    .name
+                    .as_ref()
+                    .map(|name| format!("HorizontalPodAutoscaler {name}"));
+            }
+        }
+        Self(all)
+    }
+
+    pub(crate) fn of(&self, pod: &Pod) -> Option<&Workload> {
+        self.0
+            .get(&(pod_fields::namespace(pod).to_owned(), pod_fields::workload(pod)?))
+    }
+}
