@@ -74,7 +74,7 @@ pub enum StoreError {
     },
     /// A stored value is sealed and does not open, which says nothing about the bytes: the key may be missing from the
     /// configuration, be another one, or its service may not answer.
-    #[error("stored data of {key} does not open: {reason}")]
+    #[error("stored data of {key} cannot be decrypted: {reason}")]
     Sealed {
         /// The key of the object, or the part of the history.
         key: String,
@@ -82,7 +82,7 @@ pub enum StoreError {
         reason: String,
     },
     /// A value cannot be sealed: nothing was written.
-    #[error("the value cannot be sealed: {reason}")]
+    #[error("the value cannot be encrypted: {reason}")]
     NotSealed {
         /// Why, in the words of kube-apiserver.
         reason: String,

@@ -83,7 +83,7 @@ metrics! {
     values_checked_seconds: Gauge = Gauge::default(), "values_checked_timestamp_seconds",
         "When all values were last checked, 0 if not since the start";
     commit_queue: Family<Unit, Gauge> = Family::default(), "commit_queue", "What is queued for the commit thread";
-    conflicts: Counter = Counter::default(), "conflicts", "Transactions whose condition did not hold";
+    conflicts: Counter = Counter::default(), "conflicts", "Transactions whose precondition failed";
     wal_bytes: Counter = Counter::default(), "wal_bytes", "Bytes written to the log";
     recovered_tail: Counter = Counter::default(), "recovered_tail", "Starts that found a torn end of the log";
     checksum_failures: Counter = Counter::default(), "checksum_failures", "Records that failed their checksum";

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd_client::{Client, WatchOptions};
+use etcd_client::{WatchClient, WatchOptions};
 use tokio::time::timeout;
 
 use super::keyspace::Keyspace;
@@ -58,9 +58,9 @@ async fn ask(members: &Members, keys: &Keyspace) -> Result<Revision, String> {
     compacted(&client, keys).await.map_err(|error| error.to_string())
 }
 
-async fn compacted(client: &Client, keys: &Keyspace) -> Result<Revision, etcd_client::Error> {
+async fn compacted(client: &WatchClient, keys: &Keyspace) -> Result<Revision, etcd_client::Error> {
     let options = WatchOptions::new().with_start_revision(1);
-    let mut watch = client.watch_client();
+    let mut watch = client.clone();
     let (mut requests, mut responses) = watch.watch(keys.nothing(), Some(options)).await?.split();
     loop {
         match timeout(ASK_EVERY, responses.message()).await {

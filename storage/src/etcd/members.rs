@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd_client::{
     Client, CompactionResponse, ConnectOptions, GetResponse, KvClient, MaintenanceClient, ResponseHeader,
-    TxnResponse,
+    TxnResponse, WatchClient,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -35,6 +35,7 @@ const BACK_OFF: Duration = Duration::from_millis(50);
 pub(super) struct Connection {
     pub(super) kv: KvClient,
     pub(super) maintenance: MaintenanceClient,
+    watch: WatchClient,
 }
 
 /// One member.
@@ -140,7 +141,17 @@ async fn connection(endpoint: &str, options: &ConnectOptions) -> Result<Connecti
     Ok(Connection {
         kv: client.kv_client().max_decoding_message_size(LARGEST_ANSWER),
         maintenance: client.maintenance_client(),
+        watch: client.watch_client(),
     })
+}
+
+/// The response to a call, or why there was none in time.
+async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, etcd_client::Error>>,
+) -> Result<T, String> {
+    let response = timeout(limit, call).await.map_err(|error| error.to_string())?;
+    response.map_err(|error| error.to_string())
 }
 
 impl Members {
@@ -175,15 +186,24 @@ impl Members {
         })
     }
 
-    /// Connects anew with other certificates. Open watches keep their connections until these end.
+    /// Connects anew with other certificates. A connection that works is replaced only by one that works too, since DNS may
+    /// be down, or etcd may not trust the certificate yet. Open watches keep their connections until these end.
     pub(super) async fn reconnect(&self, options: &EtcdOptions, pem: &Pem) -> Result<(), EtcdOpenError> {
         let connect_options = options.connection(pem);
+        let mut outcome = Ok(());
         for member in &self.list {
-            let renewed = connection(&member.endpoint, &connect_options).await?;
+            let mut renewed = connection(&member.endpoint, &connect_options).await?;
+            *sync::write(&self.connection) = connect_options.clone();
+            if !member.is_down.load(Ordering::Relaxed)
+                && let Err(reason) = within(ATTEMPT, renewed.maintenance.status()).await
+            {
+                let endpoint = member.endpoint.clone();
+                outcome = Err(EtcdOpenError::Connection { endpoint, reason });
+                continue;
+            }
             *sync::write(&member.connection) = renewed;
         }
-        *sync::write(&self.connection) = connect_options;
-        Ok(())
+        outcome
     }
 
     /// All members.
@@ -206,11 +226,16 @@ impl Members {
             .or_else(|| Some((preferred, self.list.get(preferred)?)))
     }
 
-    /// A connection of its own for a watch, and the endpoint it goes to.
-    pub(super) async fn watch_connection(&self) -> Result<(usize, Client), EtcdOpenError> {
+    /// A client for a watch, and the member it goes to. It has a connection of its own if one can be made; otherwise, as
+    /// while DNS is down, it shares the established one.
+    pub(super) async fn watch_connection(&self) -> Result<(usize, WatchClient), EtcdOpenError> {
         let (index, member) = self.choose_any().ok_or(EtcdOpenError::NoEndpoint)?;
         let options = sync::read(&self.connection).clone();
-        Ok((index, connect(&member.endpoint, &options).await?))
+        let mut own = connection(&member.endpoint, &options).await?;
+        match within(ATTEMPT, own.maintenance.status()).await {
+            Ok(_) => Ok((index, own.watch)),
+            Err(_) => Ok((index, sync::read(&member.connection).watch.clone())),
+        }
     }
 
     /// Notes that a request to a member failed.

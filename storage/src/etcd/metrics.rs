@@ -136,7 +136,7 @@ impl EtcdMetrics {
         );
         own.register(
             "conflicts",
-            "Transactions whose condition did not hold",
+            "Transactions whose precondition failed",
             self.conflicts.clone(),
         );
         own.register(

@@ -218,6 +218,11 @@ async fn check_members(members: &Members, wait: Duration) -> Result<(String, Vec
             let status = match timeout(STATUS, maintenance.status()).await {
                 Ok(Ok(status)) => status,
                 Ok(Err(error)) => match Failure::of(&error) {
+                    Failure::Refused(reason) if reason.contains("permission denied") => {
+                        return Err(refused(format!(
+                            "{endpoint}: {reason}; before etcd 3.6.12, reading the status needs the role root"
+                        )));
+                    }
                     Failure::Refused(reason) => return Err(refused(format!("{endpoint}: {reason}"))),
                     failure => {
                         troubles.push(format!("{endpoint}: {}", failure.text()));

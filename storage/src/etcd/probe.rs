@@ -15,7 +15,7 @@ use crate::clock::Stopwatch;
 /// An answer that takes longer is worth a line in the log.
 const SLOW: Duration = Duration::from_millis(500);
 /// The files of certificates are read once for so many probes.
-const READ_FILES_EVERY: u32 = 30;
+const READ_FILES_EVERY: u32 = 2;
 
 /// Probes one member without end.
 pub(super) async fn run(members: &Members, index: usize, period: Duration) {
@@ -91,7 +91,9 @@ pub(super) async fn follow_files(members: &Members, options: &EtcdOptions, mut k
                 tracing::info!("connected to etcd with new certificates");
                 known = read;
             }
-            Err(error) => tracing::warn!(%error, "new certificates for etcd cannot be used"),
+            Err(error) => {
+                tracing::warn!(%error, "new certificates for etcd are not in use for every member yet");
+            }
         }
     }
 }

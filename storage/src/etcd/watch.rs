@@ -233,7 +233,7 @@ impl Follower {
             .with_start_revision(number(self.seen.max(Revision::INITIAL)))
             .with_prev_key()
             .with_fragment();
-        let mut watches = client.watch_client().max_decoding_message_size(LARGEST_MESSAGE);
+        let mut watches = client.max_decoding_message_size(LARGEST_MESSAGE);
         match watches.watch(self.range.start.clone(), Some(options)).await {
             Ok(stream) => {
                 let (requests, responses) = stream.split();

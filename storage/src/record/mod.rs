@@ -48,7 +48,7 @@ pub(crate) enum RecordError {
     Future,
     #[error("its value fails its checksum")]
     Content,
-    #[error("its sealed value fails its checksum")]
+    #[error("its encrypted value fails its checksum")]
     Sealed,
     #[error("its value has another length than recorded")]
     Length,

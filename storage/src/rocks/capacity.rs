@@ -138,10 +138,29 @@ impl Capacity {
         self.room() > Room::Plenty
     }
 
+    /// Whether few bytes were free at the last measurement. The share does not count: a node-local volume reports the
+    /// node's whole disk, which kubelets let fill to 85 %.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.free_gauge.get() < gauge_value(SHORT_BYTES)
+    }
+
     /// Why writes that grow are refused, if they are; the values have `object_bytes` bytes now.
     pub(crate) fn cramped(&self, object_bytes: u64) -> Option<Cramped> {
         cramped(self.room(), object_bytes, self.object_bytes)
     }
+
+    /// Why creates are rejected in a store of `objects` objects, if they are.
+    pub(crate) fn too_many(&self, objects: u64) -> Option<String> {
+        too_many(objects, self.object_bytes)
+    }
+}
+
+/// Each object takes about 500 bytes of memory besides its value, so the limit on bytes alone does not bound the memory of
+/// very small ones. Every store has room for a request for each pod of the largest supported cluster.
+fn too_many(objects: u64, limit: u64) -> Option<String> {
+    const MAX_PODS: u64 = 150_000;
+    (limit != 0 && objects >= (limit / 1024).max(MAX_PODS))
+        .then(|| format!("it has {objects} objects, the maximum for its limit of {limit} bytes"))
 }
 
 fn cramped(room: Room, object_bytes: u64, limit: u64) -> Option<Cramped> {
@@ -208,5 +227,14 @@ mod tests {
                 "{found} of {limit}, {room:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_number_of_objects_is_limited_to_one_per_kib() {
+        for (limit, maximum) in [(GIB, 1 << 20), (20, 150_000)] {
+            assert_eq!(too_many(maximum - 1, limit), None);
+            assert!(too_many(maximum, limit).is_some());
+        }
+        assert_eq!(too_many(u64::MAX, 0), None);
     }
 }

@@ -257,7 +257,7 @@ fn read_content(
     if unopened > 0 {
         tracing::warn!(
             unopened,
-            "sealed values of a backup were not opened: a restore needs their encryption keys"
+            "values of a backup were not decrypted: a restore needs their encryption keys"
         );
     }
     Ok(Content {

@@ -173,7 +173,7 @@ pub enum OpenError {
         what: String,
     },
     /// An operation needs an empty folder.
-    #[error("{path} is not empty: use a new folder")]
+    #[error("{path} is not empty: use a new directory")]
     NotEmpty {
         /// The folder.
         path: PathBuf,

@@ -155,7 +155,7 @@ impl Housekeeping {
 
     fn reopen(&self) {
         if let Err(error) = self.parts.reopen(&self.stop) {
-            tracing::warn!(%error, "sealed values were not tried again");
+            tracing::warn!(%error, "decryption of values was not retried");
         }
     }
 

@@ -11,6 +11,7 @@
 
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use rocksdb::Env;
 use rocksdb::backup::{BackupEngine, BackupEngineOptions, RestoreOptions};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ use super::source::Source;
 use crate::{Revision, StoreError};
 
 const ENGINE: &str = "engine";
+/// A file in the directory of a restored store: the identity of the store that was backed up.
+const SOURCE: &str = "source";
 
 /// The manifest of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +66,75 @@ pub struct IncrementalReport {
     pub damaged: Vec<String>,
 }
 
+/// An incremental backup that can be restored.
+#[derive(Debug, Clone, Serialize)]
+pub struct ListedBackup {
+    /// Its number; newer backups have higher ones.
+    pub number: u32,
+    /// When it was taken.
+    #[serde(serialize_with = "as_text")]
+    pub taken: Timestamp,
+    /// The approximate revision of the store at that time.
+    pub revision: u64,
+    /// The identity of the store.
+    pub store: Uuid,
+    /// Its manifest.
+    pub path: PathBuf,
+}
+
+fn as_text<S: serde::Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(time)
+}
+
+/// The incremental backups in a directory, newest last.
+///
+/// # Errors
+/// The directory or a manifest cannot be read.
+pub fn list_backups(directory: &Path) -> Result<Vec<ListedBackup>, MaintenanceError> {
+    let listed = |manifest: Manifest| ListedBackup {
+        number: manifest.backup,
+        taken: Timestamp::from_millisecond(manifest.taken_ms.cast_signed()).unwrap_or_default(),
+        revision: manifest.revision,
+        store: manifest.store,
+        path: manifest_path(directory, manifest.backup),
+    };
+    Ok(manifests(directory)?.into_iter().map(listed).collect())
+}
+
+/// Lets the store in `directory` continue the backups of `source`. The engine names shared files by session or checksum, so
+/// those of two stores do not collide.
+pub(super) fn record_source(directory: &Path, source: Uuid) -> Result<(), MaintenanceError> {
+    write_durably(&directory.join(SOURCE), source.to_string().as_bytes()).map_err(at(directory))
+}
+
 impl RocksStore {
+    /// The newest backup in a directory that this store may add backups to.
+    ///
+    /// # Errors
+    /// The disk; [`MaintenanceError::Foreign`] if no backup there is of this store or of the one it was restored from. So
+    /// the empty store that follows a lost volume never displaces the backups that can repair the loss.
+    pub fn newest_incremental_backup(
+        &self,
+        directory: &Path,
+    ) -> Result<Option<ListedBackup>, MaintenanceError> {
+        if !directory.try_exists().map_err(at(directory))? {
+            return Ok(None);
+        }
+        let source = std::fs::read_to_string(self.parts.settings.folder.join(SOURCE));
+        let source = source.ok().and_then(|text| text.parse::<Uuid>().ok());
+        let mut backups = list_backups(directory)?;
+        let is_ours = backups
+            .iter()
+            .any(|backup| backup.store == self.uuid() || Some(backup.store) == source);
+        match backups.pop() {
+            Some(newest) if !is_ours => Err(MaintenanceError::Foreign {
+                path: directory.to_owned(),
+                store: newest.store,
+            }),
+            newest => Ok(newest),
+        }
+    }
+
     /// Adds a backup to a folder of incremental backups, on any volume, and keeps the newest `keep` (0: all), or all of
     /// them while a value is damaged. Blocks, also while another backup is taken; writes go on.
     ///
@@ -76,19 +147,13 @@ impl RocksStore {
         keep: usize,
     ) -> Result<IncrementalReport, MaintenanceError> {
         let _running = self.parts.exclusive.backup();
-        if self.parts.capacity.is_short() {
+        if self.parts.capacity.is_nearly_full() {
             // No files of dropped history are removed while files are copied.
             let reason = "the disk is nearly full, so no incremental backup is taken".to_owned();
             return Err(StoreError::Full { reason }.into());
         }
         make_folder(folder).map_err(at(folder))?;
-        let foreign = |manifest: &Manifest| manifest.store != self.uuid();
-        if let Some(other) = manifests(folder)?.iter().find(|manifest| foreign(manifest)) {
-            return Err(MaintenanceError::Foreign {
-                path: folder.to_owned(),
-                store: other.store,
-            });
-        }
+        self.newest_incremental_backup(folder)?;
         let mut backups = open(folder)?;
         let engine = self.parts.lifecycle.engine()?;
         engine

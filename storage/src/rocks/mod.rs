@@ -10,7 +10,7 @@
 //! | read | `read` (scans, with `past_reads`), `watch` (with `history`) |
 //! | start | `open` (with `lock`, `format`, `disk_probe`), `recover` |
 //! | background | `housekeeping`, `check` |
-//! | backups and repair | `checkpoint`, `incremental`, `transfer` (restore, export, import), `verify`, `accept_loss` |
+//! | backups and repair | `checkpoint`, `incremental`, `transfer` (restore, export, import), `replace`, `verify`, `accept_loss` |
 
 mod accept_loss;
 mod batch;
@@ -42,6 +42,7 @@ mod queue;
 mod read;
 mod recover;
 mod reopen;
+mod replace;
 mod replays;
 mod retention;
 mod source;
@@ -59,10 +60,11 @@ pub use check::CheckReport;
 pub use checkpoint::{BackupFile, BackupReport, Manifest, verify_backup};
 pub use error::OpenError;
 pub use handle::RocksStore;
-pub use incremental::IncrementalReport;
+pub use incremental::{IncrementalReport, ListedBackup, list_backups};
 pub use open::Opened;
 pub use progress::{MaintenanceError, Progress};
-pub use transfer::{ImportReport, import, restore};
+pub use replace::replace_once;
+pub use transfer::{Edit, ImportReport, import, restore, restore_with};
 pub use verify::{VerifyReport, verify};
 pub use watch::RocksEvents;
 

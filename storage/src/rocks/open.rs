@@ -282,7 +282,7 @@ pub(crate) fn check_identity(whose: &str, found: Uuid, expected: Uuid) -> Result
         return Ok(());
     }
     Err(OpenError::damaged(format!(
-        "{whose} belongs to the store {found}, the folder to {expected}"
+        "{whose} belongs to the store {found}, the directory to {expected}"
     )))
 }
 
@@ -293,7 +293,7 @@ fn refuse_leftovers(folder: &Path) -> Result<(), OpenError> {
     }
     if is_unfinished(folder) {
         return Err(OpenError::damaged(
-            "a restore or an import was interrupted, repeat it into a new folder",
+            "a restore or an import was interrupted, repeat it into a new directory",
         ));
     }
     refuse_lost_format(folder)?;

@@ -58,7 +58,7 @@ pub enum MaintenanceError {
         key: String,
     },
     /// A folder of backups belongs to another store.
-    #[error("{path} holds backups of the store {store}: name another folder")]
+    #[error("{path} holds backups of the store {store}: restore one of them, or name another directory")]
     Foreign {
         /// The folder.
         path: PathBuf,

@@ -72,7 +72,7 @@ impl Parts {
             tracing::info!(
                 opened = opened_values,
                 left,
-                "sealed values open that did not open before"
+                "values that were unreadable are now decrypted"
             );
         }
         Ok(())

@@ -54,12 +54,15 @@ impl Parts {
     /// Encodes a transaction against the published value of its key.
     pub(crate) fn prepare(&self, transaction: Transaction) -> Result<Prepared, StoreError> {
         transaction.check_size()?;
-        let (before, (_, object_bytes)) = {
+        let (before, (objects, object_bytes)) = {
             let index = self.published.index();
             (index.slot(&transaction.key).cloned(), index.size())
         };
         let cramped = self.capacity.cramped(object_bytes);
-        let prepared = prepare(&self.records, transaction, before.as_ref(), cramped);
+        let prepared = match self.capacity.too_many(objects) {
+            Some(reason) if transaction.write.base().is_none() => Err(StoreError::Full { reason }),
+            _ => prepare(&self.records, transaction, before.as_ref(), cramped),
+        };
         if matches!(prepared, Err(StoreError::Full { .. })) {
             self.counters.count("full");
         }

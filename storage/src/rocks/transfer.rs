@@ -210,13 +210,40 @@ pub fn restore(
     options: &Options,
     progress: &dyn Fn(Progress),
 ) -> Result<ImportReport, MaintenanceError> {
+    restore_with(backup, options, &|_, value| Ok(value), progress)
+}
+
+/// Changes an object on its way into a restored store. It sees plaintext; an error fails the restore.
+pub type Edit<'a> = &'a dyn Fn(&Key, Value) -> Result<Value, Box<dyn std::error::Error>>;
+
+/// As [`restore`], with every object passed through `edit` before the new store can be opened.
+///
+/// # Errors
+/// Those of [`restore`] and of `edit`.
+pub fn restore_with(
+    backup: &Path,
+    options: &Options,
+    edit: Edit<'_>,
+    progress: &dyn Fn(Progress),
+) -> Result<ImportReport, MaintenanceError> {
+    restore_above(Revision::INITIAL, backup, options, edit, progress)
+}
+
+/// As [`restore_with`], for clients that may have seen the revision `seen` of another store.
+pub(super) fn restore_above(
+    seen: Revision,
+    backup: &Path,
+    options: &Options,
+    edit: Edit<'_>,
+    progress: &dyn Fn(Progress),
+) -> Result<ImportReport, MaintenanceError> {
     if let Some(copy) = incremental::find(backup)? {
         let _lock = claim_empty(options)?;
         begin_filling(&options.path)?;
         // In the new folder, which needs the space anyway.
         let whole = options.path.join(RESTORING);
         let source = copy.unpack(&whole)?;
-        let filled = fill(&source, &whole, options, progress)?;
+        let filled = fill(&source, &whole, seen, options, edit, progress)?;
         drop(source);
         std::fs::remove_dir_all(&whole).map_err(at(&whole))?;
         return filled.finish();
@@ -229,7 +256,7 @@ pub fn restore(
         revision: Revision(manifest.revision),
         taken_ms: manifest.taken_ms,
     };
-    fill(&source, backup, options, progress)?.finish()
+    fill(&source, backup, seen, options, edit, progress)?.finish()
 }
 
 /// Where the files of an incremental backup are restored before they are read.
@@ -262,12 +289,18 @@ impl Filled {
 fn fill(
     source: &Source,
     path: &Path,
+    seen: Revision,
     options: &Options,
+    edit: Edit<'_>,
     progress: &dyn Fn(Progress),
 ) -> Result<Filled, MaintenanceError> {
     let view = source.engine.view();
-    let base = jump(source.revision, age(options.clock.now_ms(), source.taken_ms));
+    let base = jump(
+        source.revision.max(seen),
+        age(options.clock.now_ms(), source.taken_ms),
+    );
     let mut importer = Importer::begin(options, base)?;
+    incremental::record_source(&options.path, source.store)?;
     let records = Records::new(options.seal.clone());
     let mut skipped = Vec::new();
     let mut rows = view.state("", "")?;
@@ -280,7 +313,10 @@ fn fill(
         let key = Key::parse(&text).map_err(|error| damaged(error.to_string()))?;
         let stored = StoredState::decode(&key, record).map_err(|error| damaged(error.to_string()))?;
         match records.value(&key, stored) {
-            Ok(value) => importer.put(&key, &value)?,
+            Ok(value) => {
+                let value = edit(&key, value).map_err(|error| damaged(error.to_string()))?;
+                importer.put(&key, &value)?;
+            }
             Err(error) if error.is_damage() => {
                 tracing::error!(%key, %error, "a value is damaged in the backup and is left out");
                 skipped.push(text);

@@ -152,7 +152,7 @@ impl SealMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "drydock_storage_sealed_values",
-            "Values that this process sealed with a static key; for aesgcm a key must be replaced long before 2^32",
+            "Values that this process encrypted with a static key; for aesgcm a key must be replaced long before 2^32",
             self.sealed_by_key.clone(),
         );
         let storage = registry.sub_registry_with_prefix("apiserver_storage");

@@ -309,7 +309,7 @@ async fn an_unfinished_import_is_removed_as_its_error_says() {
     let text = EtcdStore::open(etcd.options()).await.unwrap_err().to_string();
     let commands: Vec<&str> = text.split("etcdctl ").skip(1).collect();
     assert_eq!(commands.len(), 2, "{text}");
-    let page = include_str!("../../../docs/etcd.md");
+    let page = include_str!("../../../docs/operations/etcd.md");
     for command in commands {
         let written = command.replace(" and ", "");
         assert!(page.contains(&format!("\netcdctl {written}\n")), "{written}");

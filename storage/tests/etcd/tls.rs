@@ -161,7 +161,7 @@ async fn a_role_needs_the_keys_that_are_documented_and_may_lack_those_around_the
         let flags = flags.iter().map(String::as_str);
         etcd.etcdctl(&flags.chain(command.split(' ')).collect::<Vec<_>>());
     };
-    let page = include_str!("../../../docs/etcd.md");
+    let page = include_str!("../../../docs/operations/etcd.md");
     let documented = page.lines().filter_map(|line| line.strip_prefix("etcdctl "));
     let documented =
         documented.filter(|command| command.starts_with("role ") || command.starts_with("user "));
@@ -183,4 +183,41 @@ async fn a_role_needs_the_keys_that_are_documented_and_may_lack_those_around_the
     let first = tokio::time::timeout(PATIENCE, events.next()).await.unwrap();
     assert!(matches!(first, Some(Signal::Change(_))), "{first:?}");
     etcdctl("get compact_rev_key");
+}
+
+/// To the store, an outage of DNS is that no new connection can be made.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_established_connection_serves_through_a_rotation_while_no_new_one_can_be_made() {
+    use tokio::net::{TcpListener, TcpStream};
+
+    let files = Files::new();
+    let etcd = etcd(&files).await;
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let options = EtcdOptions {
+        endpoints: vec![format!("https://{}", relay.local_addr().unwrap())],
+        tls: files.tls(),
+        ..etcd.options()
+    };
+    let relaying = async {
+        loop {
+            let (mut near, _) = relay.accept().await.unwrap();
+            let mut far = TcpStream::connect(etcd.endpoint().replace("https://", ""))
+                .await
+                .unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+        }
+    };
+    let store = tokio::select! {
+        opened = EtcdStore::open(options) => opened.unwrap().0,
+        () = relaying => unreachable!(),
+    };
+    files.renew();
+    for _ in 0..3 {
+        drop(tokio::time::timeout(PATIENCE, relay.accept()).await.unwrap());
+    }
+    drop(relay);
+    let written = put(&store, "one", "a value").await;
+    let mut events = store.watch(&KeyRange::all(), written).await.unwrap();
+    let first = tokio::time::timeout(PATIENCE, events.next()).await.unwrap();
+    assert!(matches!(first, Some(Signal::Change(_))), "{first:?}");
 }

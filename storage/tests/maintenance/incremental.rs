@@ -128,3 +128,16 @@ async fn a_damaged_incremental_backup_is_reported_and_not_restored() {
     let refused = store.backup_incrementally(&folder, 0).unwrap_err();
     assert!(matches!(refused, MaintenanceError::Damaged { .. }), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_free_share_of_a_large_disk_does_not_stop_backups() {
+    let root = TempDir::new().unwrap();
+    let free = 30 << 30;
+    let (store, _) = RocksStore::open(Options {
+        measure_disk: Arc::new(move |_| Ok(FreeSpace { free, total: 1 << 40 })),
+        ..options(&root.path().join("store"))
+    })
+    .unwrap();
+    let report = store.backup_incrementally(&root.path().join("copies"), 2);
+    assert_eq!(report.unwrap().kept, 1);
+}

@@ -6,3 +6,4 @@ mod exports;
 mod fixture;
 mod incremental;
 mod recovery;
+mod replace;

@@ -402,7 +402,7 @@ async fn get(store: &RocksStore, name: &str) -> String {
 /// Nothing is absent: reads, lists, writes and watches from the past fail.
 async fn check_nothing_opens(store: &RocksStore) {
     let closed = format!(
-        "stored data of {} does not open: the key service does not answer",
+        "stored data of {} cannot be decrypted: the key service does not answer",
         key("three")
     );
     assert_eq!(get(store, "three").await, closed);
@@ -465,7 +465,7 @@ async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_
     assert_eq!(backup.manifest.damaged, opened.damaged);
     assert!(get(&store, "one").await.contains("is damaged"));
     let not_for_it = format!(
-        "stored data of {} does not open: it does not authenticate",
+        "stored data of {} cannot be decrypted: it does not authenticate",
         key("two")
     );
     assert_eq!(get(&store, "two").await, not_for_it);

@@ -396,7 +396,7 @@ impl Kms {
                 tracing::info!(
                     provider = self.name,
                     key = state.key_id_hash,
-                    "values are sealed under another key of the KMS from now on"
+                    "values are encrypted with another key of the KMS from now on"
                 );
                 self.state.store(Some(Arc::new(state)));
                 self.generation.fetch_add(1, Ordering::AcqRel);
