@@ -13,6 +13,7 @@ pub use drydock_storage::etcd::EtcdNotice;
 use drydock_storage::etcd::{EtcdOpened, EtcdOptions, EtcdStore, EtcdTls};
 use drydock_storage::rocks::{Opened, RocksStore};
 use drydock_storage::{Options, Store};
+use jiff::Timestamp;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 use tokio::sync::broadcast;
@@ -36,6 +37,14 @@ pub trait Backend: Store {
     /// For people, where backups are taken if this store takes none.
     fn backups_are_elsewhere(&self) -> Option<&'static str> {
         None
+    }
+
+    /// When the newest incremental backup in `directory` was taken. Blocks.
+    ///
+    /// # Errors
+    /// The directory cannot be read, or belongs to another store.
+    fn last_backup(&self, _directory: &Path) -> Result<Option<Timestamp>, BackupError> {
+        Ok(None)
     }
 
     /// Takes a whole backup into a new folder below `folder` and keeps the newest `keep` there (0 = all). Blocks; writers
@@ -75,6 +84,12 @@ impl BackupReport {
 pub type BackupError = Box<dyn Error + Send + Sync>;
 
 impl Backend for RocksStore {
+    fn last_backup(&self, directory: &Path) -> Result<Option<Timestamp>, BackupError> {
+        Ok(self
+            .newest_incremental_backup(directory)?
+            .map(|backup| backup.taken))
+    }
+
     fn register_metrics(&self, registry: &mut Registry) {
         self.metrics().register(registry);
     }
@@ -239,7 +254,7 @@ fn log_opened(report: &Opened, durability: Durability) {
         tracing::error!(
             values = report.unopened,
             first,
-            "sealed values do not open: reads of them and lists fail until their encryption key is available"
+            "values cannot be decrypted: reads of them and lists fail until their encryption key is available"
         );
     }
     for key in &report.damaged {

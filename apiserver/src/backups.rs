@@ -6,7 +6,10 @@
 //! missing files are copied. A backup continues when the client disconnects; only one runs at a time.
 //!
 //! Only callers who may also `delete` the path remove older backups: all but the newest three, or as many as `?keep=` says.
-//! For others nothing is removed, and there is an end of backups when [`MOST`] exist.
+//! For others nothing is removed, and there is an end of backups when [`MOST`] exist. With a [`Schedule`], its retention
+//! is the default for incremental backups, and the backups that it keeps do not count against that limit.
+
+mod schedule;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use std::sync::Arc;
 use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::Semaphore;
 
+pub(crate) use self::schedule::Schedule;
 use crate::authorization::{Authorizer, Decision, denial};
 use crate::backend::Backend;
 use crate::config::StorageConfig;
@@ -36,6 +40,8 @@ pub(crate) struct Backups<S> {
     store: S,
     folder: PathBuf,
     incremental_folder: Option<PathBuf>,
+    /// How many incremental backups the schedule keeps.
+    scheduled_keep: Option<usize>,
     authorizer: Arc<Authorizer>,
     /// One permit: backups run one at a time.
     permit: Arc<Semaphore>,
@@ -48,6 +54,7 @@ impl<S: Backend> Backups<S> {
             store,
             folder: config.data_dir.join(FOLDER),
             incremental_folder: config.incremental_backup_dir.clone(),
+            scheduled_keep: config.backup_schedule.map(|schedule| schedule.keep),
             authorizer,
             permit: Arc::new(Semaphore::new(1)),
         }
@@ -58,7 +65,12 @@ impl<S: Backend> Backups<S> {
     /// # Errors
     /// 403 for a caller who names a number and may not remove backups, 400 for a negative number, 500 if the host cannot be
     /// asked.
-    async fn kept(&self, query: &Query, user: &Arc<UserInfo>) -> Result<Option<usize>, ApiError> {
+    async fn kept(
+        &self,
+        query: &Query,
+        user: &Arc<UserInfo>,
+        default: usize,
+    ) -> Result<Option<usize>, ApiError> {
         let named = match query.integer("keep")? {
             None => None,
             Some(count) => Some(
@@ -77,7 +89,7 @@ impl<S: Backend> Backups<S> {
             ApiError::internal("the permission to remove backups could not be reviewed").because(error)
         })?;
         match (decision, named) {
-            (Decision::Allow, named) => Ok(Some(named.unwrap_or(KEEP))),
+            (Decision::Allow, named) => Ok(Some(named.unwrap_or(default))),
             (Decision::Forbid(_), None) => Ok(None),
             (Decision::Forbid(reason), Some(_)) => Err(denial(&review, &reason)),
         }
@@ -91,8 +103,10 @@ impl<S: Backend> Backups<S> {
         if let Some(elsewhere) = self.store.backups_are_elsewhere() {
             return Err(ApiError::bad_request(elsewhere));
         }
-        let keep = self.kept(query, user).await?;
         let incremental = query.boolean("incremental").unwrap_or(false);
+        let scheduled = self.scheduled_keep.filter(|_| incremental);
+        let keep = self.kept(query, user, scheduled.unwrap_or(KEEP)).await?;
+        let most = MOST.saturating_add(scheduled.unwrap_or(0));
         let folder = if incremental {
             self.incremental_folder.clone().ok_or_else(|| {
                 ApiError::bad_request("this server has no --incremental-backup-dir to put the backup into")
@@ -106,7 +120,7 @@ impl<S: Backend> Backups<S> {
         let store = self.store.clone();
         let taken = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            if keep.is_none() && count(&folder, incremental) >= MOST {
+            if keep.is_none() && count(&folder, incremental) >= most {
                 return None;
             }
             let keep = keep.unwrap_or(0);
@@ -124,7 +138,7 @@ impl<S: Backend> Backups<S> {
         .map_err(|error| ApiError::internal("the backup panicked").because(error))?
         .ok_or_else(|| {
             let message =
-                format!("{MOST} backups exist, and removing one requires the verb \"delete\" on {PATH}");
+                format!("{most} backups exist, and removing one requires the verb \"delete\" on {PATH}");
             ApiError::too_many_requests(message, 60)
         })?;
         let details = taken
@@ -193,7 +207,7 @@ mod tests {
     use crate::request::user::MASTERS;
     use drydock_storage::rocks::RocksStore;
 
-    fn settings(folder: &Path) -> StorageConfig {
+    pub(super) fn settings(folder: &Path) -> StorageConfig {
         StorageConfig {
             etcd: None,
             data_dir: folder.to_owned(),
@@ -202,6 +216,7 @@ mod tests {
             object_bytes_limit: 0,
             any_file_system: true,
             incremental_backup_dir: None,
+            backup_schedule: None,
             check_interval: Duration::ZERO,
             encryption: None,
         }
@@ -365,5 +380,26 @@ mod tests {
         ] {
             assert_eq!(backups.claims_path(path), claimed, "{path}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_manual_backup_follows_the_retention_of_the_schedule() {
+        let (data, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (store, _) = RocksStore::open(Options::for_tests(data.path())).unwrap();
+        let config = StorageConfig {
+            incremental_backup_dir: Some(copies.path().to_owned()),
+            backup_schedule: Some(crate::config::BackupSchedule {
+                interval: Duration::from_hours(1),
+                keep: MOST,
+            }),
+            ..settings(data.path())
+        };
+        let backups = Backups::new(store, &config, authorizer());
+        let query = Query::parse("incremental=true");
+        for _ in 0..=MOST {
+            backups.take(&query, &user("people")).await.unwrap();
+        }
+        backups.take(&query, &user(MASTERS)).await.unwrap();
+        assert_eq!(count(copies.path(), true), MOST);
     }
 }

@@ -21,7 +21,9 @@ use clap::Parser;
 pub use self::{
     error::ConfigError,
     flags::{ServeFlags, ServerFlags},
-    settings::{CertificateFiles, EtcdConfig, EtcdFiles, ServeConfig, ServerConfig, StorageConfig},
+    settings::{
+        BackupSchedule, CertificateFiles, EtcdConfig, EtcdFiles, ServeConfig, ServerConfig, StorageConfig,
+    },
     storage::{BackupTarget, StorageCommand, StorageFlags},
     values::Durability,
 };

@@ -11,6 +11,7 @@ pub mod backend;
 mod backups;
 pub mod cache;
 pub mod config;
+mod config_warnings;
 pub mod discovery;
 pub mod encryption;
 pub mod error;

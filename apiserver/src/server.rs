@@ -24,12 +24,13 @@ use tokio_util::sync::CancellationToken;
 use crate::admission::cluster_policy::ClusterPolicy;
 use crate::admission::policy::PolicyContext;
 use crate::admission::{self, AdmissionSettings, PluginName, StoredRules};
-use crate::audit::{AuditError, Auditor};
+use crate::audit::{AuditError, Auditor, Route};
 use crate::authorization::Authorizer;
 use crate::backend::{self, Backend, ServerStore};
-use crate::backups::Backups;
+use crate::backups::{Backups, Schedule};
 use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, WatchCache};
 use crate::config::{CertificateFiles, ServeConfig, ServerConfig};
+use crate::config_warnings::ConfigWarnings;
 use crate::encryption::{Encryption, EncryptionError, Probe};
 use crate::filters::{AnonymousAccess, Authenticator, Chain, ChainParts};
 use crate::handlers::{Api, Extension};
@@ -316,6 +317,7 @@ impl Base {
         store.register_metrics(&mut self.registry);
         encryption.register_metrics(&mut self.registry);
         let records = self.records(&config).await?;
+        let on_reload = self.report_configuration(&resources, &plugins, &records, &encryption);
         let access = self.access(&host, &plugins, &config)?;
         let mut feeders = JoinSet::new();
         let stores = self.resource_stores(&resources, &store, &access.admission, &config, &mut feeders);
@@ -326,26 +328,22 @@ impl Base {
                 source,
             })?;
         let Extended { mut extensions, task } = extend(&stores, listener.address());
-        extensions.push(Box::new(Backups::new(
-            store.clone(),
-            &config.storage,
-            Arc::clone(&access.authorizer),
-        )));
+        let backups = Backups::new(store.clone(), &config.storage, Arc::clone(&access.authorizer));
+        extensions.push(Box::new(backups));
 
         let caches: Vec<_> = stores.iter().map(|store| store.cache.clone()).collect();
         let of_encryption = encryption.check(config.reload_encryption);
         let (health, filled) = self.health(&store, &host, &access.admission, of_encryption);
         let mut tasks = JoinSet::new();
         if config.reload_encryption {
-            tasks.spawn(encryption.follow_file(self.stages.stopped().clone()));
+            tasks.spawn(encryption.follow_file(self.stages.stopped().clone(), on_reload));
         }
-        tasks.spawn(run_once_filled(
-            caches.clone(),
-            filled,
-            task,
-            self.stages.stopped().clone(),
-        ));
+        let stopped = self.stages.stopped().clone();
+        tasks.spawn(run_once_filled(caches.clone(), filled, task, stopped));
         tasks.spawn(end_watches(caches, self.stages.ending().clone()));
+        if let Some(schedule) = Schedule::new(store.clone(), &config.storage, &mut self.registry) {
+            tasks.spawn(schedule.run(Arc::clone(&self.clock), self.stages.unready().clone()));
+        }
         if let Some(notices) = store.notices() {
             let stopped = self.stages.stopped().clone();
             tasks.spawn(member_events::run(notices, Arc::clone(&host), stopped));
@@ -388,6 +386,26 @@ impl Base {
         ended
     }
 
+    /// Reports configuration that has no effect. Returns what does so for a reloaded encryption file.
+    fn report_configuration(
+        &mut self,
+        resources: &[Arc<Resource>],
+        plugins: &AdmissionSettings,
+        records: &Records,
+        encryption: &Encryption,
+    ) -> impl Fn(&Encryption) + Send + use<> {
+        let warnings = ConfigWarnings::new(&mut self.registry);
+        warnings.report("admission", &plugins.warnings);
+        if let Some(auditor) = &records.auditor {
+            warnings.report("audit", &auditor.warnings(&routes(resources)));
+        }
+        let stored: Vec<_> = resources.iter().map(|one| (one.group, one.plural)).collect();
+        let report =
+            move |encryption: &Encryption| warnings.report("encryption", &encryption.warnings(&stored));
+        report(encryption);
+        report
+    }
+
     /// Opens the audit log if there is a policy, and prepares the export of spans if there is a collector.
     async fn records(&self, config: &ServerConfig) -> Result<Records, RunError> {
         let auditor = match &config.audit {
@@ -412,7 +430,7 @@ impl Base {
     ) -> Result<Access, RunError> {
         let reviews = Reviews::new(Arc::clone(host), config.review_ttls)
             .map_err(|_| RunError::Machine("randomness"))?;
-        let reviews = Arc::new(reviews);
+        let reviews = Arc::new(reviews.with_bulk_users(config.bulk_users.clone()));
         let authorizer = Arc::new(Authorizer::new(
             Arc::clone(&reviews),
             config.always_allow_paths.clone(),
@@ -532,6 +550,23 @@ impl Base {
             });
         (health.build(), filled)
     }
+}
+
+/// Every served resource and subresource.
+fn routes(resources: &[Arc<Resource>]) -> Vec<Route> {
+    let mut routes = Vec::new();
+    for resource in resources {
+        let more = resource.capabilities.more_subresources.iter().map(|one| one.name);
+        for subresource in more.chain(resource.has_status.then_some("status")).chain([""]) {
+            routes.extend(resource.faces.iter().map(|face| Route {
+                group: resource.group,
+                resource: face.names.plural,
+                subresource,
+                is_namespaced: resource.is_namespaced(),
+            }));
+        }
+    }
+    routes
 }
 
 /// What tells this server from others: the name of its pod, or of its machine.

@@ -1,23 +1,34 @@
 //! `drydock-apiserver storage`: work on a store while no server runs on it.
 //!
-//! Export, import and rewrite work with etcd, too; what concerns files is for RocksDB only.
+//! Export, import, rewrite and mark-restored work with etcd, too; what concerns files is for RocksDB only.
 //!
 //! Progress is shown as a bar on standard error; the report is one JSON document on standard output.
 
+mod restored;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use drydock_machinery::clock::{self, Clock as _};
+use drydock_proto::kinds::{GROUP, KINDS};
 use drydock_storage::clock::{Clock as _, SystemClock};
 use drydock_storage::etcd::{self, EtcdOpenError, EtcdOptions, EtcdStore, EtcdTransferError};
 use drydock_storage::rocks::{self, MaintenanceError, OpenError, Progress, RocksStore};
-use drydock_storage::{At, Key, KeyRange, Options, Outcome, Page, Removable, Store, StoreError, Transaction};
+use drydock_storage::{
+    At, Entry, Key, KeyRange, Options, Outcome, Page, Removable, Store, StoreError, Transaction,
+};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
 
+use self::restored::Marker;
 use crate::backend;
 use crate::config::{ConfigError, StorageCommand, StorageFlags};
 use crate::encryption::{Encryption, EncryptionError};
+use crate::error::ApiError;
+use crate::registry::registration::UnusableSchema;
 
 /// Why a storage command failed.
 #[derive(Debug, thiserror::Error)]
@@ -53,8 +64,8 @@ pub enum CommandError {
     Store(StoreError),
     /// An object is sealed, and its key is not at hand: nothing says that it is damaged.
     #[error(
-        "{key} is sealed and does not open: {reason}. That is no damage. Give --encryption-provider-config with its key; \
-         docs/encryption.md says what to do if the key is lost"
+        "{key} cannot be decrypted: {reason}. That is not corruption. Pass --encryption-provider-config with its key; \
+         docs/operations/encryption.md says what to do if the key is lost"
     )]
     Sealed {
         /// The object.
@@ -62,6 +73,20 @@ pub enum CommandError {
         /// Why it does not open.
         reason: String,
     },
+    /// The backup to restore does not exist.
+    #[error("there is no backup {number}; available: {available:?}. Nothing was changed")]
+    NoBackup {
+        /// The requested number.
+        number: u32,
+        /// The numbers that exist.
+        available: Vec<u32>,
+    },
+    /// An object cannot be annotated as restored.
+    #[error("{0} cannot be marked as restored")]
+    Mark(String, #[source] Box<ApiError>),
+    /// A schema of our own kinds cannot be read: a bug of this program.
+    #[error(transparent)]
+    Schema(#[from] UnusableSchema),
     /// Verification found damaged values.
     #[error("{count} stored values are damaged: they are named in the report")]
     Damaged {
@@ -90,7 +115,13 @@ impl From<StoreError> for CommandError {
 /// # Errors
 /// [`CommandError`].
 pub async fn run(command: StorageCommand) -> Result<(), CommandError> {
-    let encryption = Encryption::load(command.store().validated()?.encryption).await?;
+    let store = command.store().map(StorageFlags::validated).transpose()?;
+    let encryption = Encryption::load(store.and_then(|store| store.encryption)).await?;
+    let stored: Vec<_> = KINDS.iter().map(|kind| (GROUP, kind.plural)).collect();
+    for warning in encryption.warnings(&stored) {
+        writeln!(std::io::stderr(), "warning: encryption configuration: {warning}")
+            .map_err(CommandError::Report)?;
+    }
     tokio::task::spawn_blocking(move || execute(&command, &encryption))
         .await
         .map_err(CommandError::Panicked)?
@@ -139,15 +170,46 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
             }
             Ok(())
         }
-        StorageCommand::Restore { store, from } => print(&rocks::restore(from, &options(store)?, &progress)?),
+        StorageCommand::ListBackups { from } => print(&rocks::list_backups(from)?),
+        StorageCommand::MarkRestored(store) => {
+            print(&tokio::runtime::Handle::current().block_on(mark_restored(&open(store)?, &bar))?)
+        }
+        StorageCommand::Restore {
+            store,
+            from,
+            backup,
+            replace_once,
+        } => {
+            let (options, marker) = (options(store)?, Marker::new(clock::SystemClock.now())?);
+            let edit: rocks::Edit<'_> = &|key, value| Ok(marker.mark(key, &value)?.unwrap_or(value));
+            let find = || find_backup(from, *backup);
+            let Some(id) = replace_once else {
+                return print(&rocks::restore_with(&find()?, &options, edit, &progress)?);
+            };
+            match rocks::replace_once(id, find, &options, edit, &progress)? {
+                Some(report) => print(&report),
+                None => print(&serde_json::json!({ "alreadyRestored": id })),
+            }
+        }
         StorageCommand::Export { store, to } => print(&open(store)?.export(to, &progress)?),
         StorageCommand::Import { store, from } => print(&rocks::import(from, &options(store)?, &progress)?),
     }
 }
 
+fn find_backup(from: &Path, number: Option<u32>) -> Result<PathBuf, CommandError> {
+    let Some(number) = number else {
+        return Ok(from.to_owned());
+    };
+    let backups = rocks::list_backups(from)?;
+    let available = backups.iter().map(|backup| backup.number).collect();
+    let found = backups.into_iter().find(|backup| backup.number == number);
+    Ok(found.ok_or(CommandError::NoBackup { number, available })?.path)
+}
+
 /// The options of etcd, if the flags of a command choose it.
 fn etcd_of(command: &StorageCommand, encryption: &Encryption) -> Result<Option<EtcdOptions>, CommandError> {
-    let etcd = command.store().validated()?.etcd;
+    let store = command.store().map(StorageFlags::validated).transpose()?;
+    let etcd = store.and_then(|store| store.etcd);
     Ok(etcd.map(|etcd| EtcdOptions {
         // Work on a store leaves its history alone.
         compaction_interval: Duration::ZERO,
@@ -171,11 +233,17 @@ async fn execute_on_etcd(
     match command {
         StorageCommand::Recover { .. } => rocks_only("recover", "etcd recovers on its own"),
         StorageCommand::Verify(_) => rocks_only("verify", "use etcdctl endpoint hashkv and etcdutl check"),
-        StorageCommand::Backup { .. } => rocks_only("backup", backend::ETCD_BACKUPS),
+        StorageCommand::Backup { .. } | StorageCommand::ListBackups { .. } => {
+            rocks_only("backup", backend::ETCD_BACKUPS)
+        }
         StorageCommand::Restore { .. } => rocks_only(
             "restore",
-            "use etcdutl snapshot restore --bump-revision --mark-compacted, see docs/etcd.md",
+            "use etcdutl snapshot restore --bump-revision --mark-compacted, see docs/operations/etcd.md",
         ),
+        StorageCommand::MarkRestored(_) => {
+            let (store, _) = EtcdStore::open(options).await?;
+            print(&mark_restored(&store, bar).await?)
+        }
         StorageCommand::Rewrite(_) => {
             let (store, _) = EtcdStore::open(options).await?;
             print(&rewrite(&store, bar).await?)
@@ -222,7 +290,7 @@ fn remove_damaged<'a>(store: &RocksStore, key: &'a str) -> Result<Removed<'a>, C
     }
 }
 
-/// What `rewrite` did.
+/// What `rewrite` or `mark-restored` did.
 #[derive(Debug, Serialize)]
 struct Rewritten {
     /// Objects that were looked at.
@@ -236,6 +304,29 @@ const PAGE: usize = 64;
 
 /// Writes every stale object again, as it is. One that is written meanwhile is fresh.
 async fn rewrite<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, CommandError> {
+    update_all(store, bar, async |key, entry| {
+        let is_stale = store.is_stale(key, entry.modified).await?;
+        Ok(is_stale.then(|| entry.value.clone()))
+    })
+    .await
+}
+
+async fn mark_restored<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, CommandError> {
+    let marker = Marker::new(clock::SystemClock.now())?;
+    update_all(store, bar, async |key, entry| {
+        marker
+            .mark(key, &entry.value)
+            .map_err(|error| CommandError::Mark(key.to_string(), Box::new(error)))
+    })
+    .await
+}
+
+/// Writes every object for which `change` returns a value. After a conflict it decides again.
+async fn update_all<S: Store>(
+    store: &S,
+    bar: &Bar,
+    change: impl AsyncFn(&Key, &Entry) -> Result<Option<drydock_storage::Value>, CommandError>,
+) -> Result<Rewritten, CommandError> {
     let mut report = Rewritten {
         objects: 0,
         rewritten: 0,
@@ -254,12 +345,16 @@ async fn rewrite<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, CommandErr
         };
         for (key, entry) in scan.entries {
             report.objects += 1;
-            if !store.is_stale(&key, entry.modified).await? {
-                continue;
-            }
-            let update = Transaction::update(key, entry.modified, entry.value);
-            if let Outcome::Committed { .. } = store.transact(update).await? {
-                report.rewritten += 1;
+            let mut current = Some(entry);
+            while let Some(entry) = current
+                && let Some(value) = change(&key, &entry).await?
+            {
+                let update = Transaction::update(key.clone(), entry.modified, value);
+                if let Outcome::Committed { .. } = store.transact(update).await? {
+                    report.rewritten += 1;
+                    break;
+                }
+                current = store.get(&key).await?.entry;
             }
         }
         bar.show(Progress {
@@ -287,7 +382,6 @@ fn open(store: &StorageFlags, encryption: &Encryption) -> Result<RocksStore, Com
 }
 
 fn print(report: &impl Serialize) -> Result<(), CommandError> {
-    use std::io::Write as _;
     let value: Value = serde_json::to_value(report).map_err(|error| CommandError::Report(error.into()))?;
     let mut text = drydock_machinery::codec::encode_pretty(&value);
     text.push(b'\n');

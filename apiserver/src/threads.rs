@@ -235,6 +235,7 @@ mod tests {
             object_bytes_limit: 0,
             any_file_system: true,
             incremental_backup_dir: None,
+            backup_schedule: None,
             check_interval: Duration::ZERO,
         };
         let encryption = runtime.block_on(Encryption::load(None)).unwrap();

@@ -26,7 +26,8 @@ use crate::object::{is_terminating, labels};
 use crate::objects::{Kind, read};
 
 /// Why access is denied.
-pub(crate) const DENIED: &str = "standalone mode allows everything to system:masters and nothing to others";
+pub(crate) const DENIED: &str = "standalone mode allows everything to system:masters and nothing to others: it does not \
+     evaluate RBAC, so omit --as or add --as-group=system:masters";
 
 /// How long reads are tried again while the storage is not available, and the pause before each.
 const PATIENCE: Duration = Duration::from_secs(5);

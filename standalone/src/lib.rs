@@ -5,9 +5,8 @@
 //! their life cycle. No container runs, and there is no RBAC: it is for first looks, demos and fast tests, never for a
 //! cluster.
 //!
-//! Missing in comparison with a real cluster: controllers of workloads, garbage collection, service accounts, quotas,
-//! server-side apply of built-in kinds, and protobuf bodies of built-in kinds, which `kubectl create deployment` and typed
-//! Go clients send (only namespaces, options, evictions and reviews are read from protobuf): use `kubectl apply -f`.
+//! Missing in comparison with a real cluster: controllers of workloads, garbage collection, tokens, quotas,
+//! server-side apply of built-in kinds, and most protobuf bodies of built-in kinds, which typed Go clients send.
 //!
 //! ```text
 //! Certificates ─► StandaloneHost (authentication, namespaces, pods, nodes) ─► filters, admission
@@ -32,6 +31,7 @@ mod object;
 mod objects;
 mod pod;
 mod pod_life_cycle;
+mod protobuf;
 mod reconcile;
 mod reviews;
 mod scheduler;

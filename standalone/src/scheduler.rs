@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::nodemaintenance::NodeSelector;
 use drydock_machinery::selector::node::NodeMatcher;
-use drydock_proto::kinds::nodemaintenance::NodeSelector;
 use serde_json::Value;
 
 use crate::object::{is_ready, is_terminating, items, labels, text};

@@ -26,9 +26,9 @@ struct Program {
 enum Command {
     /// Serve as an aggregated API server of a cluster.
     Serve(Box<ServeFlags>),
-    /// Serve without a cluster, for a first look, demos and tests. Not for running a cluster.
+    /// Serve without a cluster, with simulated nodes and pods, for demos and tests. Not for production.
     Standalone(Box<StandaloneFlags>),
-    /// Work on a store while no server uses it: on its files, or on objects in etcd (export, import, rewrite, remove-damaged).
+    /// Maintain a store offline: its files, or its objects in etcd (export, import, rewrite, remove-damaged, mark-restored).
     #[command(subcommand)]
     Storage(StorageCommand),
 }

@@ -26,6 +26,8 @@ pub struct AdmissionSettings {
     pub mutating_webhooks: Arc<WebhookCredentials>,
     /// For validating webhooks.
     pub validating_webhooks: Arc<WebhookCredentials>,
+    /// The entries of the file that have no effect.
+    pub warnings: Vec<String>,
 }
 
 /// Why a file is rejected.
@@ -94,6 +96,7 @@ impl AdmissionSettings {
             ..Self::default()
         };
         let folder = path.parent().unwrap_or(Path::new(""));
+        let mut configured = Vec::new();
         for (index, plugin) in file.plugins.into_iter().enumerate() {
             let at = |text: String| invalid(format!("plugins[{index}]: {text}"));
             let name = PluginName::from_str(&plugin.name, false);
@@ -103,15 +106,36 @@ impl AdmissionSettings {
                 PluginName::ValidatingAdmissionWebhook => &mut settings.validating_webhooks,
                 _ => return Err(at(format!("{name} takes no configuration"))),
             };
+            let mut warn = |text: &str| {
+                settings
+                    .warnings
+                    .push(format!("plugins[{index}] ({name}): {text}"));
+            };
+            if !settings.enabled.has(name) {
+                warn("the plugin is disabled");
+            }
+            if plugin.configuration.is_some() && !plugin.path.is_empty() {
+                warn("path is ignored, since configuration is set");
+            }
             let configuration = match (plugin.configuration, plugin.path.as_str()) {
                 (Some(configuration), _) => {
                     serde_json::from_value(configuration).map_err(|error| error.to_string())
                 }
-                (None, "") => continue,
+                (None, "") => {
+                    warn("neither path nor configuration is set");
+                    continue;
+                }
                 (None, path) => decode(&read(&folder.join(path))?),
             };
             let configuration: WebhookConfiguration = configuration.map_err(&at)?;
             *credentials = Arc::new(configuration.credentials().map_err(&at)?);
+            for warning in credentials.warnings() {
+                warn(&warning);
+            }
+            if configured.contains(&name) {
+                warn("an earlier entry for this plugin is ignored");
+            }
+            configured.push(name);
         }
         Ok(settings)
     }
@@ -214,6 +238,39 @@ mod tests {
                 (mutating, validating),
                 "{plugins}"
             );
+        }
+    }
+
+    #[test]
+    fn entries_without_effect_are_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, kubeconfig) = (
+            directory.path().join("admission"),
+            directory.path().join("kubeconfig"),
+        );
+        let configuration = serde_json::json!({"apiVersion": WEBHOOK_API_VERSION, "kind": WEBHOOK_KIND, "kubeConfigFile": kubeconfig});
+        let active = "name: MutatingAdmissionWebhook";
+        let valid = format!("{active}, configuration: {configuration}");
+        let user = "{name: '*.svc', user: {token: t}}";
+        for (plugin, user, expected) in [
+            (valid.clone(), user, ""),
+            (valid.replace("Mutating", "Validating"), user, "disabled"),
+            (format!("{valid}, path: x"), user, "path is ignored"),
+            (format!("{valid}}}, {{{valid}"), user, "an earlier entry"),
+            (active.to_owned(), user, "neither"),
+            (valid.clone(), "", "no users"),
+            (valid.clone(), "{name: a, user: {tokn: t}}", "no credentials"),
+            (valid.clone(), "{name: a/b, user: {token: t}}", "no webhook"),
+            (valid.clone(), "{name: 'a.*', user: {token: t}}", "no webhook"),
+        ] {
+            std::fs::write(&kubeconfig, format!("users: [{user}]")).unwrap();
+            let text =
+                format!("{{apiVersion: {WEBHOOK_API_VERSION}, kind: {KIND}, plugins: [{{{plugin}}}]}}");
+            std::fs::write(&path, text).unwrap();
+            let enabled = EnabledPlugins::new(Vec::new(), vec![PluginName::ValidatingAdmissionWebhook]);
+            let found = AdmissionSettings::read(enabled.unwrap(), &path).unwrap().warnings;
+            assert_eq!(found.len(), usize::from(!expected.is_empty()), "{found:?}");
+            assert!(found.concat().contains(expected), "{found:?}");
         }
     }
 

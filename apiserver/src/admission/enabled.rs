@@ -8,7 +8,7 @@ pub enum PluginName {
     /// Rejects new objects in namespaces that are missing or being deleted.
     #[value(name = "NamespaceLifecycle")]
     NamespaceLifecycle,
-    /// Rejects owner references that need rights which the user does not have. Off by default, as in kube-apiserver.
+    /// Rejects owner references that need permissions which the user does not have. Off by default, as in kube-apiserver.
     #[value(name = "OwnerReferencesPermissionEnforcement")]
     OwnerReferencesPermissionEnforcement,
     /// Runs `MutatingAdmissionPolicy` objects.

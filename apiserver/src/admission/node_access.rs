@@ -5,15 +5,21 @@
 //! matches now does not matter, and nobody without rights learns it: neither a rejection nor a warning depends on it.
 //!
 //! Labels, annotations and finalizers require no such right, nor does ending a maintenance that is being deleted: its
-//! deletion was reviewed, and the controller, which carries it out, has no right to maintain nodes.
+//! deletion was reviewed, and the controller, which carries it out, has no right to maintain nodes. For the same reason, whoever may
+//! uncordon the node may complete a maintenance with `completeOnUncordon`, and deleting a completed one with a TTL is free.
+//!
+//! A grace period and escalation override what protects pods, so they also require `delete` on pods in all namespaces.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drydock_client::nodemaintenance::{
+    Escalation, NodeMaintenanceSpec, NodeSelector, NodeSelectorTerm, Stage,
+};
 use drydock_machinery::field_error::quoted;
 use drydock_machinery::selector::NodeMatcher;
 use drydock_proto::kinds::GROUP;
-use drydock_proto::kinds::nodemaintenance::{self, NodeSelector, NodeSelectorTerm, Stage};
+use drydock_proto::kinds::nodemaintenance;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -47,6 +53,10 @@ pub(super) struct NodeAccess {
     pub(super) own_node: Option<String>,
 }
 
+fn spec(object: &Value) -> Option<NodeMaintenanceSpec> {
+    NodeMaintenanceSpec::deserialize(object.get("spec")?).ok()
+}
+
 fn selector(object: &Value) -> Option<NodeSelector> {
     object
         .pointer("/spec/nodeSelector")
@@ -76,7 +86,9 @@ fn listed(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
 /// Whether the write changes the spec, or deletes the object.
 fn needs_right(write: &WriteAttributes<'_>) -> bool {
     let (Some(new), Some(old)) = (write.object, write.old) else {
-        return true;
+        let deleted = write.old.and_then(spec);
+        return !deleted
+            .is_some_and(|spec| spec.stage == Stage::Complete && spec.ttl_seconds_after_complete.is_some());
     };
     if new.get("spec") == old.get("spec") {
         return false;
@@ -117,6 +129,51 @@ impl NodeAccess {
     }
 
     async fn check_rights(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        let ends = write
+            .object
+            .zip(write.old)
+            .is_some_and(|(new, old)| only_ends(new, old));
+        if ends && self.may_complete_by_uncordon(write).await? {
+            return Ok(());
+        }
+        self.check_nodes(write).await?;
+        // Any other change counts: a new stage or selector would turn somebody else's escalation on more pods.
+        let is_forced = !ends
+            && write.object.and_then(spec).is_some_and(|spec| {
+                spec.grace_period_seconds.is_some()
+                    || spec
+                        .escalation
+                        .is_some_and(|steps| steps != Escalation::default())
+            });
+        let right = Right::core("delete", "pods", "");
+        if is_forced && self.access.decide(write, right).await? != Decision::Allow {
+            return Err(right.missing(
+                write,
+                "spec.gracePeriodSeconds and spec.escalation require this permission",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn may_complete_by_uncordon(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
+        let Some(spec) = write
+            .old
+            .and_then(spec)
+            .filter(|spec| spec.complete_on_uncordon == Some(true))
+        else {
+            return Ok(false);
+        };
+        let names = spec
+            .node_selector
+            .as_ref()
+            .and_then(listed)
+            .filter(|names| names.len() == 1);
+        let name = names.and_then(|mut names| names.pop_first()).unwrap_or_default();
+        let right = Right::core("patch", "nodes", "").on(name);
+        Ok(self.access.decide(write, right).await? == Decision::Allow)
+    }
+
+    async fn check_nodes(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         if self.may_maintain(write, "").await? {
             return Ok(());
         }

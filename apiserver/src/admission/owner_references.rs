@@ -144,7 +144,7 @@ impl OwnerReferences {
         self.authorizer
             .decide(review)
             .await
-            .map_err(|error| ApiError::internal("the rights on owners could not be reviewed").because(error))
+            .map_err(|error| ApiError::internal("permissions on owners could not be reviewed").because(error))
     }
 
     async fn require(

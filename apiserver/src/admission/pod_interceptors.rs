@@ -1,17 +1,17 @@
 //! The interceptors of a pod when its request is created in an older version: the order that the controller would determine.
 //!
 //! Where the controller would not store an order, or this server cannot tell it, there is none, and the controller decides:
-//! for pods of a group, for too many interceptors, and for rules that cannot be evaluated.
+//! for pods of a group, for too many interceptors, for unreadable annotations, and for rules that cannot be evaluated.
 
 mod compiled;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::interceptors::rule::Rule;
-use drydock_machinery::interceptors::{RuleSource, Sources, order as merge};
+use drydock_machinery::interceptors::{Declarations, RuleSource, resolve};
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::evictioninterceptor::EvictionInterceptor;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::Namespace as KubeNamespace;
 use serde_json::Value;
@@ -21,9 +21,6 @@ use self::compiled::CompiledRules;
 use super::namespace_lifecycle::namespace_not_read;
 use crate::error::ApiError;
 use crate::host::{FollowedKind, Host, HostEvent, Namespace, Versions};
-
-/// The annotation of a mirror pod, which represents a static pod.
-const MIRROR_ANNOTATION: &str = "/metadata/annotations/kubernetes.io~1config.mirror";
 
 /// How many creates evaluate conditions at a time. An evaluation goes on, and keeps its place, when its request has ended.
 static EVALUATIONS: Semaphore = Semaphore::const_new(4);
@@ -47,8 +44,10 @@ pub trait InterceptorRules: Send + Sync {
 pub(super) struct PodInterceptors {
     /// The first one acts first.
     pub(super) names: Vec<String>,
-    /// Declarations that are skipped, and why.
-    pub(super) skipped: Vec<String>,
+    /// Faults of declarations.
+    pub(super) warnings: Vec<String>,
+    /// The annotation with their priorities and roles, if the pod declares an evacuator.
+    pub(super) evacuators: Option<String>,
 }
 
 /// The order of the pod's interceptors; `None` if the controller has to decide.
@@ -67,29 +66,24 @@ pub(super) async fn order(
     let Some(matching) = matching(host, rules, namespace, pod).await? else {
         return Ok(None);
     };
-    let annotations = strings(pod, "/metadata/annotations");
-    let order = merge(
-        &Sources {
-            eviction_interceptors: named(pod, "/spec/evictionInterceptors"),
-            eviction_responders: named(pod, "/spec/evictionResponders"),
-            annotations: &annotations,
-            rules: matching.iter().map(RuleSource::from).collect(),
-            has_daemon_set: has_daemon_set(pod),
-        },
-        rules.names(),
-    );
-    if order.excess.is_some() {
+    let declarations = Declarations {
+        rules: matching.iter().map(RuleSource::from).collect(),
+        ..Declarations::of_pod(pod)
+    };
+    let order = resolve(&declarations, rules.names());
+    if order.excess.is_some() || !order.unreadable.is_empty() {
         return Ok(None);
     }
     let names = order.interceptors.into_iter().map(|interceptor| interceptor.name);
     Ok(Some(PodInterceptors {
         names: names.collect(),
-        skipped: order.skipped,
+        warnings: order.warnings,
+        evacuators: order.evacuators,
     }))
 }
 
-/// The event about a declaration that is skipped, as the controller records it.
-pub(super) fn skipped_event(pod: &Value, skipped: &str) -> HostEvent {
+/// The event about a faulty declaration, as the controller records it.
+pub(super) fn warning_event(pod: &Value, warning: &str) -> HostEvent {
     HostEvent {
         api_version: "v1".to_owned(),
         kind: "Pod".to_owned(),
@@ -99,7 +93,7 @@ pub(super) fn skipped_event(pod: &Value, skipped: &str) -> HostEvent {
         warning: true,
         reason: "InvalidInterceptor".to_owned(),
         action: "Declare".to_owned(),
-        note: format!("Skipped {skipped}.").chars().take(1_000).collect(),
+        note: format!("Faulty {warning}.").chars().take(1_000).collect(),
     }
 }
 
@@ -188,20 +182,11 @@ async fn complete_namespace(host: &dyn Host, name: &str) -> Result<Option<KubeNa
     Ok(object.and_then(|object| serde_json::from_value(object).ok()))
 }
 
-/// Whether the pod belongs to a Workload or `PodGroup`, whose pods are not evicted one by one.
+/// Whether the pod belongs to a Workload or `PodGroup`, whose disruption mode only the controller reads.
 fn is_grouped(pod: &Value) -> bool {
     ["/spec/workloadRef", "/spec/schedulingGroup"]
         .iter()
         .any(|pointer| pod.pointer(pointer).is_some_and(|value| !value.is_null()))
-}
-
-/// Whether a DaemonSet controls the pod, and it is no static pod.
-fn has_daemon_set(pod: &Value) -> bool {
-    let owners = pod.pointer("/metadata/ownerReferences").and_then(Value::as_array);
-    let is_controller = |owner: &&Value| owner.get("controller").and_then(Value::as_bool) == Some(true);
-    let controller = owners.into_iter().flatten().find(is_controller);
-    pod.pointer(MIRROR_ANNOTATION).is_none()
-        && controller.is_some_and(|owner| text(owner, "/kind") == "DaemonSet")
 }
 
 fn text(object: &Value, pointer: &str) -> String {
@@ -215,14 +200,5 @@ fn strings(object: &Value, pointer: &str) -> BTreeMap<String, String> {
     let members = members.into_iter().flatten();
     members
         .filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))
-        .collect()
-}
-
-/// The names in a list of references.
-fn named<'a>(object: &'a Value, pointer: &str) -> Vec<&'a str> {
-    let references = object.pointer(pointer).and_then(Value::as_array);
-    let references = references.into_iter().flatten();
-    references
-        .filter_map(|reference| reference.get("name")?.as_str())
         .collect()
 }

@@ -107,21 +107,4 @@ impl Access {
             .because(error)
         })
     }
-
-    /// Whether the user who writes has the right for the object or for all objects of the resource. The latter is reviewed
-    /// first, unless every name is: one review then covers thousands of objects for as long as it is cached.
-    ///
-    /// # Errors
-    /// 500 if the host cannot be asked.
-    pub(super) async fn decide_all_or_one(
-        &self,
-        write: &WriteAttributes<'_>,
-        right: Right<'_>,
-    ) -> Result<Decision, ApiError> {
-        if !self.authorizer.reviews_every_name() && self.decide(write, right.on("")).await? == Decision::Allow
-        {
-            return Ok(Decision::Allow);
-        }
-        self.decide(write, right).await
-    }
 }

@@ -13,8 +13,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_client::evictionrequest::{CANCELED, EVICTED, EvictionRequestStatus, InterceptorStatus};
 use drydock_machinery::field_error::quoted;
-use drydock_proto::kinds::evictionrequest::{CANCELED, EVICTED, EvictionRequestStatus, InterceptorStatus};
 use drydock_proto::kinds::{GROUP, evictioninterceptor, evictionrequest};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -158,7 +158,7 @@ impl StatusAccess {
     }
 
     async fn may_coordinate(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
-        let decision = self.access.decide_all_or_one(write, coordinate(write)).await?;
+        let decision = self.access.decide(write, coordinate(write)).await?;
         Ok(decision == Decision::Allow)
     }
 
@@ -170,7 +170,7 @@ impl StatusAccess {
 
     async fn require_coordinate(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let right = coordinate(write);
-        match self.access.decide_all_or_one(write, right).await? {
+        match self.access.decide(write, right).await? {
             Decision::Allow => Ok(()),
             Decision::Forbid(reason) => Err(right.missing(write, &reason)),
         }

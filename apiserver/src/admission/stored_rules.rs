@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::evictioninterceptor::{EvictionInterceptor, KIND};
+use drydock_proto::kinds::evictioninterceptor::KIND;
 use drydock_storage::Store;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

@@ -44,7 +44,7 @@ impl TargetAccess {
         pods.dedup();
         for pod in pods {
             let right = Right::core("delete", "pods", write.namespace).on(pod);
-            if let Decision::Forbid(reason) = self.access.decide_all_or_one(write, right).await? {
+            if let Decision::Forbid(reason) = self.access.decide(write, right).await? {
                 let separator = if reason.is_empty() { "" } else { ": " };
                 return Err(right.missing(write, &format!("pod \"{pod}\"{separator}{reason}")));
             }

@@ -14,6 +14,7 @@ use super::pod_interceptors::{self, InterceptorRules};
 use crate::error::{ApiError, GroupResource};
 use crate::host::Host;
 use crate::registry::admission::{Operation, WriteAttributes};
+use crate::registry::evictionrequest::record_evacuators;
 
 /// The resource of the target.
 const PODS: GroupResource<'static> = GroupResource {
@@ -49,13 +50,14 @@ impl TargetLookup {
             return Ok(None);
         };
         if !write.dry_run {
-            for skipped in order.skipped {
+            for warning in order.warnings {
                 self.host
-                    .record_event(pod_interceptors::skipped_event(&pod, &skipped));
+                    .record_event(pod_interceptors::warning_event(&pod, &warning));
             }
         }
         let mut completed = object.clone();
         evictionrequest::declare_interceptors(&mut completed, &order.names);
+        record_evacuators(&mut completed, order.evacuators.map(Value::from));
         Ok(Some(completed))
     }
 

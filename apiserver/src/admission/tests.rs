@@ -65,11 +65,14 @@ impl Host for Cluster {
             if self.is_down {
                 return Err(HostError::Timeout);
             }
-            Ok(if self.allowed.contains(&reviewed.as_str()) {
-                AccessVerdict::Allowed(String::new())
-            } else {
-                AccessVerdict::NoOpinion(String::new())
-            })
+            let all = reviewed.strip_suffix(&resource.name).unwrap();
+            Ok(
+                if self.allowed.contains(&reviewed.as_str()) || self.allowed.contains(&all) {
+                    AccessVerdict::Allowed(String::new())
+                } else {
+                    AccessVerdict::NoOpinion(String::new())
+                },
+            )
         })
     }
 
@@ -288,7 +291,7 @@ async fn writing_a_request_requires_permission_to_delete_the_pod() {
         let (outcome, reviewed) = write.outcome(may(&["pods/shop/"])).await;
         assert_eq!(
             (outcome, reviewed),
-            (Ok(Vec::new()), vec!["pods/shop/".to_owned()]),
+            (Ok(Vec::new()), vec!["pods/shop/web-0".to_owned()]),
             "{operation:?}"
         );
         let (outcome, _) = write.outcome(may(&["pods/shop/web-0"])).await;
@@ -297,7 +300,7 @@ async fn writing_a_request_requires_permission_to_delete_the_pod() {
             .outcome(may(&["pods/other/", "pods/shop/web-1", "nodes//"]))
             .await;
         assert_eq!(outcome, Err((403, NO_POD.to_owned())), "{operation:?}");
-        assert_eq!(reviewed, ["pods/shop/", "pods/shop/web-0"]);
+        assert_eq!(reviewed, ["pods/shop/web-0"]);
         let (outcome, _) = write
             .outcome(Cluster {
                 is_down: true,
@@ -516,6 +519,84 @@ async fn metadata_and_the_end_of_a_deleted_maintenance_require_no_right() {
     }
 }
 
+/// Whether a user with these permissions may write a maintenance of node `a`. Null is no object.
+async fn is_allowed(allowed: &[&'static str], old: &Value, new: &Value) -> bool {
+    let object = |spec: &Value| {
+        let mut object = of_nodes(&["a"]);
+        object["spec"].as_object_mut()?.extend(spec.as_object()?.clone());
+        Some(object)
+    };
+    let operation = match (old, new) {
+        (Value::Null, _) => Operation::Create,
+        (_, Value::Null) => Operation::Delete,
+        _ => Operation::Update,
+    };
+    let write = Write::of(MAINTENANCE, operation, object(new), object(old));
+    let (outcome, _) = write.outcome(nodes(allowed)).await;
+    outcome.inspect_err(|(code, _)| assert_eq!(*code, 403)).is_ok()
+}
+
+#[tokio::test]
+async fn grace_period_and_escalation_require_permission_to_delete_all_pods() {
+    let operator = ["maintain nodes//", "pods/shop/"];
+    for forced in [
+        json!({"gracePeriodSeconds": 0}),
+        json!({"escalation": {"skipInterceptorsAfterSeconds": 0}}),
+        json!({"escalation": {"ignoreBudgetsAfterSeconds": 60}}),
+        json!({"escalation": {"ignoreTerminatingAfterSeconds": 60}}),
+    ] {
+        let with = |field: &str, value: Value| {
+            let mut spec = forced.clone();
+            spec[field] = value;
+            spec
+        };
+        let elsewhere = of_nodes(&["b"])["spec"]["nodeSelector"].take();
+        for (old, new) in [
+            (&Value::Null, &forced),
+            (&json!({}), &forced),
+            (&forced, &with("stage", json!("Drain"))),
+            (&forced, &with("nodeSelector", elsewhere)),
+        ] {
+            assert!(!is_allowed(&operator, old, new).await, "{old} to {new}");
+            assert!(!is_allowed(&["pods//"], old, new).await, "{old} to {new}");
+            assert!(is_allowed(&["maintain nodes//a", "maintain nodes//b", "pods//"], old, new).await);
+        }
+        for new in [
+            with("stage", json!("Complete")),
+            json!({"escalation": {}}),
+            Value::Null,
+        ] {
+            assert!(is_allowed(&operator, &forced, &new).await, "{forced} to {new}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn completion_by_uncordon_and_deletion_by_ttl_do_not_require_maintain() {
+    let spec = |stage: &str, is_on: bool| json!({"stage": stage, "completeOnUncordon": is_on});
+    for (allowed, was_on, stage, is_on, expected) in [
+        ("patch nodes//a", true, "Complete", true, true),
+        ("patch nodes//b", true, "Complete", true, false),
+        ("patch nodes//a", true, "Drain", true, false),
+        ("patch nodes//a", false, "Complete", true, false),
+        ("patch nodes//a", false, "Complete", false, false),
+    ] {
+        let (old, new) = (spec("Cordon", was_on), spec(stage, is_on));
+        assert_eq!(
+            is_allowed(&[allowed], &old, &new).await,
+            expected,
+            "{allowed}: {old} to {new}"
+        );
+    }
+    for (old, expected) in [
+        (json!({"stage": "Complete", "ttlSecondsAfterComplete": 0}), true),
+        (json!({"stage": "Drain", "ttlSecondsAfterComplete": 0}), false),
+        (json!({"stage": "Complete"}), false),
+    ] {
+        assert_eq!(is_allowed(&[], &old, &Value::Null).await, expected, "{old}");
+    }
+}
+
 #[tokio::test]
 async fn nobody_without_rights_is_warned() {
     let write = Write::of(MAINTENANCE, Operation::Create, Some(maintenance("mine")), None);
@@ -620,10 +701,7 @@ mod status_access {
         let forbidden = "evictionrequests.coordination.k8s.io \"x\" is forbidden: User \"jane\" cannot coordinate resource \"evictionrequests\" in API group \"coordination.k8s.io\" in the namespace \"shop\"";
         assert_eq!(
             evicted.outcome(may(&[ACME])).await,
-            (
-                Err((403, forbidden.to_owned())),
-                vec![COORDINATE.to_owned(), format!("{COORDINATE}x")]
-            )
+            (Err((403, forbidden.to_owned())), vec![format!("{COORDINATE}x")])
         );
     }
 

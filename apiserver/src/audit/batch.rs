@@ -11,8 +11,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::output::{Encoded, Output, lost};
 use super::settings::{BatchSettings, Throttle};
-use super::sink::{Encoded, Output, lost};
 use crate::metrics::AuditMetrics;
 
 /// The unit in which the bytes of the queue are counted.

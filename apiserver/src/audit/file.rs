@@ -24,9 +24,9 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use tokio::sync::{mpsc, oneshot};
 
-use super::AuditError;
+use super::error::AuditError;
+use super::output::{Encoded, Output};
 use super::settings::{LogFormat, LogSettings};
-use super::sink::{Encoded, Output};
 
 /// The path that stands for standard output.
 const STDOUT: &str = "-";

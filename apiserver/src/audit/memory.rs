@@ -8,9 +8,11 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 use tokio_util::task::TaskTracker;
 
+use super::auditor::{Auditor, LOG};
+use super::output::{Encoded, Output};
 use super::policy::Policy;
-use super::sink::{Encoded, Output, Sink};
-use super::{Auditor, LOG, Mode};
+use super::settings::Mode;
+use super::sink::Sink;
 use crate::metrics::AuditMetrics;
 
 /// The events of an audit log.

@@ -4,6 +4,8 @@
 //! request decides; a request that no rule matches is not recorded. Unknown members are logged and ignored, as in the
 //! reference; everything else that is wrong stops the start, since a policy that records less than it says would go unnoticed.
 
+mod warnings;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -11,7 +13,8 @@ use drydock_machinery::names::dns_subdomain_errors;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::AuditError;
+pub use self::warnings::Route;
+use super::error::AuditError;
 use crate::request::{AuditLevel, Query, RequestInfo, UserInfo};
 
 const API_VERSION: &str = "audit.k8s.io/v1";
@@ -65,6 +68,8 @@ pub(super) struct Decision {
 pub(super) struct Policy {
     rules: Vec<Rule>,
     unmatched: Decision,
+    /// The paths of unknown fields.
+    unknown: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -151,12 +156,7 @@ impl Policy {
                 member("kind")
             ));
         }
-        for unknown in unknown_members(&value) {
-            tracing::warn!(
-                member = unknown,
-                "unknown member of the audit policy, which is ignored"
-            );
-        }
+        let unknown = unknown_members(&value);
         let file: PolicyFile = serde_json::from_value(value).map_err(|error| one_line(error.to_string()))?;
         let mut wrong = Vec::new();
         let omitted = stages("omitStages", &file.omit_stages, &mut wrong);
@@ -189,6 +189,7 @@ impl Policy {
             Ok(Self {
                 rules,
                 unmatched: Decision::default(),
+                unknown,
             })
         } else {
             Err(wrong.join("; "))

@@ -17,12 +17,12 @@ pub struct AuditSettings {
 /// How events are handed to a log or a webhook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mode {
-    /// They wait in a queue, and requests do not wait for them. Events that find the queue full are lost.
+    /// Events are buffered and written asynchronously. They are dropped when the buffer is full.
     Batch,
-    /// Requests wait until their events are stored, up to 30 s. A request whose event is lost goes on.
+    /// Requests wait until their events are stored, up to 30 s. A request whose event is lost proceeds.
     #[default]
     Blocking,
-    /// The same, and a request whose first event (`RequestReceived`) is lost is rejected.
+    /// As blocking, but a request whose first event (`RequestReceived`) is lost is rejected.
     BlockingStrict,
 }
 

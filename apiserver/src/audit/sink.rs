@@ -3,51 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::batch::Batches;
-use super::settings::{LogFormat, Mode};
+use super::output::{Encoded, Output, lost};
+use super::settings::Mode;
 use crate::metrics::AuditMetrics;
 
 /// How long a request waits until its event is stored. The event is not lost then: its delivery goes on.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How many events may be on their way to one destination in the blocking modes.
 pub(super) const UNDER_WAY: usize = 1000;
-
-/// An encoded event.
-#[derive(Debug)]
-pub(super) struct Encoded {
-    /// A JSON object without `kind` and `apiVersion`.
-    pub(super) json: Vec<u8>,
-    /// The form of the log format `legacy`, if a log needs it.
-    pub(super) legacy: String,
-}
-
-impl Encoded {
-    /// The line of a log, with its end.
-    pub(super) fn line(&self, format: LogFormat) -> Bytes {
-        let mut line = Vec::with_capacity(self.json.len() + 64);
-        match format {
-            LogFormat::Legacy => line.extend_from_slice(self.legacy.as_bytes()),
-            LogFormat::Json => {
-                line.extend_from_slice(br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","#);
-                line.extend_from_slice(self.json.get(1..).unwrap_or_default());
-            }
-        }
-        line.push(b'\n');
-        line.into()
-    }
-}
-
-/// Where events go.
-pub(super) trait Output: Send + Sync + 'static {
-    /// Delivers events, in order. The error says why they are lost, all of them.
-    fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>>;
-}
 
 /// The event was not stored, and its request has to be rejected.
 #[derive(Debug, PartialEq, Eq)]
@@ -174,16 +142,6 @@ impl Sink {
                 }
             }
         }
-    }
-}
-
-/// Counts lost events, and says so: for the first, and whenever their number has doubled, since a destination that is away
-/// loses thousands a second.
-pub(super) fn lost(metrics: &AuditMetrics, plugin: &'static str, events: usize, why: &str) {
-    let in_all = metrics.lost(plugin, events);
-    let before = in_all.saturating_sub(events as u64);
-    if before == 0 || before.ilog2() < in_all.ilog2() {
-        tracing::error!(plugin, events, in_all, why, "audit events are lost");
     }
 }
 

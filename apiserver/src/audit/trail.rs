@@ -16,13 +16,13 @@ use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::Auditor;
+use super::auditor::{Auditor, Encodings};
 use super::event::{
     Event, ObjectReference, ResponseStatus, TRUNCATED, micro_time, on_one_line, remove_managed_fields,
     stage_name,
 };
 use super::policy::{Decision, Stage};
-use super::sink::{Encoded, NotStored};
+use super::sink::NotStored;
 use crate::error::{Status, StatusDetails};
 use crate::request::audit::{AuditContents, RecordedRequest};
 use crate::request::info::user_agent;
@@ -339,8 +339,15 @@ impl Drop for Trail {
 #[error("failed to store audit event")]
 pub struct StoreFailed;
 
-/// An event for each destination, in their order; none where it is too large.
-pub(super) struct Encodings(pub(super) Vec<Option<Arc<Encoded>>>);
+impl Auditor {
+    /// The trail of a request; none if the policy does not record it.
+    #[must_use]
+    pub fn begin(self: &Arc<Self>, arrival: &Arrival<'_>) -> Option<Arc<Trail>> {
+        let decision = self.policy.decide(arrival.user.map(|user| &**user), arrival.info);
+        self.metrics.decided(decision.level);
+        (decision.level > AuditLevel::None).then(|| Arc::new(Trail::new(self, decision.clone(), arrival)))
+    }
+}
 
 /// The body of a request as JSON on one line.
 fn request_json(request: &RecordedRequest, omit_managed_fields: bool) -> Option<Box<RawValue>> {

@@ -3,23 +3,23 @@
 //! Each attempt has 30 s, and an event list is tried five times with growing pauses, whatever the error, as in the reference:
 //! hardly any error is a reason to give up events.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_connect::{Options, Target};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::Request;
+use http::header::CONTENT_TYPE;
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Request, Uri};
+use kube::Client;
 use kube::client::Body;
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Client, Config};
 
-use super::AuditError;
+use super::error::AuditError;
+use super::output::{Encoded, Output};
 use super::settings::WebhookSettings;
-use super::sink::{Encoded, Output};
 
+const CLIENT: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
 const ATTEMPTS: u32 = 5;
 const BACKOFF_FACTOR: f64 = 1.5;
 /// The share of a pause that is added at random.
@@ -37,25 +37,15 @@ pub(super) struct WebhookOutput {
 impl WebhookOutput {
     /// A webhook from its kubeconfig. No connection is opened before there are events.
     pub(super) async fn start(settings: &WebhookSettings) -> Result<Self, AuditError> {
-        let unusable = |source: Box<dyn std::error::Error + Send + Sync>| AuditError::Webhook {
-            path: settings.config.clone(),
-            source,
-        };
-        let mut config = config(&settings.config).await.map_err(unusable)?;
-        // The client joins the path of the server with that of a request, and always leaves a slash between them.
-        let target = config
-            .cluster_url
-            .path_and_query()
-            .cloned()
-            .unwrap_or_else(|| PathAndQuery::from_static("/"));
-        let mut server = config.cluster_url.clone().into_parts();
-        server.path_and_query = Some(PathAndQuery::from_static("/"));
-        config.cluster_url = Uri::from_parts(server).map_err(|error| unusable(Box::new(error)))?;
-        config.default_retry = false;
-        let agent = HeaderValue::from_static(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
-        config.headers.push((USER_AGENT, agent));
+        let mut server = Target::load(Some(&settings.config))
+            .await
+            .map_err(|error| AuditError::Webhook {
+                path: settings.config.clone(),
+                source: Box::new(error),
+            })?;
+        let target = server.take_path();
         Ok(Self {
-            client: Client::try_from(config).map_err(|error| unusable(Box::new(error)))?,
+            client: server.client(CLIENT),
             target,
             initial_backoff: settings.initial_backoff,
         })
@@ -98,11 +88,6 @@ impl WebhookOutput {
             pause = pause.mul_f64(BACKOFF_FACTOR);
         }
     }
-}
-
-async fn config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send + Sync>> {
-    let file = Kubeconfig::read_from(path)?;
-    Ok(Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?)
 }
 
 impl Output for WebhookOutput {

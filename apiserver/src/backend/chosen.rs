@@ -122,6 +122,10 @@ impl Backend for ServerStore {
         of!(self, store => store.backups_are_elsewhere())
     }
 
+    fn last_backup(&self, directory: &Path) -> Result<Option<jiff::Timestamp>, BackupError> {
+        of!(self, store => store.last_backup(directory))
+    }
+
     fn back_up(&self, folder: &Path, keep: usize) -> Result<BackupReport, BackupError> {
         of!(self, store => store.back_up(folder, keep))
     }

@@ -7,7 +7,7 @@
 //! A class log is complete from `covered_from` on. A watch before that reads the event history instead. Both use the
 //! same positions, so changing from one to the other neither skips nor repeats an event.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::encode_once::{EncoderId, WatchKind};
 use super::history::{CacheEvent, Entered};
-use super::object::{CachedObject, Term};
+use super::object::Term;
 use super::selection::{Scope, Selection};
 
 /// How long a class without watches is kept, for informers that reconnect.
@@ -374,7 +374,7 @@ impl Classes {
                 let key = selection.range().start.clone();
                 self.by_key.entry(key).or_default()
             }
-            (_, Some(term)) => self.by_term.entry(term.clone()).or_default(),
+            (_, Some(term)) => self.by_term.entry(*term).or_default(),
             (Scope::Namespace(namespace), None) => self.by_namespace.entry(namespace.clone()).or_default(),
             (Scope::All, None) => &mut self.others,
         }
@@ -418,13 +418,17 @@ impl Classes {
         if self.by_term.is_empty() {
             return;
         }
-        // Each class is listed under one term, so it is noted once if each term is looked up once.
-        let new = terms(event.new.as_deref());
-        let old = terms(event.old.as_deref());
-        for term in new.iter().chain(old.iter().filter(|term| !new.contains(term))) {
-            if let Some(classes) = self.by_term.get(term) {
-                note(classes);
-            }
+        // Each class is listed under one term, so it is noted once if each term is taken once.
+        let terms = event
+            .new
+            .iter()
+            .chain(&event.old)
+            .flat_map(|object| object.terms());
+        let concerned: BTreeMap<_, _> = terms
+            .filter_map(|term| self.by_term.get_key_value(&term))
+            .collect();
+        for classes in concerned.into_values() {
+            note(classes);
         }
     }
 
@@ -470,8 +474,4 @@ impl Classes {
         let logs = self.by_identity.values().map(|class| class.bytes());
         logs.sum::<u64>() + self.chunk_bytes.load(Ordering::Relaxed)
     }
-}
-
-fn terms(object: Option<&CachedObject>) -> &[Term] {
-    object.map_or(&[], CachedObject::terms)
 }

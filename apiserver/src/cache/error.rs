@@ -41,7 +41,7 @@ pub enum ReadError {
     },
     /// Values that belong to the result are sealed and do not open: 500, never a shorter list. Their keys, the first ones, and
     /// why.
-    #[error("values are sealed and do not open")]
+    #[error("values cannot be decrypted")]
     Sealed(Vec<(Key, Arc<str>)>),
     /// The store failed.
     #[error("the store cannot be read")]

@@ -16,7 +16,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::class::Class;
 use super::consistency;
 use super::history::CacheEvent;
-use super::object::{CachedObject, Interner};
 use super::parts::CacheParts;
 use super::root::Root;
 
@@ -35,7 +34,6 @@ const BACK_OFF: (Duration, Duration) = (Duration::from_millis(100), Duration::fr
 /// The task that feeds a cache. The cache becomes ready only while it runs.
 pub struct Feeder<S: Store> {
     cache: Arc<CacheParts<S>>,
-    interner: Interner,
     /// Classes with new events whose watches were woken too recently.
     paced: Vec<Arc<Class>>,
     /// When to wake them.
@@ -62,7 +60,6 @@ impl<S: Store> Feeder<S> {
     pub(super) fn new(cache: Arc<CacheParts<S>>, random: fastrand::Rng) -> Self {
         Self {
             cache,
-            interner: Interner::default(),
             paced: Vec::new(),
             pace: None,
             is_wrong: false,
@@ -110,11 +107,8 @@ impl<S: Store> Feeder<S> {
         // It was about what was loaded before.
         self.trial = None;
         let cache = Arc::clone(&self.cache);
-        let interner = &mut self.interner;
-        let extract = &*cache.source.extract;
-        let object = |key, entry| CachedObject::interned(key, entry, extract, None, interner);
         let position = |revision| cache.logs.history().restart(revision);
-        let root = cache.source.root(At::Latest, object, position).await?;
+        let root = cache.source.root(At::Latest, position).await?;
         self.log_unread(&root);
         let was_wrong = std::mem::take(&mut self.is_wrong);
         self.start_over(&root, was_wrong);
@@ -148,7 +142,7 @@ impl<S: Store> Feeder<S> {
                 sealed,
                 %key,
                 %reason,
-                "stored values do not open: reads of them and lists fail until they do"
+                "stored values cannot be decrypted: reads of them and lists fail meanwhile"
             );
         }
     }
@@ -253,7 +247,7 @@ impl<S: Store> Feeder<S> {
                     if has_opened {
                         tracing::info!(
                             resource = self.cache.source.resource,
-                            "sealed values open again: the cache is reloaded"
+                            "values can be decrypted again: the cache is reloaded"
                         );
                         // Watches that began without these objects must not continue.
                         self.is_wrong = true;
@@ -325,13 +319,12 @@ impl<S: Store> Feeder<S> {
         let Event { key, new, .. } = event;
         root.clear_damage(&key);
         let metrics = &self.cache.metrics;
-        let new = new.map(|entry| {
-            let before = root.objects.get(key.as_str());
-            let before = before.map(AsRef::as_ref);
-            let extract = &*self.cache.source.extract;
-            let object = CachedObject::interned(key.clone(), entry, extract, before, &mut self.interner);
-            Arc::new(object)
-        });
+        // Versions and index entries share one allocation of the key.
+        let key = root
+            .objects
+            .get(key.as_str())
+            .map_or(key, |before| before.key().clone());
+        let new = new.map(|entry| Arc::new(self.cache.source.object(key.clone(), entry)));
         let old = root.set(&key, new.as_ref());
         match (&old, &new) {
             (None, _) => metrics.created.inc(),
@@ -385,7 +378,7 @@ impl<S: Store> Feeder<S> {
                         resource = self.cache.source.resource,
                         %key,
                         %reason,
-                        "a stored value does not open any more"
+                        "a stored value can no longer be decrypted"
                     ),
                 }
                 Arc::make_mut(&mut root.damaged).insert(key, unread);

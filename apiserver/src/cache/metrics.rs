@@ -138,12 +138,12 @@ impl CacheMetrics {
             watchers_lagging: register(
                 r,
                 "watchers_lagging",
-                "Watches that have not taken an event for a second or more, looked at each second",
+                "Watches that have not taken an event for a second or more, sampled each second",
             ),
             watcher_lag_revisions: histograms(
                 r,
                 "watcher_lag_revisions",
-                "Revisions each open watch is behind, looked at each second; 0 for one that is not lagging",
+                "Revisions each open watch is behind, sampled each second; 0 for one that is not lagging",
                 revisions,
             ),
             classes: register(r, "classes", "Distinct selections being watched"),

@@ -5,10 +5,12 @@
 //! ```text
 //! bookmark →
 //! continue_token →
+//! labels →
 //! lock →
 //! packer →
 //! tree →
-//! object → tree
+//! object → labels, tree
+//! index → object, tree
 //! repairs → lock
 //! termination → lock
 //! encode_once → object
@@ -16,7 +18,7 @@
 //! error → encode_once
 //! history → encode_once, object, selection
 //! metrics → encode_once
-//! root → error, object, selection, tree
+//! root → error, index, object, selection, tree
 //! class → encode_once, history, object, selection
 //! config → metrics, object
 //! past → root
@@ -25,7 +27,7 @@
 //! event_logs → class, history, lock, selection
 //! live → class, encode_once, error, history, metrics, packer, progress
 //! open_watches → class, history, lock
-//! snapshot → error, lock, object, past, root, selection, tree
+//! snapshot → error, index, lock, object, past, root, selection, tree
 //! source → config, object, root, tree
 //! published → lock, past, root, snapshot
 //! parts → config, error, event_logs, metrics, open_watches, published, repairs, replays, source, termination
@@ -33,7 +35,7 @@
 //! direct → error, object, parts, snapshot
 //! reads → error, parts, root, snapshot
 //! replay → encode_once, error, history, packer, parts, progress, selection
-//! feed → class, consistency, history, object, parts, root
+//! feed → class, consistency, history, parts, root
 //! watcher → bookmark, class, encode_once, error, history, live, open_watches, packer, parts, progress, reads, replay, selection, snapshot
 //! watch_cache → config, direct, error, feed, object, parts, reads, snapshot, watcher
 //! ```
@@ -55,6 +57,8 @@ mod error;
 mod event_logs;
 mod feed;
 mod history;
+mod index;
+mod labels;
 mod live;
 mod lock;
 mod metrics;
@@ -84,6 +88,7 @@ pub use continue_token::{ContinueToken, EXPIRED_WITH_TOKEN, PageOf, TokenError, 
 pub use encode_once::{EncodeError, EncoderId, EventEncoder, WatchKind};
 pub use error::{ReadError, WatchEnd};
 pub use feed::Feeder;
+pub use labels::Labels;
 pub use metrics::CacheMetrics;
 pub use object::{Attributes, CachedObject, Extract};
 pub use selection::{Predicate, Scope, Selection};

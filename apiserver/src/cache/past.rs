@@ -55,13 +55,13 @@ impl Past {
             .back()
             .is_none_or(|(at, _)| now.duration_since(*at) >= closest);
         if is_due {
-            self.roots.push_back((now, Arc::clone(root)));
+            self.roots.push_back((now, Arc::new(root.without_index())));
         }
     }
 
     /// Keeps a root for the next pages of a list.
-    pub(super) fn pin(&mut self, root: Arc<Root>) {
-        let is_loaded = self.loaded.iter().any(|(_, loaded)| Arc::ptr_eq(loaded, &root));
+    pub(super) fn pin(&mut self, root: &Arc<Root>) {
+        let is_loaded = self.loaded.iter().any(|(_, loaded)| Arc::ptr_eq(loaded, root));
         if is_loaded
             || self
                 .pinned
@@ -73,7 +73,8 @@ impl Past {
         if self.pinned.len() >= MOST_PINNED {
             self.pinned.pop_front();
         }
-        self.pinned.push_back((Instant::now(), root));
+        self.pinned
+            .push_back((Instant::now(), Arc::new(root.without_index())));
     }
 
     /// Keeps a root that was read from the store.
@@ -181,8 +182,8 @@ mod tests {
     async fn pinned_roots_are_bounded_by_number_age_and_history() {
         let mut past = Past::new(Duration::from_mins(5));
         for revision in 0..100 {
-            past.pin(root(revision));
-            past.pin(root(revision));
+            past.pin(&root(revision));
+            past.pin(&root(revision));
         }
         assert_eq!(past.pinned.len(), MOST_PINNED);
         assert!(past.pinned(Revision(99)).is_some());

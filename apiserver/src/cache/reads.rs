@@ -190,9 +190,7 @@ impl<S: Store> Reads<S> {
         if let Some(snapshot) = parts.published.pinned(revision) {
             return Ok(snapshot);
         }
-        let source = &parts.source;
-        let object = |key, entry| source.object(key, entry);
-        let root = source.root(At::Exactly(revision), object, |_| 0).await;
+        let root = parts.source.root(At::Exactly(revision), |_| 0).await;
         let root = root.map_err(|error| match error {
             StoreError::Compacted { requested, floor } => parts.expired(requested, floor),
             error => error.into(),

@@ -2,52 +2,19 @@
 //!
 //! Roots never change once they are published. They share what is equal, see [`super::tree`].
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drydock_storage::{Key, Revision, StoreError, Unread};
 
 use super::error::ReadError;
-use super::object::{CachedObject, Term};
+use super::index::Index;
+use super::object::CachedObject;
 use super::selection::Selection;
-use super::tree::{Builder, Item, Tree};
+use super::tree::Tree;
 
 /// How many keys an error about values that do not open names.
 const MOST_NAMED: usize = 100;
-
-/// An entry of the secondary index of labels and declared fields: the object under `key` has `term`. It names the object
-/// instead of holding it, so that writes which change neither labels nor fields leave the index alone.
-#[derive(Clone, Debug)]
-pub(super) struct Posting {
-    pub(super) term: Term,
-    pub(super) key: Key,
-}
-
-impl Item for Posting {
-    type Separator = Self;
-    type Probe<'a> = (&'a str, &'a str);
-
-    fn probe(&self) -> (&str, &str) {
-        (self.term.as_str(), self.key.as_str())
-    }
-
-    fn separator(&self) -> Self {
-        self.clone()
-    }
-
-    fn bytes(&self) -> u64 {
-        0
-    }
-
-    fn compare(&self, probe: (&str, &str)) -> Ordering {
-        self.probe().cmp(&probe)
-    }
-
-    fn compare_separator(separator: &Self, probe: (&str, &str)) -> Ordering {
-        separator.compare(probe)
-    }
-}
 
 /// The objects and their index at one revision.
 #[derive(Clone, Debug)]
@@ -56,7 +23,8 @@ pub(super) struct Root {
     /// The position of the first event after this root. Meaningless in roots of the past.
     pub(super) position: u64,
     pub(super) objects: Tree<Arc<CachedObject>>,
-    pub(super) postings: Tree<Posting>,
+    /// See [`Root::without_index`].
+    pub(super) index: Option<Index>,
     /// Keys whose value the store cannot read. Some may be among the objects, with the value they had before.
     pub(super) damaged: Arc<BTreeMap<Key, Unread>>,
 }
@@ -64,24 +32,21 @@ pub(super) struct Root {
 impl Root {
     /// A root of these objects, without damage.
     pub(super) fn build(revision: Revision, position: u64, objects: Tree<Arc<CachedObject>>) -> Self {
-        let mut postings = Vec::new();
-        for object in objects.cursor() {
-            postings.extend(object.terms().iter().map(|term| Posting {
-                term: term.clone(),
-                key: object.key().clone(),
-            }));
-        }
-        postings.sort_unstable_by(|one, other| one.compare(other.probe()));
-        let mut builder = Builder::default();
-        for posting in postings {
-            builder.push(posting);
-        }
         Self {
             revision,
             position,
+            index: Some(Index::build(objects.cursor())),
             objects,
-            postings: builder.finish(),
             damaged: Arc::default(),
+        }
+    }
+
+    /// This root as it is kept for lists of the past, which scan. Each label of a later write copies a node of the index, so
+    /// a kept root would soon hold a whole index of its own.
+    pub(super) fn without_index(&self) -> Self {
+        Self {
+            index: None,
+            ..self.clone()
         }
     }
 
@@ -131,26 +96,10 @@ impl Root {
             Some(new) => self.objects.insert(Arc::clone(new)),
             None => self.objects.remove(key.as_str()),
         };
-        match (&old, new) {
-            (Some(old), Some(new)) if old.has_terms_of(new) => {}
-            (old, new) => self.reindex(key, old.as_deref(), new.map(AsRef::as_ref)),
+        if let Some(index) = &mut self.index {
+            index.update(key, old.as_deref(), new.map(AsRef::as_ref));
         }
         old
-    }
-
-    fn reindex(&mut self, key: &Key, old: Option<&CachedObject>, new: Option<&CachedObject>) {
-        let terms =
-            |object: Option<&CachedObject>| object.map_or_else(Vec::new, |object| object.terms().to_vec());
-        let (old, new) = (terms(old), terms(new));
-        for term in old.iter().filter(|term| !new.contains(term)) {
-            self.postings.remove((term.as_str(), key.as_str()));
-        }
-        for term in new.iter().filter(|term| !old.contains(term)) {
-            self.postings.insert(Posting {
-                term: term.clone(),
-                key: key.clone(),
-            });
-        }
     }
 
     /// This root moved to `revision`: each change is an object and the state its key has there.
@@ -159,7 +108,7 @@ impl Root {
         revision: Revision,
         changes: impl Iterator<Item = (Option<&'a Arc<CachedObject>>, &'a Option<Arc<CachedObject>>)>,
     ) -> Self {
-        let mut root = self.clone();
+        let mut root = self.without_index();
         for (object, state) in changes {
             if let Some(object) = object {
                 root.set(object.key(), state.as_ref());

@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex};
 use drydock_storage::{Key, Revision, StoreError};
 
 use super::error::ReadError;
+use super::index::Candidates;
 use super::lock::lock;
 use super::object::CachedObject;
 use super::past::Past;
-use super::root::{Posting, Root};
+use super::root::Root;
 use super::selection::Selection;
 use super::tree::{Cursor, Tree};
 
@@ -149,7 +150,7 @@ impl Snapshot {
         };
         if let Some(last) = last {
             page.next = query.start_after(last.as_str());
-            lock(&self.past).pin(Arc::clone(&self.root));
+            lock(&self.past).pin(&self.root);
         }
         page
     }
@@ -173,25 +174,20 @@ impl Snapshot {
         }
         let end = &selection.range().end;
         let in_range = self.end_rank(end).saturating_sub(self.root.objects.rank(start));
-        let postings = &self.root.postings;
-        let terms = selection.equalities().iter();
-        let indexed = terms.map(|term| {
-            let after = postings.rank((term.as_str(), end)) - postings.rank((term.as_str(), start));
-            (after, term)
-        });
-        let source = match indexed.min_by_key(|(count, _)| *count) {
-            Some((count, term)) if count < in_range => Source::Postings {
-                cursor: postings.cursor_from((term.as_str(), start)),
-                left: count,
-                objects: self.root.objects.clone(),
-                selection: selection.clone(),
-            },
-            _ => Source::Range {
-                cursor: self.root.objects.cursor_from(start),
-                left: u64::MAX,
-                selection: selection.clone(),
-            },
-        };
+        let index = self.root.index.as_ref();
+        let source =
+            match index.and_then(|index| index.candidates(selection.equalities(), start, end, in_range)) {
+                Some(keys) => Source::Candidates {
+                    keys,
+                    objects: self.root.objects.clone(),
+                    selection: selection.clone(),
+                },
+                None => Source::Range {
+                    cursor: self.root.objects.cursor_from(start),
+                    left: u64::MAX,
+                    selection: selection.clone(),
+                },
+            };
         Objects(source)
     }
 }
@@ -215,10 +211,9 @@ enum Source {
         left: u64,
         selection: Selection,
     },
-    /// A walk over the objects that have a term; `left` counts postings.
-    Postings {
-        cursor: Cursor<Posting>,
-        left: u64,
+    /// A walk over the objects that the index found.
+    Candidates {
+        keys: Candidates,
         objects: Tree<Arc<CachedObject>>,
         selection: Selection,
     },
@@ -274,22 +269,14 @@ impl Iterator for Objects {
                 }
                 None
             }
-            Source::Postings {
-                cursor,
-                left,
+            Source::Candidates {
+                keys,
                 objects,
                 selection,
-            } => {
-                while *left > 0 {
-                    *left -= 1;
-                    let posting = cursor.next()?;
-                    let object = objects.get(posting.key.as_str());
-                    if let Some(object) = object.filter(|object| selection.selects(object)) {
-                        return Some(Arc::clone(object));
-                    }
-                }
-                None
-            }
+            } => keys.find_map(|key| {
+                let object = objects.get(key.as_str())?;
+                selection.selects(object).then(|| Arc::clone(object))
+            }),
             Source::Name {
                 objects,
                 name,

@@ -42,12 +42,10 @@ impl<S: Store> Source<S> {
         CachedObject::new(key, entry, &*self.extract)
     }
 
-    /// Reads the state of the resource. `object` makes the objects, in key order; `position` then names the position
-    /// of the first event after the revision that was read.
+    /// Reads the state of the resource. `position` names the position of the first event after the revision that was read.
     pub(super) async fn root(
         &self,
         at: At,
-        mut object: impl FnMut(Key, Entry) -> CachedObject,
         position: impl FnOnce(Revision) -> u64,
     ) -> Result<Root, StoreError> {
         let mut builder = Builder::default();
@@ -57,7 +55,7 @@ impl<S: Store> Source<S> {
         loop {
             let last = scan.entries.last().map(|(key, _)| key.as_str().to_owned());
             for (key, entry) in scan.entries {
-                builder.push(Arc::new(object(key, entry)));
+                builder.push(Arc::new(self.object(key, entry)));
             }
             damaged.extend(scan.damaged);
             let Some(last) = last.filter(|_| scan.more) else {

@@ -10,7 +10,7 @@ use crate::admission::{AdmissionSettings, EnabledPlugins, PluginName};
 /// Flags of admission plugins.
 #[derive(Debug, Args)]
 pub(super) struct AdmissionFlags {
-    /// Admission plugins that run beside those that do by default: all but `OwnerReferencesPermissionEnforcement`.
+    /// Admission plugins to enable in addition to the defaults, which are all but `OwnerReferencesPermissionEnforcement`.
     #[arg(
         long,
         env = "DRYDOCK_ENABLE_ADMISSION_PLUGINS",
@@ -19,7 +19,7 @@ pub(super) struct AdmissionFlags {
         value_name = "PLUGINS"
     )]
     enable_admission_plugins: Vec<PluginName>,
-    /// Admission plugins that do not run.
+    /// Admission plugins to disable.
     #[arg(
         long,
         env = "DRYDOCK_DISABLE_ADMISSION_PLUGINS",

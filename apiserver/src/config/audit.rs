@@ -32,7 +32,7 @@ struct LogFlags {
     /// File for audit events; - is standard output.
     #[arg(long, env = "DRYDOCK_AUDIT_LOG_PATH", value_name = "FILE")]
     audit_log_path: Option<PathBuf>,
-    /// Days that replaced audit logs are kept; 0 = for ever.
+    /// Days that rotated audit logs are kept; 0 = forever.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_LOG_MAXAGE",
@@ -40,7 +40,7 @@ struct LogFlags {
         value_name = "DAYS"
     )]
     audit_log_maxage: u32,
-    /// How many replaced audit logs are kept; 0 = all.
+    /// How many rotated audit logs are kept; 0 = all.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_LOG_MAXBACKUP",
@@ -48,7 +48,7 @@ struct LogFlags {
         value_name = "COUNT"
     )]
     audit_log_maxbackup: usize,
-    /// Megabytes of an audit log before it is replaced; 0 = it never is.
+    /// Megabytes of an audit log before it is rotated; 0 = never.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_LOG_MAXSIZE",
@@ -56,16 +56,16 @@ struct LogFlags {
         value_name = "MEGABYTES"
     )]
     audit_log_maxsize: u32,
-    /// Whether replaced audit logs are compressed with gzip.
+    /// Whether rotated audit logs are compressed with gzip.
     #[arg(long, env = "DRYDOCK_AUDIT_LOG_COMPRESS", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     audit_log_compress: bool,
-    /// Form of a line of the audit log.
+    /// Format of the audit log.
     #[arg(long, env = "DRYDOCK_AUDIT_LOG_FORMAT", value_enum, default_value_t = LogFormat::Json, value_name = "FORMAT")]
     audit_log_format: LogFormat,
     /// Whether requests wait for the audit log.
     #[arg(long, env = "DRYDOCK_AUDIT_LOG_MODE", value_enum, default_value_t = Mode::Blocking, value_name = "MODE")]
     audit_log_mode: Mode,
-    /// How many events wait for the audit log in mode batch.
+    /// How many events are buffered for the audit log in batch mode.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_LOG_BATCH_BUFFER_SIZE",
@@ -76,7 +76,7 @@ struct LogFlags {
     /// Whether large events are written without bodies.
     #[arg(long, env = "DRYDOCK_AUDIT_LOG_TRUNCATE_ENABLED", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     audit_log_truncate_enabled: bool,
-    /// Bytes of an event that is written whole.
+    /// Size above which a logged event is truncated.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_LOG_TRUNCATE_MAX_EVENT_SIZE",
@@ -92,7 +92,7 @@ struct WebhookFlags {
     /// Kubeconfig that names the webhook for audit events.
     #[arg(long, env = "DRYDOCK_AUDIT_WEBHOOK_CONFIG_FILE", value_name = "FILE")]
     audit_webhook_config_file: Option<PathBuf>,
-    /// Time before audit events are sent to the webhook a second time.
+    /// Backoff before the first retry of a failed webhook call.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_INITIAL_BACKOFF",
@@ -103,7 +103,7 @@ struct WebhookFlags {
     /// Whether requests wait for the webhook.
     #[arg(long, env = "DRYDOCK_AUDIT_WEBHOOK_MODE", value_enum, default_value_t = Mode::Batch, value_name = "MODE")]
     audit_webhook_mode: Mode,
-    /// How many events wait for the webhook in mode batch.
+    /// How many events are buffered for the webhook in batch mode.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_BATCH_BUFFER_SIZE",
@@ -111,7 +111,7 @@ struct WebhookFlags {
         value_name = "COUNT"
     )]
     audit_webhook_batch_buffer_size: usize,
-    /// The most events of a batch for the webhook.
+    /// Maximum number of events in a batch for the webhook.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_BATCH_MAX_SIZE",
@@ -127,10 +127,10 @@ struct WebhookFlags {
         value_name = "DURATION"
     )]
     audit_webhook_batch_max_wait: GoDuration,
-    /// Whether batches for the webhook are limited by rate.
+    /// Whether batches for the webhook are rate limited.
     #[arg(long, env = "DRYDOCK_AUDIT_WEBHOOK_BATCH_THROTTLE_ENABLE", value_name = "BOOL", default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     audit_webhook_batch_throttle_enable: bool,
-    /// Batches a second, in the long run.
+    /// Maximum average number of batches per second.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_BATCH_THROTTLE_QPS",
@@ -138,7 +138,7 @@ struct WebhookFlags {
         value_name = "RATE"
     )]
     audit_webhook_batch_throttle_qps: f32,
-    /// Batches at once, after a pause.
+    /// Maximum burst of batches.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_BATCH_THROTTLE_BURST",
@@ -149,7 +149,7 @@ struct WebhookFlags {
     /// Whether large events are sent without bodies, and large batches in parts.
     #[arg(long, env = "DRYDOCK_AUDIT_WEBHOOK_TRUNCATE_ENABLED", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     audit_webhook_truncate_enabled: bool,
-    /// Bytes of a batch that is sent whole.
+    /// Size above which a batch is split.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_TRUNCATE_MAX_BATCH_SIZE",
@@ -157,7 +157,7 @@ struct WebhookFlags {
         value_name = "BYTES"
     )]
     audit_webhook_truncate_max_batch_size: usize,
-    /// Bytes of an event that is sent whole.
+    /// Size above which an event for the webhook is truncated.
     #[arg(
         long,
         env = "DRYDOCK_AUDIT_WEBHOOK_TRUNCATE_MAX_EVENT_SIZE",

@@ -15,7 +15,7 @@ const DEFAULT_PREFIX: &str = "/registry/drydock";
 /// Where objects are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum StorageBackend {
-    /// In RocksDB, in the data folder.
+    /// In RocksDB, in the data directory of one server.
     #[default]
     Rocksdb,
     /// In etcd, which any number of servers share.
@@ -25,7 +25,7 @@ enum StorageBackend {
 /// The flags that choose the backend, and those of etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(super) struct EtcdFlags {
-    /// Where objects are stored: `rocksdb`, in the data folder of one server, or `etcd`, shared by any number of servers.
+    /// Where objects are stored.
     #[arg(
         long,
         env = "DRYDOCK_STORAGE_BACKEND",
@@ -41,16 +41,16 @@ pub(super) struct EtcdFlags {
         value_name = "URLS"
     )]
     etcd_servers: Vec<String>,
-    /// PEM file of the authorities that sign the certificates of etcd.
+    /// CA bundle that verifies the certificates of etcd, PEM.
     #[arg(long, env = "DRYDOCK_ETCD_CAFILE", value_name = "FILE")]
     etcd_cafile: Option<PathBuf>,
     /// PEM file of the client certificate for etcd.
     #[arg(long, env = "DRYDOCK_ETCD_CERTFILE", value_name = "FILE")]
     etcd_certfile: Option<PathBuf>,
-    /// PEM file of its private key.
+    /// PEM file of the client key for etcd.
     #[arg(long, env = "DRYDOCK_ETCD_KEYFILE", value_name = "FILE")]
     etcd_keyfile: Option<PathBuf>,
-    /// What precedes every key in etcd.
+    /// Prefix of all keys in etcd.
     #[arg(long, env = "DRYDOCK_ETCD_PREFIX", default_value = DEFAULT_PREFIX, value_name = "PATH")]
     etcd_prefix: String,
     /// How often history in etcd is compacted, by one of all servers; 0 = never. Nothing is compacted where kube-apiserver

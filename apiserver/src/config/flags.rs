@@ -13,7 +13,7 @@ use super::{
     admission::AdmissionFlags,
     audit::AuditFlags,
     error::ConfigError,
-    settings::{CertificateFiles, ServeConfig, ServerConfig, StorageConfig},
+    settings::{BackupSchedule, CertificateFiles, ServeConfig, ServerConfig, StorageConfig},
     storage::StorageFlags,
     values::{GoDuration, parse_tls_version},
 };
@@ -41,7 +41,7 @@ pub struct ServeFlags {
 
 #[derive(Debug, Args)]
 struct HostFlags {
-    /// Kubeconfig for the host; without it the service account of the pod.
+    /// Kubeconfig of the host cluster. Default: the pod's service account.
     #[arg(long, env = "DRYDOCK_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Kubeconfig for token reviews and the host's authentication settings.
@@ -110,10 +110,10 @@ struct HostFlags {
 /// Flags of everything that serves.
 #[derive(Debug, Args)]
 pub struct ServerFlags {
-    /// YAML file with flags as members, in camelCase: `securePort: 6443`.
+    /// YAML file with flags as fields, in camelCase: `securePort: 6443`.
     #[arg(long, env = "DRYDOCK_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Address to listen on.
+    /// Address to listen on; 0.0.0.0 and :: both mean all IPv4 and IPv6 addresses.
     #[arg(long, env = "DRYDOCK_BIND_ADDRESS", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), value_name = "IP")]
     bind_address: IpAddr,
     /// Port to listen on; with 0 the system chooses one, which is logged.
@@ -125,7 +125,7 @@ pub struct ServerFlags {
     /// Key of the serving certificate, PEM.
     #[arg(long, env = "DRYDOCK_TLS_PRIVATE_KEY_FILE", value_name = "FILE")]
     tls_private_key_file: Option<PathBuf>,
-    /// The oldest TLS version, `VersionTLS12` or `VersionTLS13`.
+    /// Minimum TLS version, `VersionTLS12` or `VersionTLS13`.
     #[arg(long, env = "DRYDOCK_TLS_MIN_VERSION", default_value = "VersionTLS12", value_parser = parse_tls_version, value_name = "VERSION")]
     tls_min_version: MinTlsVersion,
     /// Paths that need no authorization; a trailing * matches every path with that prefix.
@@ -133,7 +133,7 @@ pub struct ServerFlags {
     authorization_always_allow_paths: Vec<String>,
     #[command(flatten)]
     store: StorageFlags,
-    /// Put changes of the file named by `--encryption-provider-config` into force without a restart.
+    /// Reload `--encryption-provider-config` when the file changes.
     #[arg(
         long,
         env = "DRYDOCK_ENCRYPTION_PROVIDER_CONFIG_AUTOMATIC_RELOAD",
@@ -145,9 +145,20 @@ pub struct ServerFlags {
         action = clap::ArgAction::Set
     )]
     encryption_provider_config_automatic_reload: bool,
-    /// Folder, on any volume, for the incremental backups of `POST /storage/backups?incremental=true`.
+    /// Directory, on any volume, for scheduled backups and those of `POST /storage/backups?incremental=true`.
     #[arg(long, env = "DRYDOCK_INCREMENTAL_BACKUP_DIR", value_name = "DIR")]
     incremental_backup_dir: Option<PathBuf>,
+    /// Time between scheduled backups into --incremental-backup-dir; 0 = none.
+    #[arg(
+        long,
+        env = "DRYDOCK_BACKUP_INTERVAL",
+        default_value = "0s",
+        value_name = "DURATION"
+    )]
+    backup_interval: GoDuration,
+    /// How many of the newest backups the schedule keeps; 0 keeps all.
+    #[arg(long, env = "DRYDOCK_BACKUP_KEEP", default_value_t = 24, value_name = "COUNT")]
+    backup_keep: usize,
     /// How often every stored value is read and its checksums verified; 0 = never.
     #[arg(
         long,
@@ -196,7 +207,7 @@ pub struct ServerFlags {
         value_name = "DURATION"
     )]
     authentication_token_webhook_cache_ttl: GoDuration,
-    /// How long a review that allows is cached.
+    /// How long an authorization that was allowed is cached.
     #[arg(
         long,
         env = "DRYDOCK_AUTHORIZATION_WEBHOOK_CACHE_AUTHORIZED_TTL",
@@ -204,7 +215,7 @@ pub struct ServerFlags {
         value_name = "DURATION"
     )]
     authorization_webhook_cache_authorized_ttl: GoDuration,
-    /// How long a review that does not allow is cached.
+    /// How long an authorization that was denied is cached.
     #[arg(
         long,
         env = "DRYDOCK_AUTHORIZATION_WEBHOOK_CACHE_UNAUTHORIZED_TTL",
@@ -212,8 +223,17 @@ pub struct ServerFlags {
         value_name = "DURATION"
     )]
     authorization_webhook_cache_unauthorized_ttl: GoDuration,
-    /// Review each object's name at the host, also where the user has the right for all objects. Needed where an authorizer of the
-    /// host denies single names, which RBAC cannot; costs a review for each object.
+    /// Users whose permission for all objects of a resource counts for each object, which saves a review per object. An
+    /// authorizer that denies single names, which RBAC cannot, does not restrict them.
+    #[arg(
+        long,
+        env = "DRYDOCK_AUTHORIZATION_BULK_USERS",
+        value_name = "USERS",
+        value_delimiter = ',',
+        default_value = "system:serviceaccount:drydock-system:drydock-controller"
+    )]
+    authorization_bulk_users: Vec<String>,
+    /// Review each object by its name for all users: ignore --authorization-bulk-users.
     #[arg(long, env = "DRYDOCK_AUTHORIZATION_REVIEW_EVERY_NAME", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     authorization_review_every_name: bool,
     /// Names under k8s.io that requesters and interceptors may have in addition to the built-in ones.
@@ -337,30 +357,17 @@ impl ServerFlags {
     /// # Errors
     /// [`ConfigError::Value`].
     pub fn validated(self) -> Result<ServerConfig, ConfigError> {
-        let certificate = match (self.tls_cert_file, self.tls_private_key_file) {
-            (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(ConfigError::value(
-                    "--tls-private-key-file",
-                    "is needed with --tls-cert-file",
-                ));
-            }
-            (None, Some(_)) => {
-                return Err(ConfigError::value(
-                    "--tls-cert-file",
-                    "is needed with --tls-private-key-file",
-                ));
-            }
-        };
+        let certificate = certificate_files(self.tls_cert_file, self.tls_private_key_file)?;
         if self.request_timeout.0 < Duration::from_secs(1) {
             return Err(ConfigError::value("--request-timeout", "must be at least 1s"));
         }
         let storage = StorageConfig {
             incremental_backup_dir: self.incremental_backup_dir,
             check_interval: self.storage_check_interval.0,
+            backup_schedule: backup_schedule(self.backup_interval.0, self.backup_keep),
             ..self.store.validated()?
         };
+        check_backup_schedule(&storage)?;
         if self.encryption_provider_config_automatic_reload && storage.encryption.is_none() {
             return Err(ConfigError::value(
                 "--encryption-provider-config-automatic-reload",
@@ -402,7 +409,11 @@ impl ServerFlags {
                 token: self.authentication_token_webhook_cache_ttl.0,
                 authorized: self.authorization_webhook_cache_authorized_ttl.0,
                 unauthorized: self.authorization_webhook_cache_unauthorized_ttl.0,
-                every_name: self.authorization_review_every_name,
+            },
+            bulk_users: if self.authorization_review_every_name {
+                Vec::new()
+            } else {
+                self.authorization_bulk_users
             },
             reload_encryption: self.encryption_provider_config_automatic_reload,
             allowed_reserved_names: self.allowed_reserved_names,
@@ -415,4 +426,36 @@ impl ServerFlags {
             },
         })
     }
+}
+
+fn certificate_files(
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+) -> Result<Option<CertificateFiles>, ConfigError> {
+    match (certificate, key) {
+        (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
+        (None, None) => Ok(None),
+        (Some(_), None) => Err(ConfigError::value(
+            "--tls-private-key-file",
+            "is needed with --tls-cert-file",
+        )),
+        (None, Some(_)) => Err(ConfigError::value(
+            "--tls-cert-file",
+            "is needed with --tls-private-key-file",
+        )),
+    }
+}
+
+fn backup_schedule(interval: Duration, keep: usize) -> Option<BackupSchedule> {
+    (!interval.is_zero()).then_some(BackupSchedule { interval, keep })
+}
+
+fn check_backup_schedule(storage: &StorageConfig) -> Result<(), ConfigError> {
+    let problem = match storage.backup_schedule {
+        Some(_) if storage.etcd.is_some() => "is for RocksDB only: use etcdctl snapshot save",
+        Some(_) if storage.incremental_backup_dir.is_none() => "needs --incremental-backup-dir",
+        Some(schedule) if schedule.interval < Duration::from_secs(1) => "must be 0 or at least 1s",
+        _ => return Ok(()),
+    };
+    Err(ConfigError::value("--backup-interval", problem))
 }

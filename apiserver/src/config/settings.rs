@@ -47,6 +47,8 @@ pub struct ServerConfig {
     pub limits: InFlightLimits,
     /// How long reviews of the host are cached.
     pub review_ttls: ReviewTtls,
+    /// Users whose permission for all objects counts for each object.
+    pub bulk_users: Vec<String>,
     /// Requester and interceptor names under `k8s.io` that are allowed in addition to the built-in ones.
     pub allowed_reserved_names: Vec<String>,
     /// Whether changes of the encryption configuration take effect without a restart.
@@ -115,6 +117,17 @@ pub struct StorageConfig {
     pub any_file_system: bool,
     /// Where a running server keeps incremental backups, if anywhere.
     pub incremental_backup_dir: Option<PathBuf>,
+    /// When a running server takes incremental backups by itself, if at all.
+    pub backup_schedule: Option<BackupSchedule>,
     /// How often a running server verifies the checksums of every value; zero = never.
     pub check_interval: Duration,
+}
+
+/// Settings of scheduled backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupSchedule {
+    /// The time between two backups.
+    pub interval: Duration,
+    /// How many are kept; 0 = all.
+    pub keep: usize,
 }

@@ -20,10 +20,10 @@ pub struct StorageFlags {
     #[command(flatten)]
     etcd: Box<EtcdFlags>,
     /// File that configures encryption at rest: an `EncryptionConfiguration` of apiserver.config.k8s.io/v1, see
-    /// docs/encryption.md.
+    /// docs/operations/encryption.md.
     #[arg(long, env = "DRYDOCK_ENCRYPTION_PROVIDER_CONFIG", value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
-    /// Folder of the store.
+    /// Directory of the store.
     #[arg(long, env = "DRYDOCK_DATA_DIR", default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
     /// `strict`: a write is acknowledged after it is synced to disk. `relaxed=DURATION`: before, with a sync at that
@@ -79,12 +79,13 @@ impl StorageFlags {
             object_bytes_limit: self.storage_object_bytes_limit.0,
             any_file_system: self.storage_any_file_system,
             incremental_backup_dir: None,
+            backup_schedule: None,
             check_interval: Duration::ZERO,
         })
     }
 }
 
-/// Work on a store while no server uses it: on its files, or on objects in etcd (export, import, rewrite, remove-damaged).
+/// Maintain a store offline: its files, or its objects in etcd (export, import, rewrite, remove-damaged, mark-restored).
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum StorageCommand {
     /// Recover a store that does not open, to its newest verifiable state.
@@ -96,9 +97,9 @@ pub enum StorageCommand {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Check every record and report what is damaged.
+    /// Check every record and report corruption.
     Verify(StorageFlags),
-    /// Remove an object whose stored value is damaged, as named by `verify`. Its watchers list again. Finalizers and
+    /// Remove an object whose stored value is corrupted, as reported by `verify`. Its watchers relist. Finalizers and
     /// dependents are not considered.
     RemoveDamaged {
         /// The store.
@@ -108,10 +109,10 @@ pub enum StorageCommand {
         #[arg(value_name = "KEY")]
         key: String,
     },
-    /// Write every object again that is sealed with another key than the configured first one, or not sealed, or sealed where
-    /// nothing is sealed any more. Objects in etcd may be written by servers meanwhile.
+    /// Rewrite every object that is not stored with the first provider and key of the encryption configuration. On etcd,
+    /// servers may keep running.
     Rewrite(StorageFlags),
-    /// Copy a store into a new folder below a folder of backups.
+    /// Copy a store into a backup directory.
     Backup {
         /// The store.
         #[command(flatten)]
@@ -123,14 +124,30 @@ pub enum StorageCommand {
         #[arg(long, default_value_t = 0, value_name = "COUNT")]
         keep: usize,
     },
-    /// Restore a backup into an absent or empty store.
+    /// List the incremental backups in a directory, newest last. A server may be running.
+    ListBackups {
+        /// Directory of incremental backups.
+        #[arg(long, value_name = "DIR")]
+        from: PathBuf,
+    },
+    /// Annotate unfinished maintenances and eviction requests as `restore` does. Run it after restoring a snapshot of etcd
+    /// or of a volume, or importing an old export, before a server starts.
+    MarkRestored(StorageFlags),
+    /// Restore a backup into an absent or empty store. Unfinished maintenances and eviction requests are annotated as
+    /// restored, and drain nothing new until they are confirmed.
     Restore {
         /// The store.
         #[command(flatten)]
         store: StorageFlags,
-        /// Folder of the backup. In a folder of incremental backups the newest, or the one whose manifest is named.
+        /// Directory of the backup. For incremental backups: their directory (the newest is used), or one backup's manifest.
         #[arg(long, value_name = "PATH")]
         from: PathBuf,
+        /// Number of the incremental backup, as shown by `list-backups`; the newest by default.
+        #[arg(long, value_name = "NUMBER")]
+        backup: Option<u32>,
+        /// Replace an existing store, which is kept as DIR.before-ID. Does nothing if this ID was used before.
+        #[arg(long, value_name = "ID", value_parser = restore_id)]
+        replace_once: Option<String>,
     },
     /// Write every object into a file.
     Export {
@@ -152,19 +169,31 @@ pub enum StorageCommand {
     },
 }
 
+/// The id becomes part of file names.
+fn restore_id(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    if (1..=63).contains(&text.len()) && text.bytes().all(is_allowed) {
+        Ok(text.to_owned())
+    } else {
+        Err("must be 1 to 63 lowercase letters, digits or '-'")
+    }
+}
+
 impl StorageCommand {
-    /// The flags of the store.
+    /// The flags of the store, if the command uses one.
     #[must_use]
-    pub fn store(&self) -> &StorageFlags {
+    pub fn store(&self) -> Option<&StorageFlags> {
         match self {
+            Self::ListBackups { .. } => None,
             Self::Verify(store)
+            | Self::MarkRestored(store)
             | Self::Rewrite(store)
             | Self::Recover { store, .. }
             | Self::RemoveDamaged { store, .. }
             | Self::Backup { store, .. }
             | Self::Restore { store, .. }
             | Self::Export { store, .. }
-            | Self::Import { store, .. } => store,
+            | Self::Import { store, .. } => Some(store),
         }
     }
 }
@@ -173,10 +202,10 @@ impl StorageCommand {
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[group(required = true, multiple = false)]
 pub struct BackupTarget {
-    /// Folder of full backups. On the volume of the store they are hard links to its files.
+    /// Directory of full backups. On the volume of the store they are hard links to its files.
     #[arg(long, value_name = "DIR")]
     pub to: Option<PathBuf>,
-    /// Folder of incremental backups, on any volume: only files it does not have are copied.
+    /// Directory of incremental backups, on any volume: only files it does not have are copied.
     #[arg(long, value_name = "DIR")]
     pub incremental_to: Option<PathBuf>,
 }

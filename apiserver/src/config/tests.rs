@@ -83,6 +83,10 @@ fn defaults_are_those_of_the_go_servers() {
     assert_eq!(config.server.request_timeout, Duration::from_mins(1));
     assert_eq!(config.server.review_ttls, ReviewTtls::default());
     assert_eq!(
+        config.server.bulk_users,
+        ["system:serviceaccount:drydock-system:drydock-controller"]
+    );
+    assert_eq!(
         config.server.always_allow_paths,
         ["/healthz", "/readyz", "/livez"]
     );
@@ -359,4 +363,34 @@ fn members_are_read_as_the_type_of_their_flag() {
         let error = with_file(text, &[]).unwrap_err();
         assert!(matches!(error, ConfigError::File { .. }), "{text}: {error}");
     }
+}
+
+#[test]
+fn backup_flags_that_cannot_work_are_rejected() {
+    let (hourly, directory) = ("--backup-interval=1h", "--incremental-backup-dir=/b");
+    assert!(storage(&[hourly, directory]).backup_schedule.is_some());
+    let etcd = [
+        hourly,
+        directory,
+        "--storage-backend=etcd",
+        "--etcd-servers=http://e:1",
+    ];
+    for flags in [&[hourly][..], &["--backup-interval=1ms", directory], &etcd] {
+        let error = serve(flags).unwrap_err().to_string();
+        assert!(error.contains("--backup-interval"), "{error}");
+    }
+    for (id, is_valid) in [("2026-01-a", true), ("", false), ("../a", false)] {
+        let parsed = parse(&["storage", "restore", "--from=/b", "--replace-once", id]);
+        assert_eq!(parsed.is_ok(), is_valid, "{id}");
+    }
+}
+
+#[test]
+fn reviewing_every_name_overrides_the_bulk_users() {
+    let flags = [
+        "--authorization-bulk-users=a,b",
+        "--authorization-review-every-name",
+    ];
+    assert_eq!(serve(&flags[..1]).unwrap().server.bulk_users, ["a", "b"]);
+    assert!(serve(&flags).unwrap().server.bulk_users.is_empty());
 }

@@ -2,7 +2,9 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use crate::{http::tls::MinTlsVersion, request::duration::parse_go_duration};
+pub(super) use drydock_machinery::duration::GoDuration;
+
+use crate::http::tls::MinTlsVersion;
 
 /// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +22,7 @@ impl FromStr for Durability {
         match text.split_once('=') {
             None if text == "strict" => Ok(Self::Strict),
             Some(("relaxed", every)) => {
-                let GoDuration(every) = every.parse()?;
+                let GoDuration(every) = GoDuration::from_str(every).map_err(|error| error.to_string())?;
                 if every.is_zero() {
                     return Err("relaxed needs a duration above 0".to_owned());
                 }
@@ -37,20 +39,6 @@ impl fmt::Display for Durability {
             Self::Strict => f.write_str("strict"),
             Self::Relaxed(every) => write!(f, "relaxed={}ms", every.as_millis()),
         }
-    }
-}
-
-/// A Go duration (`1h30m`) that is not negative.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct GoDuration(pub(super) Duration);
-
-impl FromStr for GoDuration {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let nanoseconds = parse_go_duration(text).map_err(|error| error.to_string())?;
-        let nanoseconds = u64::try_from(nanoseconds).map_err(|_| format!("{text} is negative"))?;
-        Ok(Self(Duration::from_nanos(nanoseconds)))
     }
 }
 

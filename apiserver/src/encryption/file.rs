@@ -8,13 +8,12 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
+use drydock_machinery::duration::parse_go_duration;
 use drydock_storage::seal::kms::{BadEndpoint, Endpoint, KmsOptions};
 use drydock_storage::seal::{CipherKind, StaticKey, StaticKeys};
 use serde::{Deserialize, Deserializer};
 use serde_json::json;
 use zeroize::Zeroizing;
-
-use crate::request::duration::parse_go_duration;
 
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KIND: &str = "EncryptionConfiguration";
@@ -190,6 +189,27 @@ impl fmt::Display for Pattern<'_> {
             (resource, group) => write!(f, "{resource}.{group}"),
         }
     }
+}
+
+/// A warning for each pattern that matches none of the `stored` groups and resources.
+pub(super) fn unmatched(patterns: &[String], stored: &[(&str, &str)]) -> Vec<String> {
+    let stored = || {
+        stored
+            .iter()
+            .map(|&(group, resource)| Pattern { resource, group })
+    };
+    let names: Vec<String> = stored().map(|one| one.to_string()).collect();
+    patterns
+        .iter()
+        .map(|text| Pattern::parse(text))
+        .filter(|pattern| !stored().any(|one| one == *pattern || one.wildcards().contains(pattern)))
+        .map(|pattern| {
+            format!(
+                "{pattern} matches no stored resource, so it encrypts nothing; use one of {}",
+                names.join(", ")
+            )
+        })
+        .collect()
 }
 
 /// How the values of some resources are sealed, before key services are reached.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_storage::clock::{Clock, SystemClock};
 use drydock_storage::seal::kms::{Kms, KmsOptions};
@@ -63,7 +64,7 @@ pub enum EncryptionError {
         source: ConfigurationError,
     },
     /// A key service has no thread to be asked from.
-    #[error("the key service {name} cannot be asked")]
+    #[error("the KMS plugin {name} cannot be called")]
     Service {
         /// Its name.
         name: String,
@@ -94,6 +95,8 @@ struct Configured {
     path: PathBuf,
     /// Of the file in force.
     digest: Vec<u8>,
+    /// The resources that the file in force names.
+    patterns: ArcSwap<Vec<String>>,
     sealer: Arc<Sealer>,
     services: Services,
 }
@@ -129,6 +132,7 @@ impl Encryption {
                 configured: Some(Configured {
                     path,
                     digest: content.digest,
+                    patterns: ArcSwap::new(patterns(&rules)),
                     sealer: Arc::new(Sealer::new(rules, generation, metrics)),
                     services,
                 }),
@@ -145,6 +149,14 @@ impl Encryption {
             Some(configured) => Arc::<Sealer>::clone(&configured.sealer),
             None => Arc::new(Unsealed),
         }
+    }
+
+    /// The rules in force that match none of the `stored` groups and resources.
+    pub(crate) fn warnings(&self, stored: &[(&str, &str)]) -> Vec<String> {
+        let files = self.configured.iter();
+        files
+            .flat_map(|one| file::unmatched(&one.patterns.load(), stored))
+            .collect()
     }
 
     /// Adds the metrics to those of the server.
@@ -178,6 +190,10 @@ impl Encryption {
 
 /// A health check.
 pub(crate) type Probe = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+
+fn patterns(rules: &[Rule]) -> Arc<Vec<String>> {
+    Arc::new(rules.iter().flat_map(|rule| rule.resources.clone()).collect())
+}
 
 /// Reads the file, which holds keys.
 fn read(path: &Path) -> Result<Content, EncryptionError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use drydock_storage::seal::{Rule, key_services};
 use tokio_util::sync::CancellationToken;
 
-use super::{Configured, Content, Encryption, EncryptionError, read, rules};
+use super::{Configured, Content, Encryption, EncryptionError, patterns, read, rules};
 
 /// How often the file is compared with what is in force. kube-apiserver looks once a minute.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -18,7 +18,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Encryption {
     /// Follows the file until `stopped`.
-    pub(crate) async fn follow_file(self: Arc<Self>, stopped: CancellationToken) {
+    pub(crate) async fn follow_file(self: Arc<Self>, stopped: CancellationToken, on_reload: impl Fn(&Self)) {
         let Some(configured) = &self.configured else {
             return;
         };
@@ -37,6 +37,7 @@ impl Encryption {
                 Ok(None) => refused = None,
                 Ok(Some(digest)) => {
                     tracing::info!(path = %configured.path.display(), "another encryption configuration is in force");
+                    on_reload(&self);
                     configured.services.metrics.reloaded(true, now);
                     (in_force, refused) = (digest, None);
                 }
@@ -94,6 +95,7 @@ impl Configured {
         let Some((content, rules)) = loaded.unwrap_or(Err(EncryptionError::Panicked))? else {
             return Ok(None);
         };
+        self.patterns.store(patterns(&rules));
         self.sealer.replace(rules);
         Ok(Some(content.digest))
     }

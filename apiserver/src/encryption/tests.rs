@@ -389,7 +389,7 @@ async fn another_file_is_put_into_force_and_a_bad_one_is_not() {
     let seal = encryption.seal();
     let sealed = seal.seal(KEY, b"x".to_vec()).unwrap();
     let stopped = CancellationToken::new();
-    let following = tokio::spawn(Arc::clone(&encryption).follow_file(stopped.clone()));
+    let following = tokio::spawn(Arc::clone(&encryption).follow_file(stopped.clone(), |_| {}));
     let mut registry = Registry::default();
     encryption.register_metrics(&mut registry);
     let shows = |text: &str| {
@@ -500,4 +500,14 @@ async fn a_key_service_that_does_not_seal_is_not_put_into_force() {
         .await;
     assert!(reloaded.unwrap().is_some());
     assert_eq!(prefix(), "k8s:enc:kms:v2:one:");
+}
+
+#[test]
+fn patterns_that_match_no_stored_resource_are_reported() {
+    let count = |pattern: &str| super::file::unmatched(&[pattern.to_owned()], &[("a.io", "foos")]).len();
+    assert_eq!(["foos.a.io", "*.a.io", "*.*"].map(count), [0; 3]);
+    assert_eq!(
+        ["foos", "foo.a.io", "foos.v1.a.io", "*.", "*.io"].map(count),
+        [1; 5]
+    );
 }

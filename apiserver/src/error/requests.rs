@@ -111,6 +111,12 @@ impl ApiError {
         )
     }
 
+    /// 415 with its own explanation.
+    #[must_use]
+    pub fn unsupported_body(message: String) -> Self {
+        Self::new(Reason::UnsupportedMediaType, message)
+    }
+
     /// 415 of the router, used for patches.
     #[must_use]
     pub fn unsupported_media_type_route() -> Self {

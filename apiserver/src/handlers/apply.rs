@@ -20,6 +20,7 @@ pub(super) async fn apply<S: Store>(
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
     let bytes = body.read().await?;
+    let _reserved = call.store.reserve_body(&bytes).await;
     let options = WriteOptions::parse_apply(&call.context.query)?;
     let force = call.context.query.boolean("force").unwrap_or(false);
     let undecodable =

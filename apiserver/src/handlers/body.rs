@@ -118,7 +118,14 @@ pub(super) fn decode_object<S: Store>(
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
     let endpoint = &call.endpoint;
-    let decoded = decode(bytes, media_type, endpoint, call.body_message()).map_err(|why| match why {
+    let decoded = match endpoint.resource().capabilities.decode_protobuf {
+        Some(decode) if media_type == MediaType::Protobuf => Ok(Decoded {
+            value: decode(bytes)?,
+            duplicates: Vec::new(),
+        }),
+        _ => decode(bytes, media_type, endpoint, endpoint.face().message),
+    };
+    let decoded = decoded.map_err(|why| match why {
         Undecodable::Syntax(error) if media_type == MediaType::Json => {
             undecodable(endpoint, bytes, &type_unknown(&error))
         }

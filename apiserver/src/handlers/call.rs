@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use drydock_proto::protobuf::Message;
 use drydock_storage::Store;
 use http::HeaderMap;
 
@@ -65,10 +64,9 @@ impl<S: Store> Call<'_, S> {
         negotiate::negotiate(&self.headers, &self.context.query, kind, has_protobuf)
     }
 
-    /// The protobuf message that bodies are read by; `None` if they may not be protobuf.
-    pub(super) fn body_message(&self) -> Option<&'static Message> {
-        let body_message = self.store.resource.capabilities.body_message;
-        self.endpoint.face().message.or(body_message)
+    /// Whether bodies may be protobuf.
+    pub(super) fn reads_protobuf(&self) -> bool {
+        self.endpoint.face().message.is_some() || self.store.resource.capabilities.decode_protobuf.is_some()
     }
 
     /// The format of a response with one object.

@@ -15,8 +15,9 @@ pub(super) async fn create<S: Store>(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
-    let media_type = body::content_type(&call.headers, call.body_message().is_some())?;
+    let media_type = body::content_type(&call.headers, call.reads_protobuf())?;
     let bytes = body.read().await?;
+    let _reserved = call.store.reserve_body(&bytes).await;
     let options = WriteOptions::parse("CreateOptions", &call.context.query)?;
     let format = call.format(representation)?;
     let object = body::decode_object(call, &bytes, media_type, options.field_validation)?;

@@ -13,6 +13,7 @@ mod get;
 mod list;
 mod list_binary;
 mod page;
+mod partial;
 mod patch;
 mod response;
 mod selection;

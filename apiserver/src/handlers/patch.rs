@@ -149,6 +149,7 @@ pub(super) async fn patch<S: Store>(
     };
     let representation = call.negotiate(ResponseKind::Object)?;
     let bytes = body.read().await?;
+    let _reserved = call.store.reserve_body(&bytes).await;
     let options = WriteOptions::parse("PatchOptions", &call.context.query)?;
     if codec::json::decode(&bytes).is_err() {
         return Err(patch_error(PatchError::NotJson));

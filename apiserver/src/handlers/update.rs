@@ -31,8 +31,9 @@ pub(super) async fn update<S: Store>(
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
     let bytes = body.read().await?;
+    let _reserved = call.store.reserve_body(&bytes).await;
     let options = WriteOptions::parse("UpdateOptions", &call.context.query)?;
-    let media_type = body::content_type(&call.headers, call.body_message().is_some())?;
+    let media_type = body::content_type(&call.headers, call.reads_protobuf())?;
     let format = call.format(representation)?;
     let mut object = body::decode_object(call, &bytes, media_type, options.field_validation)?;
     call.context.audit.sent(&object);

@@ -15,6 +15,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::{Value, json};
 
 use super::call::Call;
+use super::partial;
 use super::response::{self, Shape};
 use super::selection::selection;
 use crate::cache::{
@@ -210,11 +211,16 @@ fn bookmark_metadata(revision: Revision, ends_initial_events: bool) -> Value {
 }
 
 fn write_frame(out: &mut BytesMut, type_: &str, object: &Value) {
+    start_frame(out, type_);
+    out.extend_from_slice(&codec::encode(object));
+    out.extend_from_slice(b"}\n");
+}
+
+/// Appends what comes before the object of an event.
+fn start_frame(out: &mut BytesMut, type_: &str) {
     out.extend_from_slice(b"{\"type\":\"");
     out.extend_from_slice(type_.as_bytes());
     out.extend_from_slice(b"\",\"object\":");
-    out.extend_from_slice(&codec::encode(object));
-    out.extend_from_slice(b"}\n");
 }
 
 fn encode_error(object: &CachedObject, error: ApiError) -> EncodeError {
@@ -251,9 +257,7 @@ impl EventEncoder for ObjectEncoder {
         revision: Revision,
         out: &mut BytesMut,
     ) -> Result<(), EncodeError> {
-        out.extend_from_slice(b"{\"type\":\"");
-        out.extend_from_slice(event_type(kind).as_bytes());
-        out.extend_from_slice(b"\",\"object\":");
+        start_frame(out, event_type(kind));
         self.endpoint
             .write_served(object.value(), Some(revision), out)
             .map_err(|error| encode_error(object, error))?;
@@ -325,6 +329,16 @@ impl EventEncoder for BinaryEncoder {
         revision: Revision,
         out: &mut BytesMut,
     ) -> Result<(), EncodeError> {
+        if let Some(version) = self.0.metadata_version()
+            && self.0.representation.media_type == MediaType::Protobuf
+        {
+            let envelope = partial::envelope(&self.0.endpoint, object.value(), revision, version)
+                .map_err(|error| encode_error(object, error))?;
+            let mut event = Vec::with_capacity(envelope.len() + 32);
+            protobuf::write_event(event_type(kind), &envelope, &mut event);
+            out.extend_from_slice(&event);
+            return Ok(());
+        }
         self.0
             .of(object.value(), Some(revision))
             .and_then(|shown| self.write(event_type(kind), &shown, out))
@@ -370,11 +384,10 @@ impl EventEncoder for PartialEncoder {
         revision: Revision,
         out: &mut BytesMut,
     ) -> Result<(), EncodeError> {
-        write_frame(
-            out,
-            event_type(kind),
-            &response::partial(&served(&self.endpoint, object, revision)?, self.version),
-        );
+        start_frame(out, event_type(kind));
+        partial::write_json(&self.endpoint, object.value(), revision, self.version, out)
+            .map_err(|error| encode_error(object, error))?;
+        out.extend_from_slice(b"}\n");
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! The host as a real cluster, reached through its kube-apiserver.
 //!
-//! Three clients (general, authentication, authorization), mirrors of namespaces and nodes, and the authentication
+//! Clients (general, watches, authentication, authorization), mirrors of namespaces and nodes, and the authentication
 //! settings. Start at [`KubeHost::start`].
 
 mod error;
@@ -14,20 +14,15 @@ mod settings;
 
 use std::{fmt, panic::AssertUnwindSafe, path::Path, sync::Arc, time::Duration};
 
+use drydock_connect::{Options, Protocol, Target};
 use drydock_machinery::clock::Clock;
 use futures_util::{FutureExt, future::BoxFuture};
 use http::Request;
-use http::header::{HeaderValue, USER_AGENT};
 use k8s_openapi::api::{
     core::v1::{Namespace as KubeNamespace, Node},
     events::v1::Event as KubeEvent,
 };
-use kube::{
-    Api, Client, Config as ClientConfig,
-    api::PostParams,
-    config::{KubeConfigOptions, Kubeconfig},
-    core::PartialObjectMeta,
-};
+use kube::{Api, Client, api::PostParams, core::PartialObjectMeta};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -54,6 +49,14 @@ use super::{
 };
 use crate::metrics::Metrics;
 
+const CALLS: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
+/// Notices a dead connection within 30 s.
+const WATCHES: Options = Options {
+    protocol: Protocol::Http2 {
+        ping: Duration::from_secs(15),
+    },
+    ..CALLS
+};
 /// How long a namespace that was just created gets to appear in the mirror.
 const NAMESPACE_PAUSE: Duration = Duration::from_millis(50);
 /// Events being sent to the host at a time; more are dropped.
@@ -62,6 +65,7 @@ const EVENTS_IN_FLIGHT: usize = 16;
 /// A cluster behind its kube-apiserver.
 pub struct KubeHost {
     client: Client,
+    watches: Client,
     authentication_client: Client,
     authorization_client: Client,
     authentication: watch::Receiver<Arc<AuthenticationConfig>>,
@@ -99,15 +103,15 @@ impl KubeHost {
         clock: Arc<dyn Clock>,
         stop: CancellationToken,
     ) -> Result<Arc<Self>, StartError> {
-        let general = config.kubeconfig.as_deref();
-        let client = connect(general).await?;
-        let authentication_client = connect(config.authentication_kubeconfig.as_deref().or(general)).await?;
-        let authorization_client = connect(config.authorization_kubeconfig.as_deref().or(general)).await?;
-        let settings = Settings::load(authentication_client.clone(), config, overrides).await?;
+        let general = target(config.kubeconfig.as_deref()).await?;
+        let authentication = target_or(config.authentication_kubeconfig.as_deref(), &general).await?;
+        let authorization = target_or(config.authorization_kubeconfig.as_deref(), &general).await?;
+        let settings = Settings::load(authentication.client(WATCHES), config, overrides).await?;
         let host = Arc::new(Self {
-            client,
-            authentication_client,
-            authorization_client,
+            client: general.client(CALLS),
+            watches: general.client(WATCHES),
+            authentication_client: authentication.client(CALLS),
+            authorization_client: authorization.client(CALLS),
             authentication: settings.subscribe(),
             namespaces: Arc::default(),
             nodes: Arc::default(),
@@ -136,13 +140,13 @@ impl KubeHost {
 
     fn follow_always(&self, settings: Settings) {
         let until = |name: &str, work| self.spawn(name.to_owned(), work);
-        let events = watch_all(Api::<PartialObjectMeta<KubeNamespace>>::all(self.client.clone()));
+        let events = watch_all(Api::<PartialObjectMeta<KubeNamespace>>::all(self.watches.clone()));
         let namespaces = Arc::clone(&self.namespaces);
         until(
             "namespaces",
             mirror(events, namespaces, "namespaces", mirrored_namespace).boxed(),
         );
-        let events = watch_all(Api::<PartialObjectMeta<Node>>::all(self.client.clone()));
+        let events = watch_all(Api::<PartialObjectMeta<Node>>::all(self.watches.clone()));
         until(
             "nodes",
             mirror(events, Arc::clone(&self.nodes), "nodes", mirrored_node).boxed(),
@@ -169,26 +173,21 @@ async fn follow_until(
     }
 }
 
-async fn connect(kubeconfig: Option<&Path>) -> Result<Client, StartError> {
-    let mut config = match kubeconfig {
-        Some(path) => {
-            let wrong = |source| StartError::Kubeconfig {
-                path: path.to_owned(),
-                source: Box::new(source),
-            };
-            let file = Kubeconfig::read_from(path).map_err(wrong)?;
-            ClientConfig::from_custom_kubeconfig(file, &KubeConfigOptions::default())
-                .await
-                .map_err(wrong)?
-        }
-        None => ClientConfig::incluster().map_err(StartError::InCluster)?,
-    };
-    // Reviews have their own retries, and everything else fails at once.
-    config.default_retry = false;
-    // Names this server in the host's audit log.
-    let agent = HeaderValue::from_static(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
-    config.headers.push((USER_AGENT, agent));
-    Client::try_from(config).map_err(StartError::Client)
+async fn target(kubeconfig: Option<&Path>) -> Result<Target, StartError> {
+    Target::load(kubeconfig).await.map_err(|source| match kubeconfig {
+        Some(path) => StartError::Kubeconfig {
+            path: path.to_owned(),
+            source,
+        },
+        None => StartError::InCluster(source),
+    })
+}
+
+async fn target_or(kubeconfig: Option<&Path>, general: &Target) -> Result<Target, StartError> {
+    match kubeconfig {
+        Some(_) => target(kubeconfig).await,
+        None => Ok(general.clone()),
+    }
 }
 
 impl Host for KubeHost {
@@ -358,7 +357,7 @@ impl Host for KubeHost {
     fn follow(&self, kind: FollowedKind) -> Option<Arc<Followed>> {
         let name = kind.resource.clone().into_owned();
         let followed = Arc::new(Followed::new(kind));
-        let work = follow::follow(self.client.clone(), Arc::downgrade(&followed)).boxed();
+        let work = follow::follow(self.watches.clone(), Arc::downgrade(&followed)).boxed();
         let (stop, failed) = (self.stop.clone(), self.failed.clone());
         let unused = followed.unused();
         self.tasks.spawn(async move {

@@ -158,9 +158,7 @@ pub fn warn_about_open_trust(config: &AuthenticationConfig) {
              ANY USER WITH A CLIENT CERTIFICATE CAN IMPERSONATE ANY OTHER"
         );
     } else {
-        tracing::warn!(
-            "requestheader-allowed-names is empty: any certificate of its authority may name users"
-        );
+        tracing::warn!("requestheader-allowed-names is empty: any certificate of its CA may name users");
     }
 }
 

@@ -1,12 +1,11 @@
 //! Caches of token and access reviews.
 //!
 //! Reviews are cached for about 10 s. Concurrent reviews of the same thing share one call, which continues when a caller
-//! gives up. Errors are not cached and never mean yes. A right that a user is allowed for one object after the other is
-//! reviewed for all objects, which includes each ([`repeated`]). The caches hold keyed hashes of tokens and of reviews: a user
+//! gives up. Errors are not cached and never mean yes. Reviews name their object, except those of
+//! [bulk users](Reviews::with_bulk_users). The caches hold keyed hashes of tokens and of reviews: a user
 //! with many groups or extras takes no more memory than others. Calls to the host go through [`lanes`].
 
 mod lanes;
-mod repeated;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -23,7 +22,6 @@ use tokio::{
 };
 
 use self::lanes::Lane;
-use self::repeated::{Repeated, for_all_objects};
 use super::{AccessReview, AccessVerdict, Attributes, Host, HostError, TokenVerdict};
 use crate::telemetry::spans::carried;
 
@@ -33,6 +31,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const CAPACITY: usize = 8192;
 /// Reviews whose caller-chosen parts have this many bytes or more are not cached.
 const UNCACHED_BYTES: usize = 10_000;
+/// The verbs on objects; `create` is one where an apply creates the object that it names. Others, such as `impersonate` and
+/// `unsafe-delete-ignore-read-errors`, are always reviewed by name.
+const VERBS: [&str; 6] = ["create", "get", "update", "patch", "delete", "coordinate"];
 
 /// How long reviews are cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +44,6 @@ pub struct ReviewTtls {
     pub authorized: Duration,
     /// Access that is not allowed.
     pub unauthorized: Duration,
-    /// Whether a right for an object is always reviewed by its name. A right for all objects is taken to include each of them
-    /// otherwise, which is so with RBAC, and not with an authorizer that denies single names.
-    pub every_name: bool,
 }
 
 impl Default for ReviewTtls {
@@ -55,7 +53,6 @@ impl Default for ReviewTtls {
             token: ten,
             authorized: ten,
             unauthorized: ten,
-            every_name: false,
         }
     }
 }
@@ -76,7 +73,7 @@ pub struct Reviews {
     key: hmac::Key,
     tokens: Arc<Cache<Digest, TokenVerdict>>,
     access: Arc<Cache<Digest, AccessVerdict>>,
-    repeated: Repeated,
+    bulk_users: Vec<String>,
     token_lane: Arc<Lane>,
     user_lane: Arc<Lane>,
     anonymous_lane: Arc<Lane>,
@@ -95,7 +92,7 @@ impl Reviews {
             key: hmac::Key::generate(hmac::HMAC_SHA256, &random)?,
             tokens: Arc::default(),
             access: Arc::default(),
-            repeated: Repeated::within(ttls.authorized),
+            bulk_users: Vec::new(),
             token_lane: Lane::new(lanes::TOKENS),
             user_lane: Lane::new(lanes::USERS),
             anonymous_lane: Lane::new(lanes::ANONYMOUS),
@@ -108,10 +105,11 @@ impl Reviews {
         &self.host
     }
 
-    /// Whether a right for an object is always reviewed by its name.
+    /// For these users, a permission for all objects of a resource counts for each of them. One review then covers a whole
+    /// drain, and an authorizer that denies single names is not asked.
     #[must_use]
-    pub fn reviews_every_name(&self) -> bool {
-        self.ttls.every_name
+    pub fn with_bulk_users(self, bulk_users: Vec<String>) -> Self {
+        Self { bulk_users, ..self }
     }
 
     /// The user of a bearer token. Only valid tokens are cached.
@@ -142,18 +140,15 @@ impl Reviews {
     /// # Errors
     /// The call to the host failed; the request must fail then.
     pub async fn access(&self, review: &AccessReview) -> (Result<AccessVerdict, Arc<HostError>>, Source) {
-        let all = for_all_objects(review).filter(|_| !self.ttls.every_name);
-        if let Some(all) = all.as_ref().filter(|all| self.repeated.is_often(all)) {
-            let (verdict, source) = self.access_as_asked(all).await;
+        if self.bulk_users.contains(&review.user.name)
+            && let Some(all) = for_all_objects(review)
+        {
+            let (verdict, source) = self.access_as_asked(&all).await;
             if matches!(verdict, Ok(AccessVerdict::Allowed(_))) {
                 return (verdict, source);
             }
         }
-        let (verdict, source) = self.access_as_asked(review).await;
-        if let (Some(all), Ok(AccessVerdict::Allowed(_)), Source::Host) = (&all, &verdict, source) {
-            self.repeated.allowed(all);
-        }
-        (verdict, source)
+        self.access_as_asked(review).await
     }
 
     async fn access_as_asked(
@@ -182,6 +177,22 @@ impl Reviews {
         let key = review_digest(&self.key, review);
         self.access.get_or_call(&key, || key, call, ttl).await
     }
+}
+
+/// The review of the same right for all objects; `None` for a review that names no object.
+fn for_all_objects(review: &AccessReview) -> Option<AccessReview> {
+    let Attributes::Resource(attributes) = &review.attributes else {
+        return None;
+    };
+    if attributes.name.is_empty() || !VERBS.contains(&attributes.verb.as_str()) {
+        return None;
+    }
+    let mut all = attributes.clone();
+    all.name.clear();
+    Some(AccessReview {
+        user: review.user.clone(),
+        attributes: Attributes::Resource(all),
+    })
 }
 
 /// A keyed hash.
@@ -414,18 +425,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_right_for_many_objects_is_reviewed_once_for_all() {
         let host = FakeHost::new(AuthenticationConfig::default());
-        let reviews = Reviews::new(Arc::clone(&host) as _, ReviewTtls::default()).unwrap();
-        assert_eq!(calls_for(&reviews, &host, "a", 100).await, 9);
+        let reviews = with_bulk_user(&host, "controller");
+        assert_eq!(calls_for(&reviews, &host, "a", 100).await, 1);
         // The answer for all is as old as any answer may be.
         tokio::time::advance(TTL).await;
-        assert_eq!(calls_for(&reviews, &host, "b", 100).await, 9);
+        assert_eq!(calls_for(&reviews, &host, "b", 100).await, 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn rights_to_create_are_reviewed_for_all_and_those_to_impersonate_never() {
         let host = FakeHost::new(AuthenticationConfig::default());
-        let reviews = Reviews::new(Arc::clone(&host) as _, ReviewTtls::default()).unwrap();
-        for (verb, expected) in [("create", 9), ("impersonate", 100)] {
+        let reviews = with_bulk_user(&host, "controller");
+        for (verb, expected) in [("create", 1), ("coordinate", 1), ("impersonate", 100)] {
             let before = host.access_reviews.load(Ordering::Relaxed);
             for number in 0..100 {
                 let (verdict, _) = reviews.access(&right_to(verb, &number.to_string())).await;
@@ -445,10 +456,30 @@ mod tests {
             }
             _ => Ok(AccessVerdict::NoOpinion(String::new())),
         });
-        let reviews = Reviews::new(Arc::clone(&host) as _, ReviewTtls::default()).unwrap();
+        let reviews = with_bulk_user(&host, "controller");
         assert_eq!(calls_for(&reviews, &host, "mine", 100).await, 101);
         let (verdict, _) = reviews.access(&patch_of("theirs")).await;
         assert!(matches!(verdict, Ok(AccessVerdict::NoOpinion(_))));
+    }
+
+    fn with_bulk_user(host: &Arc<FakeHost>, user: &str) -> Reviews {
+        let reviews = Reviews::new(Arc::clone(host) as _, ReviewTtls::default()).unwrap();
+        reviews.with_bulk_users(vec![user.to_owned()])
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_denial_by_name_holds_for_other_users_however_many_objects_they_write() {
+        let host = FakeHost::new(AuthenticationConfig::default());
+        host.decide_by(|review| match &review.attributes {
+            Attributes::Resource(resource) if resource.name == "protected" => {
+                Ok(AccessVerdict::Denied(String::new()))
+            }
+            _ => Ok(AccessVerdict::Allowed(String::new())),
+        });
+        let reviews = with_bulk_user(&host, "another");
+        assert_eq!(calls_for(&reviews, &host, "a", 100).await, 100);
+        let (verdict, _) = reviews.access(&patch_of("protected")).await;
+        assert!(matches!(verdict, Ok(AccessVerdict::Denied(_))));
     }
 
     struct Counted {

@@ -2,10 +2,11 @@
 
 use std::{fmt, sync::Arc};
 
+use drydock_connect::tls::ClientVerifier;
 use rustls::{
-    DistinguishedName, RootCertStore,
+    DistinguishedName,
     pki_types::{CertificateDer, UnixTime, pem::PemObject},
-    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::danger::ClientCertVerifier,
 };
 
 /// A set of authorities read from PEM. Bundles for users and for the front proxy are never merged: a certificate of the
@@ -27,9 +28,6 @@ pub enum TrustError {
     /// A certificate that cannot be an authority.
     #[error("the CA bundle holds an unusable certificate")]
     Certificate(#[source] rustls::Error),
-    /// No verifier can be built from the bundle.
-    #[error("no verifier for the CA bundle")]
-    Verifier(#[source] rustls::server::VerifierBuilderError),
 }
 
 impl fmt::Debug for TrustBundle {
@@ -54,19 +52,13 @@ impl TrustBundle {
     /// # Errors
     /// [`TrustError`]; a bundle with one invalid certificate is rejected as a whole, so that the last valid one stays in use.
     pub fn from_pem(pem: &str) -> Result<Self, TrustError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-            roots
-                .add(certificate.map_err(TrustError::Pem)?)
-                .map_err(TrustError::Certificate)?;
-        }
-        if roots.is_empty() {
+        let bundle: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
+            .collect::<Result<_, _>>()
+            .map_err(TrustError::Pem)?;
+        if bundle.is_empty() {
             return Err(TrustError::Empty);
         }
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-            .build()
-            .map_err(TrustError::Verifier)?;
+        let verifier = ClientVerifier::new(bundle).map_err(TrustError::Certificate)?;
         Ok(Self {
             pem: pem.to_owned(),
             verifier,

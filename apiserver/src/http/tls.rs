@@ -12,11 +12,12 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use drydock_connect::tls::signature;
 use drydock_machinery::clock::Clock;
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
     client::danger::HandshakeSignatureValid,
-    crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     server::danger::{ClientCertVerified, ClientCertVerifier},
     sign::CertifiedKey,
@@ -28,7 +29,7 @@ use super::certificate::expiry;
 use crate::{host::AuthenticationConfig, metrics::Metrics};
 
 /// How often the certificate files are read.
-const POLL: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_secs(2);
 
 /// The oldest TLS version that clients may use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -254,7 +255,6 @@ fn server_config(
     };
     let verifier = AnyClientCertificate {
         hints: hints(trusted),
-        provider: Arc::clone(&provider),
     };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
@@ -287,7 +287,6 @@ fn hints(trusted: &AuthenticationConfig) -> Vec<DistinguishedName> {
 #[derive(Debug)]
 struct AnyClientCertificate {
     hints: Vec<DistinguishedName>,
-    provider: Arc<CryptoProvider>,
 }
 
 impl ClientCertVerifier for AnyClientCertificate {
@@ -315,12 +314,7 @@ impl ClientCertVerifier for AnyClientCertificate {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            leaf,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        signature::verify_tls12(message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -329,17 +323,10 @@ impl ClientCertVerifier for AnyClientCertificate {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            leaf,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        signature::verify_tls13(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        signature::schemes()
     }
 }

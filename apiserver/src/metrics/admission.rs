@@ -115,9 +115,9 @@ impl AdmissionMetrics {
     #[rustfmt::skip] // A table with a row per metric.
     pub(super) fn register(r: &mut Registry) -> Self {
         Self {
-            step_seconds: histograms(r, "apiserver_admission_step_admission_duration_seconds", "Time of a phase of admission", SECONDS),
-            plugin_seconds: histograms(r, "apiserver_admission_controller_admission_duration_seconds", "Time of an admission plugin", SECONDS),
-            webhook_seconds: histograms(r, "apiserver_admission_webhook_admission_duration_seconds", "Time of a call of a webhook", SECONDS),
+            step_seconds: histograms(r, "apiserver_admission_step_admission_duration_seconds", "Duration of a phase of admission", SECONDS),
+            plugin_seconds: histograms(r, "apiserver_admission_controller_admission_duration_seconds", "Duration of an admission plugin", SECONDS),
+            webhook_seconds: histograms(r, "apiserver_admission_webhook_admission_duration_seconds", "Duration of a call of a webhook", SECONDS),
             requests: new(r, "apiserver_admission_webhook_request", "Calls of webhooks by code"),
             rejections: new(r, "apiserver_admission_webhook_rejection_count", "Requests rejected because of a webhook"),
             fail_open: new(r, "apiserver_admission_webhook_fail_open_count", "Requests admitted although a webhook failed"),

@@ -32,8 +32,8 @@ impl AuditMetrics {
     #[rustfmt::skip] // A table with a row per metric.
     pub(super) fn register(r: &mut Registry) -> Self {
         Self {
-            events: new(r, "apiserver_audit_event", "Audit events that were made"),
-            errors: new(r, "apiserver_audit_error", "Audit events that were lost, by what lost them"),
+            events: new(r, "apiserver_audit_event", "Audit events generated"),
+            errors: new(r, "apiserver_audit_error", "Audit events that were dropped, by backend"),
             levels: new(r, "apiserver_audit_level", "Requests by the level that the audit policy has for them"),
             rejected: new(r, "apiserver_audit_requests_rejected", "Requests rejected because their audit event could not be stored"),
         }

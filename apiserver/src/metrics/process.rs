@@ -35,10 +35,9 @@ impl Collector for Process {
         let usage = Usage::read();
         if let Some(seconds) = usage.cpu_seconds {
             let counter = ConstCounter::new(seconds);
-            let help = "User and system time in seconds";
             counter.encode(encoder.encode_descriptor(
                 "process_cpu_seconds",
-                help,
+                "User and system time in seconds",
                 None,
                 counter.metric_type(),
             )?)?;

@@ -1,26 +1,26 @@
-//! The attributes by which an object can be selected: its uid, its labels, and the fields its kind declares.
+//! The attributes by which an object can be selected: its labels and the fields its kind declares.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::resource::Resource;
-use crate::cache::{Attributes, Extract};
+use crate::cache::{Attributes, Extract, Labels};
 
 /// The members that every kind has.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Head {
-    metadata: HeadMetadata,
+#[derive(Deserialize)]
+struct Head<'a> {
+    #[serde(borrow)]
+    metadata: HeadMetadata<'a>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct HeadMetadata {
-    uid: String,
-    labels: BTreeMap<String, String>,
+#[derive(Deserialize)]
+struct HeadMetadata<'a> {
+    #[serde(borrow)]
+    labels: Option<&'a RawValue>,
 }
 
 /// A function that reads the attributes of an object from its stored value. A value that cannot be decoded has none.
@@ -30,23 +30,23 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
     Arc::new(move |_, value| {
         let declared = resource.capabilities.selectable_fields;
         // Most kinds have no selectable fields: then only the metadata of the stored bytes is decoded.
-        let is_hub = value.form == resource.storage_face().api_version;
-        let (head, fields) = if declared.is_empty() && is_hub {
-            let head = serde_json::from_slice(&value.bytes).unwrap_or_default();
-            (head, Vec::new())
+        let fields = if declared.is_empty() {
+            Vec::new()
         } else {
-            let hub = resource.decode(value).unwrap_or_default();
-            (
-                Head::deserialize(&hub).unwrap_or_default(),
-                fields(&hub, declared),
-            )
+            fields(&resource.decode(value).unwrap_or_default(), declared)
         };
         Attributes {
-            uid: head.metadata.uid,
-            labels: head.metadata.labels.into_iter().collect(),
+            labels: labels(&value.bytes).unwrap_or_default(),
             fields,
         }
     })
+}
+
+/// Labels are the same in every version.
+fn labels(stored: &Bytes) -> Option<Labels> {
+    let head: Head<'_> = serde_json::from_slice(stored).ok()?;
+    let json = head.metadata.labels?.get();
+    Some(Labels::from_json(&stored.slice_ref(json.as_bytes())))
 }
 
 fn fields(object: &Value, declared: &[&str]) -> Vec<(String, String)> {

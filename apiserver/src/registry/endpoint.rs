@@ -330,6 +330,7 @@ impl Endpoint {
 pub struct OwnerVersions<'a> {
     endpoint: &'a Endpoint,
     now: String,
+    stored: Option<&'a Value>,
 }
 
 impl<'a> OwnerVersions<'a> {
@@ -339,6 +340,16 @@ impl<'a> OwnerVersions<'a> {
         Self {
             endpoint,
             now: time_text(now),
+            stored: None,
+        }
+    }
+
+    /// The same versions, which take what the endpoint does not show from a stored hub.
+    pub(super) fn with_stored(&self, hub: &'a Value) -> Self {
+        Self {
+            endpoint: self.endpoint,
+            now: self.now.clone(),
+            stored: Some(hub),
         }
     }
 
@@ -347,7 +358,7 @@ impl<'a> OwnerVersions<'a> {
         let storage = self.endpoint.resource.storage_face();
         let shown_from = take_shown_from(&mut object);
         let context = Context {
-            stored: shown_from.as_ref(),
+            stored: shown_from.as_ref().or(self.stored),
             now: &self.now,
         };
         let hub = from.convert_to_hub(object, storage, &context).ok()?;

@@ -1,6 +1,6 @@
 //! The list of our kinds: one [`Registration`] for each kind of [`drydock_proto::for_each_kind`].
 //!
-//! `docs/adding-a-kind.md` shows how to add a kind.
+//! `docs/development/adding-a-kind.md` shows how to add a kind.
 
 use std::sync::Arc;
 

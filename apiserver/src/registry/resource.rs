@@ -8,7 +8,6 @@ use drydock_machinery::apply::managed_fields::{reset_by_object, reset_by_status}
 use drydock_machinery::codec::encode_stored;
 use drydock_machinery::patch::{PatchError, Patched};
 use drydock_proto::kinds::{Context, Scope};
-use drydock_proto::protobuf::Message;
 use drydock_storage::{Key, KeyError, KeyRange};
 use serde_json::Value;
 
@@ -29,6 +28,9 @@ pub type GracePeriod = fn(object: &Value, requested: Option<i64>) -> Option<i64>
 /// Applies a strategic merge patch to an object of a kind.
 pub type StrategicMerge = fn(document: &Value, patch: &[u8]) -> Result<Patched, PatchError>;
 
+/// Converts a protobuf body to JSON.
+pub type DecodeProtobuf = fn(body: &[u8]) -> Result<Value, ApiError>;
+
 /// The optional features of a resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Capabilities {
@@ -42,8 +44,8 @@ pub struct Capabilities {
     pub grace_period: Option<GracePeriod>,
     /// How strategic merge patches are applied; if `None`, by the schema of the version.
     pub strategic_merge: Option<StrategicMerge>,
-    /// The fields of protobuf bodies that are read, for a kind without a complete message in its versions.
-    pub body_message: Option<&'static Message>,
+    /// How protobuf bodies are read, for a kind without a complete message in its versions.
+    pub decode_protobuf: Option<DecodeProtobuf>,
 }
 
 impl Capabilities {
@@ -54,7 +56,7 @@ impl Capabilities {
         unconditional_update: false,
         grace_period: None,
         strategic_merge: None,
-        body_message: None,
+        decode_protobuf: None,
     };
 }
 
@@ -186,7 +188,8 @@ impl Resource {
         let stored = encode_stored(hub)
             .ok_or_else(|| ApiError::internal("an object without a uid cannot be stored"))?;
         Ok(drydock_storage::Value {
-            bytes: Bytes::from(stored.bytes),
+            // Copied: the encoder's spare capacity would stay in memory with the object, uncounted by the storage limit.
+            bytes: Bytes::copy_from_slice(&stored.bytes),
             form: Arc::clone(&self.storage_face().api_version),
             splice_offset: u32::try_from(stored.resource_version_at)
                 .map_err(|error| ApiError::too_large("the object is too large").because(error))?,

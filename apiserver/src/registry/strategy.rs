@@ -2,15 +2,15 @@
 //! kind (system metadata, generation, managed fields, the split between spec and status, checks of metadata,
 //! conflicts, storage) is done there.
 //!
-//! The hooks in the order in which a write runs them. Only the two `prepare_` hooks may change the object:
+//! The hooks in the order in which a write runs them. Only the `prepare_` hooks may change the object:
 //!
 //! | | create | update of the object | update of `status` | delete |
 //! | --- | --- | --- | --- | --- |
-//! | 1 | `prepare_for_create` | `prepare_for_update` | | |
+//! | 1 | `prepare_for_create` | `prepare_for_update` | `prepare_for_status_update` | |
 //! | 2 | `validate` | `validate_update` | `validate_status_update` | `refuse_delete` |
 //! | 3 | `warnings_on_create` | `warnings_on_update` | | |
 //!
-//! Managed fields are recorded between 1 and 2. The mutating phase of admission comes before 1, with managed fields recorded
+//! Managed fields are recorded between 2 and 3. The mutating phase of admission comes before 1, with managed fields recorded
 //! before it if it has something to do; the validating phase comes after 3, and before `refuse_delete`.
 
 use drydock_machinery::field_error::ErrorList;
@@ -27,6 +27,29 @@ pub struct WriteContext {
     pub now: Timestamp,
     /// Whether the object's namespace is being deleted or missing. Looked up only if a delete would be refused otherwise.
     pub namespace_terminating: bool,
+    /// The version that the client wrote in.
+    pub origin: Origin,
+}
+
+/// How the version of a write relates to the hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// It has the shape of the hub.
+    Hub,
+    /// It is another version of the same resource.
+    OtherVersion,
+    /// It is another resource.
+    Alias,
+}
+
+impl Origin {
+    pub(super) fn of(face: &Face) -> Self {
+        match face.alias {
+            Some(_) => Self::Alias,
+            None if face.is_hub() => Self::Hub,
+            None => Self::OtherVersion,
+        }
+    }
 }
 
 /// The rules of one kind. Every object passed in is a hub that fits the schema, with defaults applied.
@@ -64,9 +87,18 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Normalizes an update through `status`, before managed fields are recorded. May change only the status of `new`.
+    fn prepare_for_status_update(&self, _new: &mut Value, _old: &Value) {}
+
     /// All errors of an update through `status`. Everything except status has been restored from `old`; may not change
     /// the object.
     fn validate_status_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList;
+
+    /// Normalizes an update of the main resource, or an applied configuration, in a version that does not have the shape of
+    /// the hub. Runs before `validate_face`. Returns a warning.
+    fn prepare_in_face(&self, _face: &Face, _sent: &mut Value, _current: &Value) -> Option<String> {
+        None
+    }
 
     /// All errors of an object in a version that does not have the shape of the hub, by the rules that only this version
     /// has: `new` and `old` are in that version, and `old` is `None` for a new object. Runs before `new` is converted to

@@ -2,7 +2,6 @@
 
 pub mod audit;
 pub mod context;
-pub mod duration;
 pub mod freshness;
 pub mod info;
 pub mod negotiate;

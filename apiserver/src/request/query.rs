@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use drydock_machinery::duration::parse_go_duration;
 use percent_encoding::percent_decode_str;
 
-use super::duration::parse_go_duration;
 use crate::error::ApiError;
 
 /// The decoded query parameters of a request, in order.

@@ -5,9 +5,11 @@ use drydock_machinery::table::{Column, ColumnType, age_of, name_of};
 use super::{BuiltIn, Rules, count_of};
 
 pub(super) fn kinds() -> Vec<BuiltIn> {
+    let mut deployments = workload("Deployment", "deployments", "deployment", &["deploy"]);
+    deployments.rules.decode_protobuf = crate::protobuf::deployment;
     vec![
         workload("DaemonSet", "daemonsets", "daemonset", &["ds"]),
-        workload("Deployment", "deployments", "deployment", &["deploy"]),
+        deployments,
         workload("ReplicaSet", "replicasets", "replicaset", &["rs"]),
         workload("StatefulSet", "statefulsets", "statefulset", &["sts"]),
     ]
@@ -48,6 +50,7 @@ fn workload(
                     age_of(object, now),
                 ]
             },
+            warning: Some("standalone mode has no workload controllers: create the pods yourself"),
             ..Rules::PLAIN
         },
         ..BuiltIn::V1

@@ -1,6 +1,6 @@
 //! The built-in kinds of the embedded host and their rules.
 //!
-//! One file per family: [`core`], [`apps`], [`policy`], [`coordination`], [`events`]. The schemas define metadata and keep
+//! One file per family: [`core`], [`apps`], [`policy`], [`coordination`], [`events`], [`rbac`], [`watched`]. The schemas define metadata and keep
 //! every other field as sent, so no field of a pod is lost. The rules are the few that demos and tests need.
 
 mod apps;
@@ -8,22 +8,25 @@ mod coordination;
 mod core;
 mod events;
 mod policy;
+mod rbac;
+mod watched;
 
 use std::sync::Arc;
 
 use drydock_apiserver::registry::face::{Face, Table};
-use drydock_apiserver::registry::resource::{Capabilities, GracePeriod, Resource, Subresource, api_version};
+use drydock_apiserver::registry::resource::{
+    Capabilities, DecodeProtobuf, GracePeriod, Resource, Subresource, api_version,
+};
 use drydock_apiserver::registry::strategy::{Strategy, WriteContext};
 use drydock_machinery::field_error::ErrorList;
 use drydock_machinery::schema::{SchemaError, Shape, Structural};
 use drydock_machinery::table::{Cell, Column, age_of, name_of};
 use drydock_proto::kinds::{Conversion, Names, Scope};
-use drydock_proto::protobuf::Message;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::object::{integer, text};
-use crate::strategic_merge;
+use crate::{protobuf, strategic_merge};
 
 /// Every built-in resource, in the order of discovery.
 ///
@@ -36,6 +39,8 @@ pub(crate) fn resources() -> Result<Vec<Resource>, SchemaError> {
         policy::kinds(),
         coordination::kinds(),
         events::kinds(),
+        watched::kinds(),
+        rbac::kinds(),
     ];
     families
         .into_iter()
@@ -120,7 +125,7 @@ impl BuiltIn {
                 unconditional_update: self.kind != "Lease",
                 grace_period: self.rules.grace_period,
                 strategic_merge: Some(strategic_merge::apply),
-                body_message: self.rules.message,
+                decode_protobuf: Some(self.rules.decode_protobuf),
             },
             strategy: Box::new(self.rules),
         })
@@ -135,7 +140,9 @@ struct Rules {
     prepare_for_create: fn(&mut Value, Timestamp),
     validate: fn(&Value) -> ErrorList,
     grace_period: Option<GracePeriod>,
-    message: Option<&'static Message>,
+    decode_protobuf: DecodeProtobuf,
+    /// What a cluster would do with a new object and this mode does not.
+    warning: Option<&'static str>,
 }
 
 impl Rules {
@@ -147,7 +154,8 @@ impl Rules {
         prepare_for_create: |_, _| {},
         validate: |_| ErrorList::new(),
         grace_period: None,
-        message: None,
+        decode_protobuf: |_| Err(protobuf::unsupported("this kind")),
+        warning: None,
     };
 }
 
@@ -158,6 +166,10 @@ impl Strategy for Rules {
 
     fn validate(&self, object: &Value, _context: &WriteContext) -> ErrorList {
         (self.validate)(object)
+    }
+
+    fn warnings_on_create(&self, _object: &Value) -> Vec<String> {
+        self.warning.map(str::to_owned).into_iter().collect()
     }
 
     fn validate_update(&self, new: &Value, _old: &Value, _context: &WriteContext) -> ErrorList {
@@ -204,6 +216,7 @@ mod tests {
                 &WriteContext {
                     now,
                     namespace_terminating: false,
+                    origin: drydock_apiserver::registry::strategy::Origin::Hub,
                 },
             );
             let table = &resource.storage_face().table;

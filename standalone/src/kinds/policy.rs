@@ -54,6 +54,7 @@ pub(super) fn kinds() -> Vec<BuiltIn> {
                 set(budget, "status", status);
             },
             validate,
+            decode_protobuf: crate::protobuf::budget,
             ..Rules::PLAIN
         },
         ..BuiltIn::V1

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
-use drydock_proto::kinds::evictioninterceptor::EvictionInterceptor;
 
 /// Compiled rules by the UID of their object, up to a number.
 pub(super) struct CompiledRules {

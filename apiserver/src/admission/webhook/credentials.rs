@@ -154,6 +154,29 @@ impl WebhookCredentials {
         Ok(Self { users, current })
     }
 
+    /// Why credentials will never be sent.
+    pub(in crate::admission) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.users.is_empty() {
+            warnings.push("kubeConfigFile is not set, or has no users".to_owned());
+        }
+        let is_empty = |one: &Arc<Credential>| one.certificate.is_none() && one.authorization.is_none();
+        // One user without credentials may be there to exempt a webhook from a wildcard.
+        let are_all_empty = self.users.values().all(is_empty);
+        for name in self.users.keys() {
+            let host = name.strip_prefix("*.").unwrap_or(name);
+            if name != "*" && host.contains(['/', '*']) && self.current.as_ref() != Some(name) {
+                warnings.push(format!(
+                    "user {name:?} matches no webhook: use HOST, HOST:PORT or *.DOMAIN"
+                ));
+            } else if are_all_empty {
+                warnings.push(format!("user {name:?} has no credentials"));
+            }
+        }
+        warnings.sort();
+        warnings
+    }
+
     /// The credential for a webhook at `host:port`, or at `host` for a URL without a port. Looked up as the reference does: the
     /// exact name, `*.` and the rest of it after any dot, both without the port if it is 443, `*`, and the user of the current
     /// context.

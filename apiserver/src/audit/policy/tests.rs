@@ -202,3 +202,46 @@ fn a_file_that_cannot_be_read_is_named() {
         "cannot read the audit policy /nowhere/policy.yaml"
     );
 }
+
+#[test]
+fn entries_without_effect_are_reported() {
+    let routes = ["", "status"].map(|subresource| Route {
+        group: "g",
+        resource: "foos",
+        subresource,
+        is_namespaced: false,
+    });
+    let warnings = |fields: &str| {
+        let rules = format!("rules: [{{level: None, users: [a, b]}}, {{level: Request, {fields}}}]");
+        policy(&rules).warnings(&routes)
+    };
+    for fields in [
+        "users: [a, c], verbs: [list, post]",
+        "resources: [{group: g}, {group: '*', resources: ['*/status', foos/*]}]",
+        "resources: [{group: g, resources: [foos], resourceNames: [x]}], namespaces: ['']",
+    ] {
+        assert_eq!(warnings(fields), [""; 0]);
+    }
+    for (fields, expected) in [
+        ("user: [a]", "rules[1].user: unknown field"),
+        ("users: [a], verbs: [get]", "rules[1]: rules[0] matches all"),
+        ("verbs: ['*']", "verb \"*\""),
+        ("verbs: [post], resources: [{group: g}]", "verb \"post\""),
+        ("verbs: [list], nonResourceURLs: [/x]", "verb \"list\""),
+        ("users: ['system:*']", "wildcards"),
+        ("resources: [{resources: [foos]}]", "\"foos\" in group \"\""),
+        ("resources: [{group: h}]", "in group \"h\""),
+        ("resources: [{group: g, resources: [foos, foos/log]}]", "foos/log"),
+        ("resources: [{group: g}], namespaces: [x]", "cluster-scoped"),
+        (
+            "omitStages: [RequestReceived, ResponseStarted, ResponseComplete, Panic]",
+            "every stage",
+        ),
+    ] {
+        let found = warnings(fields);
+        assert!(
+            found.len() == 1 && found[0].contains(expected),
+            "{fields}: {found:?}"
+        );
+    }
+}

@@ -1,10 +1,11 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-use super::super::settings::{BatchSettings, Throttle};
+use super::super::settings::{BatchSettings, LogFormat, Throttle};
 use super::*;
 use crate::metrics::Metrics;
 

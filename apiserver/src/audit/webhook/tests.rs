@@ -1,3 +1,4 @@
+use std::path::Path;
 use std::sync::Mutex;
 
 use serde_json::Value;
@@ -70,7 +71,6 @@ async fn serve(stream: TcpStream, answers: &[Answer], received: Arc<Mutex<Vec<Re
 }
 
 async fn webhook(port: u16) -> WebhookOutput {
-    // The environment may name a proxy for the kubeconfigs of users; an empty one in the file is none.
     let kubeconfig = format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
          clusters: [{{name: c, cluster: {{server: \"http://127.0.0.1:{port}/audit?from=drydock\"}}}}]\n\
@@ -80,9 +80,6 @@ async fn webhook(port: u16) -> WebhookOutput {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("webhook.kubeconfig");
     std::fs::write(&path, kubeconfig).unwrap();
-    rustls::crypto::aws_lc_rs::default_provider()
-        .install_default()
-        .ok();
     WebhookOutput::start(&settings(&path)).await.unwrap()
 }
 

@@ -61,8 +61,12 @@ pub(super) fn thing(app: &str, serial: u64) -> Thing {
 pub(super) fn extract(_: &Key, value: &Value) -> Attributes {
     let thing = Thing::read(&value.bytes);
     Attributes {
-        uid: thing.serial.to_string(),
-        labels: vec![("app".to_owned(), thing.app)],
+        // Every third state has too many labels for the index.
+        labels: ["app", "b", "c"]
+            .into_iter()
+            .take(if thing.serial.is_multiple_of(3) { 3 } else { 1 })
+            .map(|name| (name.to_owned(), thing.app.clone()))
+            .collect(),
         fields: vec![("status.phase".to_owned(), thing.phase)],
     }
 }

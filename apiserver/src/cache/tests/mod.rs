@@ -6,6 +6,7 @@ mod ends;
 mod faulty;
 mod fixture;
 mod frames;
+mod indexing;
 mod measures;
 mod model;
 mod reads;

@@ -36,8 +36,7 @@ fn attributes(key: &Key, _: &drydock_storage::Value) -> Attributes {
         .unwrap_or_default();
     let label = |name: &str, value: String| (name.to_owned(), value);
     Attributes {
-        uid: name.to_owned(),
-        labels: vec![
+        labels: Labels::from_iter([
             label("app.kubernetes.io/name", format!("app-{}", number % 300)),
             label("app.kubernetes.io/part-of", "shop".to_owned()),
             label("tier", format!("tier-{}", number % 3)),
@@ -46,7 +45,7 @@ fn attributes(key: &Key, _: &drydock_storage::Value) -> Attributes {
                 format!("{:010x}", (number % 300) * 7_777_777),
             ),
             label("topology.kubernetes.io/zone", format!("zone-{}", number % 3)),
-        ],
+        ]),
         fields: vec![("status.state".to_owned(), format!("state-{}", number % 4))],
     }
 }

@@ -225,6 +225,39 @@ async fn watches_have_the_events_of_json() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn metadata_watchers_get_the_metadata_of_the_whole_object_in_every_version() {
+    let served = Served::new().await;
+    let metadata = json!({"annotations": {"fieldsV1": "\"<é>\n"}, "finalizers": ["orphan"]});
+    served.create_with(&REQUESTS, 1, &metadata).await;
+    let mut ended = status("Saved");
+    ended["conditions"][0]["type"] = json!("Evicted");
+    let line = format!("PATCH {}/status?fieldManager=other", REQUESTS.item(1));
+    served
+        .send(&line, &json!({"status": ended}))
+        .await
+        .json(200)
+        .await;
+    for path in [
+        REQUESTS.path,
+        &REQUESTS.path.replace("v1alpha3", "v1alpha1"),
+        versions::EVACUATIONS,
+    ] {
+        let whole = served.get(path).await.json(200).await;
+        let expected = json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",
+            "metadata": whole["items"][0]["metadata"]});
+        assert!(expected["metadata"]["managedFields"][1]["fieldsV1"].is_object());
+        let line = format!("GET {path}?watch=1");
+        let accept = format!("application/json{METADATA}");
+        let mut watch = served.send_with(&line, &[("accept", &accept)], "").await;
+        assert_eq!(watch.event().await.unwrap()["object"], expected, "{path}");
+        let accept = format!("{PROTOBUF}{METADATA}");
+        let mut watch = served.send_with(&line, &[("accept", &accept)], "").await;
+        let found = event(&mut watch, &accept, &META_V1_PARTIAL_OBJECT_METADATA).await;
+        assert_eq!(found["object"], expected, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_have_the_encoding_of_the_response() {
     let served = Served::new().await;
     for media_type in [PROTOBUF, CBOR] {

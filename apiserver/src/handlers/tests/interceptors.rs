@@ -145,6 +145,9 @@ async fn what_only_the_controller_can_decide_is_left_to_it() {
     assert_eq!(created(&grouped).await, none);
     let crowded = served(json!({"metadata": {"annotations": {LIST: many.join(",")}}})).await;
     assert_eq!(created(&crowded).await, none);
+    let unreadable =
+        served(json!({"metadata": {"annotations": {LIST: "listed.example.com,not_a_name"}}})).await;
+    assert_eq!(created(&unreadable).await, none);
     let unknown = served(json!({})).await;
     let condition = json!({"matchConditions": [{"name": "c", "expression": "pod.spec.absent == 1"}]});
     rule(&unknown, "unknown.example.com", condition).await;
@@ -165,8 +168,8 @@ async fn what_only_the_controller_can_decide_is_left_to_it() {
 }
 
 #[tokio::test]
-async fn declarations_that_are_skipped_are_reported() {
-    let annotations = json!({LIST: "listed.example.com,not_a_name"});
+async fn faulty_declarations_are_reported() {
+    let annotations = json!({LIST: "Listed.example.com"});
     let served = served(json!({"metadata": {"annotations": annotations}})).await;
     let names = ["listed.example.com", "imperative-eviction.k8s.io"];
     assert_eq!(created(&served).await, names);
@@ -176,5 +179,5 @@ async fn declarations_that_are_skipped_are_reported() {
     };
     let about = (event.kind.as_str(), event.name.as_str(), event.reason.as_str());
     assert_eq!(about, ("Pod", "web", "InvalidInterceptor"));
-    assert!(event.note.contains("not_a_name"), "{}", event.note);
+    assert!(event.note.contains("Listed.example.com"), "{}", event.note);
 }

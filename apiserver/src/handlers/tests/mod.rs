@@ -3,11 +3,14 @@
 
 mod admission;
 mod damaged;
+mod drain_options;
 mod encodings;
 mod faces;
 mod interceptors;
+mod limits;
 mod lists;
 mod objects;
+mod reports;
 mod sealed;
 mod spans;
 mod versions;

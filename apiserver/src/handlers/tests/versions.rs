@@ -52,7 +52,7 @@ async fn get(served: &Served, path: &str, name: &str) -> Value {
 }
 
 /// Fields and messages of the causes of a 422.
-fn causes(status: &Value) -> Vec<(&str, &str)> {
+pub(super) fn causes(status: &Value) -> Vec<(&str, &str)> {
     let causes = status["details"]["causes"].as_array().unwrap();
     let text = |cause: &'_ Value, member: &str| cause[member].as_str().unwrap().to_owned().leak() as &str;
     causes
@@ -75,7 +75,7 @@ fn active() -> Value {
     }})
 }
 
-async fn activate(served: &Served, n: usize) {
+pub(super) async fn activate(served: &Served, n: usize) {
     let line = format!("PATCH {}/status?fieldManager=controller", REQUESTS.item(n));
     served.send(&line, &active()).await.json(200).await;
 }
@@ -562,32 +562,26 @@ async fn each_resource_has_its_own_finalizers_of_the_garbage_collector() {
         .json(200)
         .await;
     let hub = get(&served, REQUESTS.path, &uid(1)).await;
-    let finalizers = json!([
-        "foregroundDeletion",
-        HOLD_FINALIZER,
-        "evacuation.coordination.k8s.io/orphan"
-    ]);
+    // No hold: it would resume the eviction.
+    let finalizers = json!(["foregroundDeletion", "evacuation.coordination.k8s.io/orphan"]);
     assert_eq!(hub["metadata"]["finalizers"], finalizers);
     let shown = get(&served, EVACUATIONS, &name(1)).await;
     assert_eq!(
         shown["metadata"]["finalizers"],
-        json!([collection, HOLD_FINALIZER, "orphan", INSTIGATOR])
+        json!([collection, "orphan", INSTIGATOR])
     );
     // Each collector removes its own.
-    let keep = json!({"metadata": {"finalizers": [collection, HOLD_FINALIZER]}});
+    let keep = json!({"metadata": {"finalizers": [collection]}});
     served
         .send(&format!("PATCH {EVACUATIONS}/{}", name(1)), &keep)
         .await
         .json(200)
         .await;
     let hub = get(&served, REQUESTS.path, &uid(1)).await;
-    assert_eq!(
-        hub["metadata"]["finalizers"],
-        json!(["foregroundDeletion", HOLD_FINALIZER])
-    );
+    assert_eq!(hub["metadata"]["finalizers"], json!(["foregroundDeletion"]));
     let line = format!("PATCH {}", REQUESTS.item(1));
     served
-        .send(&line, &json!({"metadata": {"finalizers": [HOLD_FINALIZER]}}))
+        .send(&line, &json!({"metadata": {"finalizers": []}}))
         .await
         .json(200)
         .await;
@@ -869,6 +863,144 @@ async fn tables_have_the_columns_of_their_version() {
         assert_eq!(
             table["columnDefinitions"].as_array().unwrap().len(),
             expected.as_array().unwrap().len()
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_a_request_that_is_created_as_an_evacuation_is_deleted_when_it_ends() {
+    let served = served().await;
+    post(&served, EVACUATIONS, &evacuation(1)).await;
+    post(&served, V1ALPHA1, &request(2)).await;
+    for (n, ttl) in [(1, json!(0)), (2, Value::Null)] {
+        let hub = get(&served, REQUESTS.path, &uid(n)).await;
+        assert_eq!(hub["spec"]["ttlSecondsAfterFinished"], ttl);
+    }
+}
+
+const APPLY: [(&str, &str); 1] = [("content-type", "application/apply-patch+yaml")];
+
+#[tokio::test]
+async fn a_requester_joins_with_the_default_deadline_of_its_version() {
+    let served = served().await;
+    for (n, path, mut object, field) in [
+        (
+            1,
+            format!("{V1ALPHA1}/{}", uid(1)),
+            request(1),
+            "heartbeatDeadlineSeconds",
+        ),
+        (
+            2,
+            format!("{EVACUATIONS}/{}", name(2)),
+            evacuation(2),
+            "progressDeadlineSeconds",
+        ),
+    ] {
+        served.create(&REQUESTS, n).await;
+        object["spec"][field] = json!(1800);
+        let body = object
+            .to_string()
+            .replace("a.example.com", "descheduler.sigs.k8s.io");
+        let line = format!("PATCH {path}?fieldManager=joiner");
+        served.send_with(&line, &APPLY, body).await.json(200).await;
+        for (seconds, code) in [(1800, 200), (1801, 422)] {
+            served
+                .send(&line, &json!({"spec": {field: seconds}}))
+                .await
+                .json(code)
+                .await;
+        }
+        let hub = get(&served, REQUESTS.path, &uid(n)).await;
+        assert_eq!(hub["spec"]["heartbeatDeadlineSeconds"], 1200);
+        assert_eq!(
+            hub["spec"]["requesters"],
+            json!([{"name": "a.example.com"}, {"name": "descheduler.sigs.k8s.io"}])
+        );
+    }
+}
+
+#[tokio::test]
+async fn evacuators_keep_their_declared_priorities_and_roles() {
+    let served = served().await;
+    served.host.pods.lock().unwrap().get_mut("web-1").unwrap()["metadata"]["annotations"] = json!({
+        "evacuation.coordination.k8s.io/priority_a.io": "2000",
+        "evacuation.coordination.k8s.io/priority_b.io": "10000/controller",
+        "evacuation.coordination.k8s.io/priority_c.io": "11000/knowledgeable",
+    });
+    let expected = json!([
+        {"evacuatorClass": "c.io", "priority": 11000, "role": "knowledgeable"},
+        {"evacuatorClass": "b.io", "priority": 10000, "role": "controller"},
+        {"evacuatorClass": "a.io", "priority": 2000},
+        {"evacuatorClass": "imperative-eviction.k8s.io", "priority": 0},
+    ]);
+    let line = format!("PATCH {EVACUATIONS}/{}?fieldManager=a", name(1));
+    for code in [201, 200] {
+        let applied = served
+            .send_with(&line, &APPLY, evacuation(1).to_string())
+            .await
+            .json(code)
+            .await;
+        assert_eq!(applied["spec"]["evacuators"], expected);
+    }
+    for annotations in [Value::Null, json!({(evacuation::EVACUATORS_ANNOTATION): "[]"})] {
+        let patch = json!({"metadata": {"annotations": annotations}});
+        let patched = served.send(&line, &patch).await.json(200).await;
+        assert_eq!(patched["spec"]["evacuators"], expected);
+    }
+}
+
+#[tokio::test]
+async fn the_message_reports_a_switch_of_interceptors() {
+    let served = served().await;
+    served.create(&REQUESTS, 1).await;
+    activate(&served, 1).await;
+    let mut status = active()["status"].take();
+    status["interceptors"][0]["completionTime"] = json!("2026-06-01T12:00:00Z");
+    status["interceptors"][1]["activationTime"] = json!("2026-06-01T12:00:00Z");
+    status["processedInterceptors"] = json!(["first.example.com"]);
+    status["activeInterceptors"] = json!(["imperative-eviction.k8s.io"]);
+    let line = format!("PATCH {}/status", REQUESTS.item(1));
+    served
+        .send(&line, &json!({"status": status}))
+        .await
+        .json(200)
+        .await;
+    for (path, name) in [(V1ALPHA1, uid(1)), (EVACUATIONS, name(1))] {
+        let shown = get(&served, path, &name).await;
+        assert_eq!(
+            shown["status"]["message"],
+            "Switched from first.example.com to imperative-eviction.k8s.io."
+        );
+    }
+}
+
+#[tokio::test]
+async fn forbid_is_reported_with_the_field_of_an_evacuation() {
+    let served = served().await;
+    served.create(&REQUESTS, 1).await;
+    activate(&served, 1).await;
+    let path = format!("{EVACUATIONS}/{}", name(1));
+    let forbid = json!({"status": {"evacuationCancellationPolicy": "Forbid"}});
+    served
+        .send(&format!("PATCH {path}/status"), &forbid)
+        .await
+        .json(200)
+        .await;
+    for (verb, body, code) in [
+        ("PATCH", json!({"metadata": {"finalizers": null}}), 422),
+        ("DELETE", Value::Null, 403),
+    ] {
+        let status = served
+            .send(&format!("{verb} {path}"), &body)
+            .await
+            .json(code)
+            .await;
+        assert!(
+            status
+                .to_string()
+                .contains("status.evacuationCancellationPolicy is Forbid"),
+            "{status}"
         );
     }
 }

@@ -2,7 +2,6 @@
 
 use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
-use kube::config::{InClusterError, KubeconfigError};
 use tokio::time::timeout;
 
 use crate::host::{HostError, published, published::PublishedError, trust::TrustError};
@@ -20,14 +19,11 @@ pub enum StartError {
         path: PathBuf,
         /// Why.
         #[source]
-        source: Box<KubeconfigError>,
+        source: drydock_connect::Error,
     },
     /// No kubeconfig, and no service account of a pod either.
-    #[error("no kubeconfig is given and the process does not run in a pod of a cluster")]
-    InCluster(#[source] InClusterError),
-    /// The client cannot be built.
-    #[error("the client of the host cannot be built")]
-    Client(#[source] kube::Error),
+    #[error(transparent)]
+    InCluster(drydock_connect::Error),
     /// The role that lets us read the authentication settings is missing.
     #[error(
         "the host forbids reading the ConfigMap {}/{}: bind the Role extension-apiserver-authentication-reader \

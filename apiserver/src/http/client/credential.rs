@@ -3,14 +3,13 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use tokio::time::Instant;
 
 /// How old a token from a file may become before the file is read again.
@@ -30,6 +29,9 @@ pub enum CredentialProblem {
     /// The certificate or its key is no PEM, or there is only one of them.
     #[error("the client certificate and its key must both be set, and be PEM")]
     Certificate,
+    /// The certificate is unsupported, or does not match its key.
+    #[error(transparent)]
+    Rejected(drydock_connect::tls::Rejected),
     /// A token or password has characters that no header has.
     #[error("a token or password has characters that cannot be sent")]
     Text,
@@ -38,27 +40,23 @@ pub enum CredentialProblem {
 /// A certificate and its key.
 pub struct ClientCertificate {
     id: u64,
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
+    pub(super) identity: Arc<CertifiedKey>,
 }
 
 impl ClientCertificate {
     /// A certificate with those that lead to its authority, and its key, both in PEM.
     ///
     /// # Errors
-    /// [`CredentialProblem::Certificate`].
+    /// [`CredentialProblem::Certificate`], [`CredentialProblem::Rejected`].
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, CredentialProblem> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
-        let chain = chain.ok().filter(|chain| !chain.is_empty());
-        let key = PrivateKeyDer::from_pem_slice(key);
-        let (Some(chain), Ok(key)) = (chain, key) else {
-            return Err(CredentialProblem::Certificate);
-        };
+        let identity = drydock_connect::tls::identity(chain, key).map_err(|error| match error {
+            drydock_connect::Error::Certificate(rejected) => CredentialProblem::Rejected(rejected),
+            _ => CredentialProblem::Certificate,
+        })?;
         Ok(Self {
             id: NEXT.fetch_add(1, Ordering::Relaxed),
-            chain,
-            key,
+            identity,
         })
     }
 
@@ -66,10 +64,6 @@ impl ClientCertificate {
     #[must_use]
     pub const fn id(&self) -> u64 {
         self.id
-    }
-
-    pub(super) fn key(&self) -> PrivateKeyDer<'static> {
-        self.key.clone_key()
     }
 }
 

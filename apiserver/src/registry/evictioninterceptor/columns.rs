@@ -1,9 +1,7 @@
 //! The columns of `kubectl get evictioninterceptors`.
 
+use drydock_client::evictioninterceptor::{ACCEPTED, EvictionInterceptorSpec, EvictionInterceptorStatus};
 use drydock_machinery::table::{Cell, Column, ColumnType, UNKNOWN, age_of, name_of};
-use drydock_proto::kinds::evictioninterceptor::{
-    ACCEPTED, EvictionInterceptorSpec, EvictionInterceptorStatus,
-};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use drydock_client::evictioninterceptor::{EvictionInterceptorSpec, EvictionInterceptorStatus};
 use drydock_machinery::field_error::{ErrorList, FieldPath};
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::evictioninterceptor::{EvictionInterceptorSpec, EvictionInterceptorStatus};
 use serde_json::Value;
 
 use super::validation;

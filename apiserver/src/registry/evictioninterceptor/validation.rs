@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use drydock_client::evictioninterceptor::{
+    CONTROLLER_PRIORITY, EvictionInterceptorSpec, InterceptorRole, MAX_MATCH_CONDITIONS, MatchCondition,
+    PRIORITIES,
+};
+use drydock_client::evictionrequest::HEARTBEAT_DEADLINE_SECONDS;
 use drydock_machinery::expression::Expression;
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
 use drydock_machinery::names::{AllowedNames, dns_subdomain_errors, label_key_errors};
 use drydock_machinery::selector::label::validate_label_selector;
-use drydock_proto::kinds::evictioninterceptor::{
-    CONTROLLER_PRIORITY, EvictionInterceptorSpec, InterceptorRole, MAX_MATCH_CONDITIONS, MatchCondition,
-    PRIORITIES,
-};
-use drydock_proto::kinds::evictionrequest::HEARTBEAT_DEADLINE_SECONDS;
 
 use crate::registry::numbers::range_error;
 

@@ -1,12 +1,12 @@
 //! The columns of `kubectl get evictionrequests`.
 
-use drydock_machinery::table::{Cell, Column, ColumnType, age_of, name_of, time_until};
-use drydock_proto::kinds::evictionrequest::evacuation::INSTIGATOR_PREFIX;
-use drydock_proto::kinds::evictionrequest::v1alpha1::COMPLETE;
-use drydock_proto::kinds::evictionrequest::{
+use drydock_client::evictionrequest::{
     BLOCKED, CANCELED, EVICTED, EvictionRequestStatus, IMPERATIVE_EVICTION, INTERCEPTOR_SILENT,
     InterceptorStatus,
 };
+use drydock_machinery::table::{Cell, Column, ColumnType, age_of, name_of, time_until};
+use drydock_proto::kinds::evictionrequest::evacuation::INSTIGATOR_PREFIX;
+use drydock_proto::kinds::evictionrequest::v1alpha1::COMPLETE;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};

@@ -1,18 +1,21 @@
 //! The rules that only the older versions have. The objects are in those versions; all other rules hold for the hub.
 
+use std::collections::HashSet;
+
+use drydock_client::evictionrequest::{CANCELED, DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EVICTED};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
 use drydock_proto::kinds::evictionrequest::evacuation::{
-    DEFAULT_PROGRESS_DEADLINE_SECONDS, INSTIGATOR_PREFIX, PROGRESS_DEADLINE_SECONDS, name_of_pod,
-    requester_of,
+    DEFAULT_PROGRESS_DEADLINE_SECONDS, EVACUATORS_ANNOTATION, INSTIGATOR_PREFIX, PROGRESS_DEADLINE_SECONDS,
+    name_of_pod, requester_of,
 };
-use drydock_proto::kinds::evictionrequest::v1alpha1::COMPLETE;
-use drydock_proto::kinds::evictionrequest::{CANCELED, EVICTED};
+use drydock_proto::kinds::evictionrequest::v1alpha1::{self, COMPLETE};
 use serde_json::{Value, json};
 
 use crate::registry::face::Face;
-use crate::registry::metadata::strings;
+use crate::registry::metadata::{metadata_mut, strings};
 use crate::registry::numbers::range_error;
 use crate::registry::part::Part;
+use crate::registry::strategy::Origin;
 use crate::registry::view::text;
 
 /// The longest name of a finalizer after its prefix, in bytes.
@@ -41,6 +44,60 @@ pub(super) fn validate(face: &Face, part: Part, new: &Value, old: Option<&Value>
         }
     }
     errors
+}
+
+/// The versions have different default deadlines, and the field is immutable. A requester who sends its own version's
+/// default can still join a request that has the hub's. Returns a warning if `sent` was changed.
+pub(super) fn keep_default_deadline(face: &Face, sent: &mut Value, current: &Value) -> Option<String> {
+    let (field, default) = match face.alias {
+        Some(_) => ("progressDeadlineSeconds", DEFAULT_PROGRESS_DEADLINE_SECONDS),
+        None => (
+            "heartbeatDeadlineSeconds",
+            v1alpha1::DEFAULT_HEARTBEAT_DEADLINE_SECONDS,
+        ),
+    };
+    let stored = current.get("spec")?.get(field)?;
+    let deadline = sent.get_mut("spec")?.get_mut(field)?;
+    (*deadline == default && *stored == DEFAULT_HEARTBEAT_DEADLINE_SECONDS).then(|| {
+        deadline.clone_from(stored);
+        format!("spec.{field} is immutable and stays {stored}")
+    })
+}
+
+/// Sets or removes the annotation of a hub that `spec.evacuators` is read from.
+pub(crate) fn record_evacuators(hub: &mut Value, evacuators: Option<Value>) {
+    let metadata = metadata_mut(hub);
+    let mut annotations = match metadata.remove("annotations") {
+        Some(Value::Object(annotations)) => annotations,
+        _ => serde_json::Map::new(),
+    };
+    match evacuators {
+        Some(evacuators) => annotations.insert(EVACUATORS_ANNOTATION.to_owned(), evacuators),
+        None => annotations.remove(EVACUATORS_ANNOTATION),
+    };
+    if !annotations.is_empty() {
+        metadata.insert("annotations".to_owned(), annotations.into());
+    }
+}
+
+/// `spec.evacuators` is immutable once it is set, and so is its annotation. Both objects are hubs.
+pub(super) fn keep_evacuators(new: &mut Value, old: &Value) {
+    fn recorded(hub: &Value) -> Option<&Value> {
+        hub.get("metadata")?
+            .get("annotations")?
+            .get(EVACUATORS_ANNOTATION)
+    }
+    if recorded(new) != recorded(old) && old.pointer("/status/targetInterceptors/0").is_some() {
+        record_evacuators(new, recorded(old).cloned());
+    }
+}
+
+/// The path of the cancellation policy, for messages.
+pub(super) const fn policy_field(origin: Origin) -> &'static str {
+    match origin {
+        Origin::Alias => "status.evacuationCancellationPolicy",
+        Origin::Hub | Origin::OtherVersion => "status.evictionRequestCancellationPolicy",
+    }
 }
 
 /// What fields are called in a version.
@@ -151,7 +208,10 @@ fn complete_error(new: &Value, old: Option<&Value>) -> Option<FieldError> {
 fn evacuation_errors(new: &Value, old: Option<&Value>) -> ErrorList {
     let mut errors = ErrorList::new();
     let metadata = FieldPath::new("metadata");
-    let known = old.map(|old| strings(old, "finalizers")).unwrap_or_default();
+    let known: HashSet<_> = old
+        .into_iter()
+        .flat_map(|old| strings(old, "finalizers"))
+        .collect();
     for finalizer in strings(new, "finalizers") {
         if known.contains(&finalizer) || requester_of(&finalizer).is_none() {
             continue;

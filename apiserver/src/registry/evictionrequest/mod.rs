@@ -5,6 +5,7 @@ mod faces;
 mod strategy;
 mod transitions;
 mod validation;
+mod warnings;
 
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use serde_json::json;
 
 use super::registration::{Registration, Sample};
 use super::resource::Capabilities;
+pub(crate) use faces::record_evacuators;
 pub use strategy::EvictionRequestStrategy;
 
 /// The kind as the server serves it.

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use drydock_client::evictionrequest::{EVICTED, EvictionRequestSpec, EvictionRequestStatus};
 use drydock_machinery::field_error::{ErrorList, quoted};
 use drydock_machinery::names::AllowedNames;
 use drydock_proto::kinds::evictionrequest::evacuation::{ALIAS, HOLD_FINALIZER};
-use drydock_proto::kinds::evictionrequest::{EVICTED, EvictionRequestSpec, EvictionRequestStatus};
-use jiff::Timestamp;
 use serde_json::Value;
 
-use super::transitions::{StatusRules, forbids_cancellation, validate_spec_change, validate_status_change};
+use super::transitions::{StatusRules, validate_spec_change, validate_status_change};
+use super::warnings::warnings;
 use super::{faces, validation};
 use crate::registry::conditions::is_true;
 use crate::registry::face::Face;
 use crate::registry::part::Part;
-use crate::registry::strategy::{Strategy, WriteContext};
+use crate::registry::strategy::{Origin, Strategy, WriteContext};
 use crate::registry::view::{part, text};
 
 /// The rules of EvictionRequest.
@@ -37,19 +37,25 @@ impl EvictionRequestStrategy {
         Ok(errors)
     }
 
-    fn update_errors(&self, new: &Value, old: &Value) -> Result<ErrorList, ErrorList> {
+    fn update_errors(&self, new: &Value, old: &Value, origin: Origin) -> Result<ErrorList, ErrorList> {
         let (new, status) = (part::<EvictionRequestSpec>(new, "spec")?, part(old, "status")?);
         Ok(validate_spec_change(
             &new,
             &part(old, "spec")?,
             &status,
             &self.names,
+            faces::policy_field(origin),
         ))
     }
 
-    fn status_errors(&self, new: &Value, old: &Value, now: Timestamp) -> Result<ErrorList, ErrorList> {
+    fn status_errors(
+        &self,
+        new: &Value,
+        old: &Value,
+        context: &WriteContext,
+    ) -> Result<ErrorList, ErrorList> {
         let spec: EvictionRequestSpec = part(old, "spec")?;
-        let rules = StatusRules::new(&spec, &self.names, now);
+        let rules = StatusRules::new(&spec, &self.names, context);
         Ok(validate_status_change(
             &part(new, "status")?,
             &part(old, "status")?,
@@ -59,17 +65,59 @@ impl EvictionRequestStrategy {
 }
 
 impl Strategy for EvictionRequestStrategy {
+    /// The instigators of an Evacuation wait for its deletion.
+    fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
+        if context.origin == Origin::Alias
+            && let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut)
+        {
+            spec.insert("ttlSecondsAfterFinished".to_owned(), 0.into());
+        }
+    }
+
+    fn prepare_for_update(&self, new: &mut Value, old: &Value, _: &WriteContext) {
+        faces::keep_evacuators(new, old);
+    }
+
+    fn prepare_in_face(&self, face: &Face, sent: &mut Value, current: &Value) -> Option<String> {
+        faces::keep_default_deadline(face, sent, current)
+    }
+
+    /// Keeps an omitted activationTime: it is the controller's, and interceptors need not know it.
+    fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
+        const ENTRIES: &str = "/status/interceptors";
+        let stored = old.pointer(ENTRIES).and_then(Value::as_array);
+        let entries = new.pointer_mut(ENTRIES).and_then(Value::as_array_mut);
+        for entry in entries.into_iter().flatten().filter_map(Value::as_object_mut) {
+            let before = stored
+                .into_iter()
+                .flatten()
+                .find(|before| before.get("name") == entry.get("name"));
+            if let Some(time) = before.and_then(|before| before.get("activationTime")) {
+                entry.entry("activationTime").or_insert_with(|| time.clone());
+            }
+        }
+    }
+
     fn validate(&self, object: &Value, _: &WriteContext) -> ErrorList {
         self.create_errors(object).unwrap_or_else(|errors| errors)
     }
 
-    fn validate_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {
-        self.update_errors(new, old).unwrap_or_else(|errors| errors)
+    fn validate_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList {
+        self.update_errors(new, old, context.origin)
+            .unwrap_or_else(|errors| errors)
     }
 
     fn validate_status_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList {
-        self.status_errors(new, old, context.now)
+        self.status_errors(new, old, context)
             .unwrap_or_else(|errors| errors)
+    }
+
+    fn warnings_on_create(&self, object: &Value) -> Vec<String> {
+        warnings(object, None)
+    }
+
+    fn warnings_on_update(&self, new: &Value, old: &Value) -> Vec<String> {
+        warnings(new, Some(old))
     }
 
     fn validate_face(&self, face: &Face, part: Part, new: &Value, old: Option<&Value>) -> ErrorList {
@@ -84,11 +132,12 @@ impl Strategy for EvictionRequestStrategy {
         // An object whose status cannot be parsed can be deleted.
         let status = part::<EvictionRequestStatus>(object, "status").ok()?;
         let is_evicted = is_true(&status.conditions, EVICTED);
-        if !forbids_cancellation(&status) || is_evicted || context.namespace_terminating {
+        if !status.is_cancellation_forbidden() || is_evicted || context.namespace_terminating {
             return None;
         }
         Some(format!(
-            "status.evictionRequestCancellationPolicy is Forbid and the eviction of pod {} has not finished",
+            "{} is Forbid and the eviction of pod {} has not finished",
+            faces::policy_field(context.origin),
             quoted(text(object, "/spec/target/pod/name"))
         ))
     }

@@ -155,7 +155,7 @@ fn requesters_are_required_unique_and_allowed() {
             (
                 "spec.requesters[4].name",
                 "FieldValueForbidden",
-                "Forbidden: names under k8s.io and kubernetes.io are reserved: \"x.k8s.io\" is none of daemonset.apps.k8s.io, deployment.apps.k8s.io, descheduler.k8s.io, horizontalpodautoscaler.autoscaling.k8s.io, imperative-eviction.k8s.io, kubelet.k8s.io, nodemaintenance.k8s.io, replicaset.apps.k8s.io, statefulset.apps.k8s.io",
+                "Forbidden: names under k8s.io and kubernetes.io are reserved: \"x.k8s.io\" is none of daemonset.apps.k8s.io, deployment.apps.k8s.io, descheduler.k8s.io, descheduler.sigs.k8s.io, horizontalpodautoscaler.autoscaling.k8s.io, imperative-eviction.k8s.io, kubelet.k8s.io, nodemaintenance.k8s.io, replicaset.apps.k8s.io, statefulset.apps.k8s.io",
             ),
             (
                 "spec.requesters[5].name",

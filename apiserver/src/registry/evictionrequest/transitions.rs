@@ -11,11 +11,11 @@ mod status_rules;
 
 use std::collections::BTreeSet;
 
-use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
-use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::evictionrequest::{
+use drydock_client::evictionrequest::{
     CANCELED, CancellationPolicy, EVICTED, EvictionRequestSpec, EvictionRequestStatus, Requester,
 };
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
+use drydock_machinery::names::AllowedNames;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::json;
 
@@ -31,6 +31,7 @@ pub(super) fn validate_spec_change(
     old: &EvictionRequestSpec,
     status: &EvictionRequestStatus,
     names: &AllowedNames,
+    policy_field: &str,
 ) -> ErrorList {
     let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
@@ -61,6 +62,7 @@ pub(super) fn validate_spec_change(
         &old.requesters,
         status,
         names,
+        policy_field,
     ));
     if new.ttl_seconds_after_finished != old.ttl_seconds_after_finished {
         errors.extend(validate_ttl(new));
@@ -73,16 +75,17 @@ fn validate_requesters_change(
     old: &[Requester],
     status: &EvictionRequestStatus,
     names: &AllowedNames,
+    policy_field: &str,
 ) -> ErrorList {
     let path = FieldPath::new("spec").child("requesters");
     let before: BTreeSet<&str> = old.iter().map(|requester| requester.name.as_str()).collect();
     let after: BTreeSet<&str> = new.iter().map(|requester| requester.name.as_str()).collect();
     let mut errors = validate_requesters(new, &before, names);
-    if forbids_cancellation(status) && !is_true(&status.conditions, EVICTED) {
+    if status.is_cancellation_forbidden() && !is_true(&status.conditions, EVICTED) {
         if before != after {
-            let detail = "may not change while status.evictionRequestCancellationPolicy is Forbid and the target is not \
-                          evicted";
-            errors.push(FieldError::forbidden(&path, detail));
+            let detail =
+                format!("may not change while {policy_field} is Forbid and the target is not evicted");
+            errors.push(FieldError::forbidden(&path, &detail));
         }
         return errors;
     }
@@ -102,11 +105,6 @@ fn validate_requesters_change(
         }
     }
     errors
-}
-
-/// Whether the cancellation policy forbids removing requesters.
-pub(super) fn forbids_cancellation(status: &EvictionRequestStatus) -> bool {
-    status.eviction_request_cancellation_policy == Some(CancellationPolicy::Forbid)
 }
 
 /// All errors of a change of the status.

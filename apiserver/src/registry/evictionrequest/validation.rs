@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
-use drydock_machinery::names::{AllowedNames, dns_subdomain_errors};
-use drydock_proto::kinds::evictionrequest::{
+use drydock_client::evictionrequest::{
     DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EvictionRequestSpec, EvictionTarget, EvictionType,
     HEARTBEAT_DEADLINE_SECONDS, MAX_REQUESTERS, Requester,
 };
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
+use drydock_machinery::names::{AllowedNames, dns_subdomain_errors};
 use serde_json::Value;
 
 use crate::registry::numbers::{negative_error, range_error};
@@ -92,7 +92,16 @@ pub(super) fn validate_requesters(
         return FieldError::too_many(&path, requesters.len(), MAX_REQUESTERS).into();
     }
     let all = requesters.iter().map(|requester| requester.name.as_str());
-    validate_names(all, known, names, |index| path.index(index).child("name"))
+    let mut errors = validate_names(all, known, names, |index| path.index(index).child("name"));
+    for (index, requester) in requesters.iter().enumerate() {
+        if let Some(seconds) = requester.grace_period_seconds {
+            errors.extend(negative_error(
+                &path.index(index).child("gracePeriodSeconds"),
+                seconds,
+            ));
+        }
+    }
+    errors
 }
 
 /// All errors of names that must be unique and, unless they are in `known`, allowed.

@@ -1,7 +1,7 @@
 //! The columns of `kubectl get nodemaintenances`.
 
+use drydock_client::nodemaintenance::NodeMaintenanceStatus;
 use drydock_machinery::table::{Cell, Column, ColumnType, age_of, name_of};
-use drydock_proto::kinds::nodemaintenance::NodeMaintenanceStatus;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

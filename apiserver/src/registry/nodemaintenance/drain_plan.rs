@@ -8,11 +8,9 @@
 use std::cmp::Ordering;
 use std::collections::HashSet;
 
+use drydock_client::nodemaintenance::{DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, MAX_PLAN_ENTRIES, PodType};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::selector::label::validate_label_selector;
-use drydock_proto::kinds::nodemaintenance::{
-    DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, MAX_PLAN_ENTRIES, PodType,
-};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

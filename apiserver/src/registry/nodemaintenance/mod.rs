@@ -2,6 +2,7 @@
 
 mod columns;
 mod drain_plan;
+mod options;
 mod strategy;
 mod transitions;
 mod validation;

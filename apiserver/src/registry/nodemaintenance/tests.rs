@@ -1,5 +1,5 @@
+use drydock_client::nodemaintenance::DrainPlanEntry;
 use drydock_machinery::field_error::FieldPath;
-use drydock_proto::kinds::nodemaintenance::DrainPlanEntry;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

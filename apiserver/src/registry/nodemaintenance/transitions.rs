@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
-use drydock_machinery::names::dns_subdomain_errors;
-use drydock_proto::kinds::nodemaintenance::{
+use drydock_client::nodemaintenance::{
     Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, MAX_CORDONED_BEFORE, NodeMaintenanceSpec,
     NodeMaintenanceStatus, Stage, StageStatus,
 };
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
+use drydock_machinery::names::dns_subdomain_errors;
 use serde_json::{Value, json};
 
+use super::options;
 use super::validation::{validate_selector, validate_stage};
 use crate::registry::conditions::validate_conditions;
 use crate::registry::numbers::negative_error;
@@ -41,6 +42,7 @@ pub(super) fn validate_spec_change(
             IMMUTABLE,
         ));
     }
+    errors.extend(options::validate_change(new, old));
     errors
 }
 

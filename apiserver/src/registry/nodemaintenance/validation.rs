@@ -1,11 +1,11 @@
 //! Validation of a node maintenance, field by field.
 
+use drydock_client::nodemaintenance::{MAX_SELECTOR_SIZE, NodeMaintenanceSpec, NodeSelector, Stage};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::selector::node::validate_node_selector;
-use drydock_proto::kinds::nodemaintenance::{MAX_SELECTOR_SIZE, NodeMaintenanceSpec, NodeSelector, Stage};
 use serde_json::Value;
 
-use super::drain_plan;
+use super::{drain_plan, options};
 
 /// All errors of the spec of a new maintenance. The plan is complete.
 pub(super) fn validate_spec(spec: &NodeMaintenanceSpec, plan: &[Value]) -> ErrorList {
@@ -15,6 +15,7 @@ pub(super) fn validate_spec(spec: &NodeMaintenanceSpec, plan: &[Value]) -> Error
         plan,
         &FieldPath::new("spec").child("drainPlan"),
     ));
+    errors.extend(options::validate(spec));
     errors
 }
 

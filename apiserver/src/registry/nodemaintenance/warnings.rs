@@ -1,7 +1,7 @@
 //! Warnings about valid maintenances that are probably mistakes. Warnings that depend on the nodes of the cluster come from
 //! admission.
 
-use drydock_proto::kinds::nodemaintenance::NodeMaintenanceSpec;
+use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 
 /// How many terms are warned about.
 const MAX_WARNINGS: usize = 10;

@@ -29,7 +29,8 @@ pub enum Applied {
 struct Application<'a> {
     config: &'a Value,
     force: bool,
-    endpoint: &'a Endpoint,
+    request: WriteRequest<'a>,
+    versions: &'a OwnerVersions<'a>,
     target: Target<'a>,
     writer: Writer<'a>,
 }
@@ -39,13 +40,33 @@ impl Application<'_> {
         let merged = merge::apply(&self.target, live, self.config, &self.writer, self.force);
         merged
             .map(|applied| applied.object)
-            .map_err(|error| apply_error(self.endpoint, metadata_text(self.config, "name"), error))
+            .map_err(|error| apply_error(self.request.endpoint, metadata_text(self.config, "name"), error))
     }
 }
 
 impl Change for Application<'_> {
     fn apply(&mut self, current: &Value) -> Result<Value, ApiError> {
         self.merge(Some(current))
+    }
+
+    fn apply_converted(&mut self, current: &Value, hub: &Value) -> Result<Value, ApiError> {
+        if self.writer.subresource.is_none() {
+            // Before the merge, which would report a conflict.
+            let mut config = self.config.clone();
+            self.request.prepare_in_face(&mut config, current);
+            return Application {
+                config: &config,
+                ..*self
+            }
+            .merge(Some(current));
+        }
+        // Without the stored status, a heartbeat converts to an activation and conflicts with the controller's.
+        let versions = self.versions.with_stored(hub);
+        let target = Target {
+            versions: &versions,
+            ..self.target
+        };
+        Application { target, ..*self }.merge(Some(current))
     }
 
     fn uid_is_precondition(&self) -> bool {
@@ -77,7 +98,8 @@ impl<S: Store> ResourceStore<S> {
         let mut application = Application {
             config,
             force,
-            endpoint: request.endpoint,
+            request,
+            versions: &versions,
             target: self.ownership_target(request, &versions),
             writer: request.writer(&manager, &time),
         };

@@ -5,14 +5,14 @@ use drydock_storage::{Entry, Outcome, Store, Transaction};
 use serde_json::Value;
 
 use super::mutate::take_managed_fields;
-use super::{Ownership, ResourceStore, WriteRequest, Written, drop_duplicate_owners, reject_invalid};
+use super::{Ownership, ResourceStore, WriteRequest, Written, drop_duplicate_owners};
 use crate::cache::Freshness;
 use crate::error::ApiError;
 use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::endpoint::Endpoint;
 use crate::registry::metadata::{self, is_terminating, metadata_mut};
 use crate::registry::resource::metadata_text;
-use crate::registry::strategy::WriteContext;
+use crate::registry::strategy::{Origin, WriteContext};
 use crate::request::options::parse_revision;
 
 /// How many generated names are tried.
@@ -54,6 +54,7 @@ impl<S: Store> ResourceStore<S> {
         let context = WriteContext {
             now: self.clock.now(),
             namespace_terminating: false,
+            origin: Origin::of(request.endpoint.face()),
         };
         drop_duplicate_owners(request, object);
         let sent_name = metadata_text(object, "name").to_owned();
@@ -67,16 +68,15 @@ impl<S: Store> ResourceStore<S> {
             generate_name(object);
         }
         self.prepare_new(object, &context);
-        if request.ownership == Ownership::Recorded {
-            self.record_managed_fields(request, None, object)?;
-        }
-
         let strategy = &self.resource.strategy;
-        let mut errors = strategy.validate(object, &context);
-        if errors.is_empty() {
-            errors = object_meta::validate_create(object, self.resource.is_namespaced());
-        }
-        reject_invalid(request.endpoint, object, errors)?;
+        self.validate_and_record(request, None, object, |object| {
+            let errors = strategy.validate(object, &context);
+            if errors.is_empty() {
+                object_meta::validate_create(object, self.resource.is_namespaced())
+            } else {
+                errors
+            }
+        })?;
         for warning in strategy.warnings_on_create(object) {
             request.caller.warnings.add(warning);
         }

@@ -19,8 +19,9 @@ use crate::registry::endpoint::Endpoint;
 use crate::registry::metadata::{self, metadata_mut};
 use crate::registry::part::Part;
 use crate::registry::resource::metadata_text;
-use crate::registry::strategy::WriteContext;
+use crate::registry::strategy::{Origin, WriteContext};
 use crate::request::options::{DeleteOptions, UNSAFE_DELETE};
+use crate::threads::HEAVY_BYTES;
 
 /// How many deletes of a collection are passed to the store together: one batch of its commit thread.
 const DELETE_BATCH: usize = 1024;
@@ -86,12 +87,16 @@ impl<S: Store> ResourceStore<S> {
     ) -> Result<Deleted, ApiError> {
         let mut backoff = Backoff::default();
         loop {
-            let step = self.plan_delete(request, key, &entry).await?;
-            let transaction = match step {
-                DeleteStep::Done(deleted) => return Ok(deleted),
-                DeleteStep::Commit(transaction) => transaction,
+            let outcome = {
+                let attempt = pin!(async {
+                    match self.plan_delete(request, key, &entry).await? {
+                        DeleteStep::Done(deleted) => Ok(Ok(deleted)),
+                        DeleteStep::Commit(transaction) => self.commit_delete(transaction, &entry).await,
+                    }
+                });
+                self.object_budget.run(entry.value.bytes.len(), attempt).await?
             };
-            match self.commit_delete(transaction, &entry).await? {
+            match outcome {
                 Ok(deleted) => return Ok(deleted),
                 Err(Some(newer)) => entry = newer,
                 Err(None) => {
@@ -152,6 +157,28 @@ impl<S: Store> ResourceStore<S> {
     /// # Errors
     /// The first error. The objects before it have been deleted.
     pub async fn delete_many(
+        &self,
+        request: DeleteRequest<'_>,
+        objects: &[Arc<CachedObject>],
+    ) -> Result<(), ApiError> {
+        // Large objects go one by one: a plan that is paused during the commit of others must not hold the budget.
+        let is_small = |object: &CachedObject| object.value().bytes.len() < HEAVY_BYTES;
+        let runs: Vec<_> = objects
+            .chunk_by(|one, next| is_small(one) && is_small(next))
+            .collect();
+        for run in runs {
+            match run {
+                [one] if !is_small(one) => match self.delete_entry(request, one.key(), one.entry()).await {
+                    Err(error) if !error.is(Reason::NotFound) => return Err(error),
+                    _ => {}
+                },
+                small => self.delete_in_batches(request, small).await?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_in_batches(
         &self,
         request: DeleteRequest<'_>,
         objects: &[Arc<CachedObject>],
@@ -240,6 +267,7 @@ impl<S: Store> ResourceStore<S> {
         let mut context = WriteContext {
             now: self.clock.now(),
             namespace_terminating: false,
+            origin: Origin::of(request.endpoint.face()),
         };
         let attributes = WriteAttributes {
             operation: Operation::Delete,
@@ -262,10 +290,7 @@ impl<S: Store> ResourceStore<S> {
         self.admission.check(&attributes).await?;
         self.admission.validate(&attributes).await?;
         let strategy = &self.resource.strategy;
-        let is_held = endpoint
-            .face()
-            .alias
-            .is_some_and(|alias| (alias.is_held)(&object));
+        let is_held = is_held(endpoint, &object);
         if is_held || strategy.refuse_delete(&object, &context).is_some() {
             // Looked up only if the result matters: the lookup of a missing namespace is a request to the host.
             context.namespace_terminating = self.admission.is_namespace_terminating(key.namespace()).await;
@@ -355,6 +380,18 @@ impl<S: Store> ResourceStore<S> {
         }
         has_changed
     }
+}
+
+/// Whether finalizers that only the endpoint's version shows delay this delete.
+fn is_held(endpoint: &Endpoint, object: &Value) -> bool {
+    endpoint.face().alias.is_some_and(|alias| {
+        // A hold that is added now would resume what an earlier delete has stopped.
+        let is_stopped = metadata::is_terminating(object)
+            && !metadata::strings(object, "finalizers")
+                .iter()
+                .any(|name| name == alias.hold);
+        !is_stopped && (alias.is_held)(object)
+    })
 }
 
 fn check_preconditions(request: DeleteRequest<'_>, object: &Value, entry: &Entry) -> Result<(), ApiError> {

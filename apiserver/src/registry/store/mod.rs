@@ -1,8 +1,8 @@
 //! Creates, updates and deletes objects of every kind.
 //!
 //! ```text
-//! create   into_hub ─ mutate ─ metadata ─ strategy ─ managed fields ─ validate ─ admission ─ encode ─ transact(absent)
-//! update   decode ─ change ─ into_hub ─ mutate ─ restore ─ strategy ─ managed fields ─ validate ─ admission ─ encode ─ transact(revision)
+//! create   into_hub ─ mutate ─ metadata ─ strategy ─ validate ─ managed fields ─ admission ─ encode ─ transact(absent)
+//! update   decode ─ change ─ into_hub ─ mutate ─ restore ─ strategy ─ validate ─ managed fields ─ admission ─ encode ─ transact(revision)
 //!            ▲                                                                                                       │
 //!            └───────────────────────────────── conflict with a concurrent write ◄───────────────────────────────────┘
 //! delete   decode ─ preconditions ─ mutate ─ admission ─ finalizers ─ transact(revision)
@@ -13,6 +13,7 @@
 //! Nothing is written after a commit, and no response is sent before it.
 
 mod apply;
+mod budget;
 mod create;
 mod delete;
 mod growth;
@@ -28,8 +29,10 @@ use drydock_machinery::object_meta;
 use drydock_storage::{Entry, Key, Outcome, Revision, Store, StoreError, Transaction};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::sync::SemaphorePermit;
 
 pub use self::apply::Applied;
+use self::budget::Budget;
 pub use self::delete::{DeleteRequest, Deleted};
 pub use self::update::Change;
 use super::admission::{Admission, Operation, Options, WriteAttributes};
@@ -39,7 +42,7 @@ use super::metadata::{self, metadata_mut, time_text};
 use super::part::Part;
 use super::resource::{Resource, metadata_text};
 use crate::cache::{CachedObject, Freshness, Query, ReadError, Scope, Selection, WatchCache};
-use crate::error::ApiError;
+use crate::error::{ApiError, BODY_LIMIT};
 use crate::request::options::WriteOptions;
 use crate::telemetry::spans;
 
@@ -63,6 +66,16 @@ impl<'a> WriteRequest<'a> {
     fn field_manager(&self) -> String {
         let named = self.options.field_manager.clone();
         named.unwrap_or_else(|| default_manager(self.caller.user_agent))
+    }
+
+    /// Runs the strategy's hook of this name.
+    fn prepare_in_face(&self, sent: &mut Value, current: &Value) {
+        let strategy = &self.endpoint.resource().strategy;
+        if self.part == Part::Main
+            && let Some(warning) = strategy.prepare_in_face(self.endpoint.face(), sent, current)
+        {
+            self.caller.warnings.add(warning);
+        }
     }
 
     /// The writer in managed fields entries.
@@ -112,6 +125,8 @@ pub struct ResourceStore<S: Store> {
     store: S,
     admission: Arc<dyn Admission>,
     clock: Arc<dyn Clock>,
+    body_budget: Budget,
+    object_budget: Budget,
 }
 
 impl<S: Store> ResourceStore<S> {
@@ -130,7 +145,14 @@ impl<S: Store> ResourceStore<S> {
             store,
             admission,
             clock,
+            body_budget: Budget::for_two(BODY_LIMIT),
+            object_budget: Budget::for_two(drydock_storage::Value::MAX_BYTES),
         }
+    }
+
+    /// Waits until there is memory to decode the body of a write, which must keep the result until it ends.
+    pub async fn reserve_body(&self, body: &[u8]) -> Option<SemaphorePermit<'_>> {
+        self.body_budget.reserve(body.len()).await
     }
 
     /// The server's clock.
@@ -215,6 +237,28 @@ impl<S: Store> ResourceStore<S> {
             options: Options::Write(request.options),
             of_collection: false,
             dry_run: request.options.dry_run,
+        }
+    }
+
+    /// Validates an object, and only then records its managed fields, which take more memory than the object itself.
+    fn validate_and_record(
+        &self,
+        request: WriteRequest<'_>,
+        old: Option<&Value>,
+        new: &mut Value,
+        validate: impl FnOnce(&Value) -> ErrorList,
+    ) -> Result<(), ApiError> {
+        if request.ownership == Ownership::Applied {
+            return reject_invalid(request.endpoint, new, validate(new));
+        }
+        // What the client sent is only an input of the recording, which ignores a malformed list.
+        let sent = metadata_mut(new).remove("managedFields");
+        reject_invalid(request.endpoint, new, validate(new))?;
+        set_managed_fields(new, sent);
+        self.record_managed_fields(request, old, new)?;
+        match request.part {
+            Part::Main => reject_invalid(request.endpoint, new, object_meta::validate_managed_fields(new)),
+            Part::Status => Ok(()),
         }
     }
 

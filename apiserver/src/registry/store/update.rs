@@ -1,13 +1,16 @@
 //! Updates of an object or its status, by PUT and by PATCH.
 
+use std::pin::pin;
+
 use drydock_machinery::apply::managed_fields::keep_times_of_unchanged;
+use drydock_machinery::field_error::ErrorList;
 use drydock_machinery::object_meta;
 use drydock_storage::{Entry, Key, Outcome, Store, Transaction};
 use serde_json::Value;
 
 use super::mutate::take_managed_fields;
 use super::{
-    Ownership, ResourceStore, WriteRequest, Written, conflict, drop_duplicate_owners, growth, reject_invalid,
+    Ownership, ResourceStore, WriteRequest, Written, conflict, drop_duplicate_owners, growth,
     set_managed_fields,
 };
 use crate::cache::Freshness;
@@ -18,9 +21,8 @@ use crate::registry::deletion;
 use crate::registry::metadata::{self, metadata_mut};
 use crate::registry::part::Part;
 use crate::registry::resource::metadata_text;
-use crate::registry::strategy::WriteContext;
+use crate::registry::strategy::{Origin, WriteContext};
 use crate::request::options::parse_revision;
-use crate::threads::{HEAVY_BYTES, Heavy};
 
 /// Computes the new object of an update from the current one.
 pub trait Change: Send {
@@ -30,6 +32,14 @@ pub trait Change: Send {
     /// # Errors
     /// The error for the client.
     fn apply(&mut self, current: &Value) -> Result<Value, ApiError>;
+
+    /// Like [`Self::apply`], in a version that does not show all of `hub`, the stored object.
+    ///
+    /// # Errors
+    /// The error for the client.
+    fn apply_converted(&mut self, current: &Value, _hub: &Value) -> Result<Value, ApiError> {
+        self.apply(current)
+    }
 
     /// Whether a different uid is a failed precondition (409, as for PUT) or an invalid field (422).
     fn uid_is_precondition(&self) -> bool;
@@ -61,12 +71,9 @@ impl<S: Store> ResourceStore<S> {
         let mut backoff = Backoff::default();
         loop {
             // A small patch of a large object costs as much as the object.
-            let attempt = if entry.value.bytes.len() >= HEAVY_BYTES {
-                Heavy::new(self.try_update(request, &key, entry, change)).await
-            } else {
-                self.try_update(request, &key, entry, change).await
-            };
-            match attempt? {
+            let bytes = entry.value.bytes.len();
+            let attempt = pin!(self.try_update(request, &key, entry, change));
+            match self.object_budget.run(bytes, attempt).await? {
                 Attempt::Done(written) => return Ok(written),
                 Attempt::Conflict(Some(newer)) => entry = newer,
                 Attempt::Conflict(None) => {
@@ -90,6 +97,7 @@ impl<S: Store> ResourceStore<S> {
         let context = WriteContext {
             now: self.clock.now(),
             namespace_terminating: false,
+            origin: Origin::of(request.endpoint.face()),
         };
         if self
             .mutate_update(request, key, &entry, &mut new, &old, &context)
@@ -98,9 +106,7 @@ impl<S: Store> ResourceStore<S> {
             request.ownership = Ownership::Applied;
         }
         self.check_revision(request, &new, &entry, &request.endpoint.name_of(&old))?;
-        self.set_server_fields(request, &mut new, &old, &context)?;
-        self.validate_update(request, &new, &old, &context)?;
-
+        self.complete_update(request, &mut new, &old, &context)?;
         let value = self.resource.encode(&new)?;
         let is_noop = value.bytes == entry.value.bytes && value.form == entry.value.form;
         let attributes = WriteAttributes {
@@ -206,7 +212,8 @@ impl<S: Store> ResourceStore<S> {
         } else {
             let mut current = endpoint.from_hub(old.clone())?;
             set_revision(&mut current);
-            let changed = change.apply(&current)?;
+            let mut changed = change.apply_converted(&current, old)?;
+            request.prepare_in_face(&mut changed, &current);
             self.reject_invalid_in_face(request, &changed, Some(&current))?;
             endpoint.into_hub(changed, Some(old), self.clock.now())?
         };
@@ -240,9 +247,9 @@ impl<S: Store> ResourceStore<S> {
         Ok(new)
     }
 
-    /// Restores what the update may not change, runs the strategy's `prepare_for_update`, increments the generation and
-    /// records managed fields.
-    fn set_server_fields(
+    /// Restores what the update may not change, runs the strategy's `prepare_for_update`, increments the generation,
+    /// validates, and records managed fields.
+    fn complete_update(
         &self,
         request: WriteRequest<'_>,
         new: &mut Value,
@@ -257,9 +264,14 @@ impl<S: Store> ResourceStore<S> {
                 self.prepare_update(request, new, old, context);
                 set_managed_fields(new, entries);
             }
-            Ownership::Recorded => {
-                self.prepare_update(request, new, old, context);
-                self.record_managed_fields(request, Some(old), new)?;
+            Ownership::Recorded => self.prepare_update(request, new, old, context),
+        }
+        self.validate_and_record(request, Some(old), new, |new| {
+            self.update_errors(request.part, new, old, context)
+        })?;
+        if request.part == Part::Main {
+            for warning in self.resource.strategy.warnings_on_update(new, old) {
+                request.caller.warnings.add(warning);
             }
         }
         keep_times_of_unchanged(old, new);
@@ -275,7 +287,10 @@ impl<S: Store> ResourceStore<S> {
         context: &WriteContext,
     ) {
         match request.part {
-            Part::Status => metadata::keep_all_but_status(new, old),
+            Part::Status => {
+                metadata::keep_all_but_status(new, old);
+                self.resource.strategy.prepare_for_status_update(new, old);
+            }
             Part::Main => {
                 metadata::restore_immutable(new, old);
                 drop_duplicate_owners(request, new);
@@ -288,27 +303,17 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    fn validate_update(
-        &self,
-        request: WriteRequest<'_>,
-        new: &Value,
-        old: &Value,
-        context: &WriteContext,
-    ) -> Result<(), ApiError> {
+    fn update_errors(&self, part: Part, new: &Value, old: &Value, context: &WriteContext) -> ErrorList {
         let strategy = &self.resource.strategy;
-        if request.part == Part::Status {
-            let errors = strategy.validate_status_update(new, old, context);
-            return reject_invalid(request.endpoint, new, errors);
+        if part == Part::Status {
+            return strategy.validate_status_update(new, old, context);
         }
-        let mut errors = strategy.validate_update(new, old, context);
+        let errors = strategy.validate_update(new, old, context);
         if errors.is_empty() {
-            errors = object_meta::validate_update(new, old);
+            object_meta::validate_update(new, old)
+        } else {
+            errors
         }
-        reject_invalid(request.endpoint, new, errors)?;
-        for warning in strategy.warnings_on_update(new, old) {
-            request.caller.warnings.add(warning);
-        }
-        Ok(())
     }
 
     /// Checks the rules that only the version of the request has. Both objects are in that version.

@@ -1,10 +1,11 @@
 //! Which interceptors may be declared, active and processed. They are declared once and become active one at a time, in
-//! order. One that stops being active is processed and never becomes active again.
+//! order. One that stops being active is processed and never becomes active again. After a requester's deadline,
+//! interceptors may be skipped.
 
 use std::collections::BTreeSet;
 
+use drydock_client::evictionrequest::{EvictionRequestStatus, InterceptorStatus, MAX_INTERCEPTORS};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
-use drydock_proto::kinds::evictionrequest::{EvictionRequestStatus, InterceptorStatus, MAX_INTERCEPTORS};
 use serde_json::json;
 
 use super::status_rules::{IMMUTABLE, StatusRules, is_final};
@@ -62,14 +63,19 @@ fn active_errors(
         errors.extend(deactivation_error(deactivated, new, rules, &path));
     }
     if let Some(activated) = activated {
-        let position = old.processed_interceptors.len() + usize::from(deactivated.is_some());
-        errors.extend(activation_errors(activated, position, new, &path));
+        let previous = deactivated.or(old.processed_interceptors.last());
+        let index = new
+            .target_interceptors
+            .iter()
+            .position(|target| Some(&target.name) == previous);
+        let position = index.map_or(0, |index| index + 1);
+        errors.extend(activation_errors(activated, position, new, rules, &path));
     }
     errors
 }
 
 /// An interceptor may stop being active when it has completed, when it missed the heartbeat deadline, or when the request
-/// is final.
+/// is final or past a requester's deadline.
 fn deactivation_error(
     name: &str,
     status: &EvictionRequestStatus,
@@ -78,6 +84,7 @@ fn deactivation_error(
 ) -> Option<FieldError> {
     let report = status.interceptors.iter().find(|report| report.name == name);
     let is_allowed = is_final(status)
+        || rules.may_skip
         || report.is_some_and(|report| report.completion_time.is_some() || is_overdue(report, rules));
     (!is_allowed).then(|| {
         let detail = format!(
@@ -104,6 +111,7 @@ fn activation_errors(
     activated: &str,
     position: usize,
     status: &EvictionRequestStatus,
+    rules: &StatusRules<'_>,
     path: &FieldPath,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
@@ -114,8 +122,10 @@ fn activation_errors(
             "no interceptor may become active: the request is final",
         ));
     }
-    match status.target_interceptors.get(position) {
+    let mut remaining = status.target_interceptors.iter().skip(position);
+    match remaining.next() {
         Some(next) if next.name == activated => {}
+        Some(_) if rules.may_skip && remaining.any(|later| later.name == activated) => {}
         Some(next) => {
             let detail = format!(
                 "must be the next of status.targetInterceptors: {}",

@@ -1,8 +1,8 @@
 //! What may be written about calls of the eviction API: the number of failures only grows, and the time of the last call
 //! only advances, to the server's time.
 
+use drydock_client::evictionrequest::{EvictionRequestStatus, PodEvictionStatus};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
-use drydock_proto::kinds::evictionrequest::{EvictionRequestStatus, PodEvictionStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::status_rules::{CLOCK_SKEW, StatusRules};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
-use drydock_proto::kinds::evictionrequest::{
+use drydock_client::evictionrequest::{
     EvictionRequestStatus, InterceptorStatus, MAX_INTERCEPTORS, MAX_MESSAGE_BYTES,
 };
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -110,7 +110,7 @@ fn report_errors(
         rules.now,
         &path.child("startTime"),
     ));
-    errors.extend(heartbeat_error(new, old, rules.now, &path.child("heartbeatTime")));
+    errors.extend(heartbeat_error(new, old, rules, &path.child("heartbeatTime")));
     errors.extend(start_without_heartbeat_error(new, old, path));
     errors.extend(expected_finish_error(
         new,
@@ -178,7 +178,7 @@ fn stamp_error(
 fn heartbeat_error(
     new: &InterceptorStatus,
     old: &InterceptorStatus,
-    now: Timestamp,
+    rules: &StatusRules<'_>,
     path: &FieldPath,
 ) -> Option<FieldError> {
     let (time, before) = (&new.heartbeat_time, &old.heartbeat_time);
@@ -189,11 +189,12 @@ fn heartbeat_error(
         return Some(FieldError::required(path, "may not be removed"));
     };
     let step = before.as_ref().map(|before| time.0.duration_since(before.0));
-    let detail = if time.0.duration_since(now) > CLOCK_SKEW {
+    let completes = new.completion_time.is_some() && old.completion_time.is_none();
+    let detail = if time.0.duration_since(rules.now) > CLOCK_SKEW {
         "must not be more than 10 seconds in the future"
     } else if step.is_some_and(|step| step.is_negative()) {
         "must not go back"
-    } else if step.is_some_and(|step| step < HEARTBEAT_INTERVAL) {
+    } else if rules.limits_heartbeats && !completes && step.is_some_and(|step| step < HEARTBEAT_INTERVAL) {
         "must be at least 60 seconds after the previous heartbeat"
     } else {
         return None;

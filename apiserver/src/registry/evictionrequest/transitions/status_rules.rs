@@ -1,11 +1,12 @@
 //! What the checks of a status update share.
 
+use drydock_client::evictionrequest::{CANCELED, EVICTED, EvictionRequestSpec, EvictionRequestStatus};
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::evictionrequest::{CANCELED, EVICTED, EvictionRequestSpec, EvictionRequestStatus};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::registry::conditions::is_true;
 use crate::registry::evictionrequest::validation::heartbeat_deadline_seconds;
+use crate::registry::strategy::{Origin, WriteContext};
 
 pub(super) const IMMUTABLE: &str = "field is immutable";
 /// The largest accepted difference between a writer's clock and ours.
@@ -19,6 +20,10 @@ pub(in crate::registry::evictionrequest) struct StatusRules<'a> {
     /// How long the active interceptor may go without a heartbeat.
     pub(super) deadline: SignedDuration,
     pub(super) now: Timestamp,
+    /// Whether a requester's deadline has passed, so that interceptors may be skipped.
+    pub(super) may_skip: bool,
+    /// Whether heartbeats have a minimum interval. The older versions have none.
+    pub(super) limits_heartbeats: bool,
 }
 
 impl<'a> StatusRules<'a> {
@@ -26,10 +31,18 @@ impl<'a> StatusRules<'a> {
     pub(in crate::registry::evictionrequest) fn new(
         spec: &EvictionRequestSpec,
         names: &'a AllowedNames,
-        now: Timestamp,
+        context: &WriteContext,
     ) -> Self {
         let deadline = SignedDuration::from_secs(heartbeat_deadline_seconds(spec).into());
-        Self { names, deadline, now }
+        Self {
+            names,
+            deadline,
+            now: context.now,
+            may_skip: spec
+                .deadline()
+                .is_some_and(|due| due.duration_since(context.now) <= CLOCK_SKEW),
+            limits_heartbeats: context.origin == Origin::Hub,
+        }
     }
 }
 

@@ -1,0 +1,205 @@
+//! The policy and the destinations of a server, and how an event reaches them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_machinery::clock::Clock;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+
+use super::batch::Batches;
+use super::error::AuditError;
+use super::event::{Event, TRUNCATED};
+use super::file::LogOutput;
+use super::output::{Encoded, lost};
+use super::policy::{Policy, Route};
+use super::settings::{AuditSettings, BatchSettings, LogFormat, LogSettings, WebhookSettings};
+use super::sink::{NotStored, Sink};
+use super::webhook::WebhookOutput;
+use crate::metrics::AuditMetrics;
+
+/// The names of the destinations in metrics, as in the reference.
+pub(super) const LOG: &str = "log";
+const WEBHOOK: &str = "webhook";
+const TRUNCATE: &str = "truncate";
+/// How long a stop waits for events to be delivered.
+const CLOSE_GRACE: Duration = Duration::from_secs(10);
+
+/// An event for each destination, in their order; none where it is too large.
+pub(super) struct Encodings(pub(super) Vec<Option<Arc<Encoded>>>);
+
+/// The audit log of a server.
+pub struct Auditor {
+    pub(super) policy: Policy,
+    pub(super) sinks: Vec<Sink>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) metrics: AuditMetrics,
+    /// Events that are encoded after their response.
+    pub(super) late: TaskTracker,
+}
+
+impl std::fmt::Debug for Auditor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Auditor")
+            .field("policy", &self.policy)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Auditor {
+    /// Reads the policy and opens the destinations.
+    ///
+    /// # Errors
+    /// [`AuditError`].
+    pub async fn start(
+        settings: &AuditSettings,
+        clock: Arc<dyn Clock>,
+        metrics: AuditMetrics,
+    ) -> Result<Arc<Self>, AuditError> {
+        let policy = Policy::read(&settings.policy)?;
+        let mut sinks = Vec::new();
+        if let Some(log) = &settings.log {
+            sinks.push(log_sink(log, &clock, &metrics)?);
+        }
+        if let Some(webhook) = &settings.webhook {
+            sinks.push(webhook_sink(webhook, &metrics).await?);
+        }
+        Ok(Arc::new(Self {
+            policy,
+            sinks,
+            clock,
+            metrics,
+            late: TaskTracker::new(),
+        }))
+    }
+
+    /// The entries of the policy that have no effect on a server with these routes.
+    #[must_use]
+    pub fn warnings(&self, routes: &[Route]) -> Vec<String> {
+        self.policy.warnings(routes)
+    }
+
+    /// Counts a request that is rejected since its event could not be stored.
+    pub fn rejected(&self) {
+        self.metrics.rejected();
+    }
+
+    /// Encodes an event for every destination.
+    pub(super) fn encode(&self, event: &mut Event<'_>) -> Option<Encodings> {
+        self.metrics.made();
+        let legacy = if self.sinks.iter().any(|sink| sink.needs_legacy) {
+            event.to_line()
+        } else {
+            String::new()
+        };
+        // An event holds text and JSON that was parsed, so encoding cannot fail.
+        let whole = Arc::new(Encoded {
+            json: event.to_json().ok()?,
+            legacy,
+        });
+        let mut reduced: Option<Arc<Encoded>> = None;
+        let mut encodings = Vec::with_capacity(self.sinks.len());
+        for sink in &self.sinks {
+            let limit = sink.max_event_bytes.unwrap_or(usize::MAX);
+            if whole.json.len() <= limit {
+                encodings.push(Some(Arc::clone(&whole)));
+                continue;
+            }
+            let smaller = if let Some(reduced) = &reduced {
+                Arc::clone(reduced)
+            } else {
+                event.request_object = None;
+                event.response_object = None;
+                event.annotations.insert(TRUNCATED.to_owned(), "true".to_owned());
+                let legacy = whole.legacy.clone();
+                let json = event.to_json().ok()?;
+                Arc::clone(reduced.insert(Arc::new(Encoded { json, legacy })))
+            };
+            encodings.push(if smaller.json.len() <= limit {
+                Some(smaller)
+            } else {
+                lost(
+                    &self.metrics,
+                    TRUNCATE,
+                    1,
+                    "the event is too large even without bodies",
+                );
+                None
+            });
+        }
+        Some(Encodings(encodings))
+    }
+
+    /// Counts an event as lost for every destination.
+    pub(super) fn lose(&self, why: &str) {
+        for sink in &self.sinks {
+            sink.lost(why);
+        }
+    }
+
+    pub(super) async fn store(&self, Encodings(events): &Encodings) -> Result<(), NotStored> {
+        let stores = self
+            .sinks
+            .iter()
+            .zip(events)
+            .map(async |(sink, event)| match event {
+                Some(event) => sink.store(Arc::clone(event)).await,
+                None => Ok(()),
+            });
+        join_all(stores).await.into_iter().collect()
+    }
+
+    pub(super) fn offer(&self, Encodings(events): &Encodings) {
+        for (sink, event) in self.sinks.iter().zip(events) {
+            if let Some(event) = event {
+                sink.offer(Arc::clone(event));
+            }
+        }
+    }
+
+    /// Delivers what was written so far, for up to 10 s. Call it when no request is left.
+    pub async fn close(&self) {
+        self.late.close();
+        let all = async {
+            self.late.wait().await;
+            join_all(self.sinks.iter().map(Sink::close)).await;
+        };
+        if timeout(CLOSE_GRACE, all).await.is_err() {
+            tracing::error!("audit events were not delivered before the stop");
+        }
+    }
+}
+
+fn log_sink(
+    settings: &LogSettings,
+    clock: &Arc<dyn Clock>,
+    metrics: &AuditMetrics,
+) -> Result<Sink, AuditError> {
+    let output = Arc::new(LogOutput::start(settings, Arc::clone(clock))?);
+    let batches = BatchSettings {
+        buffer_size: settings.buffer_size,
+        // The thread that writes takes them one by one.
+        max_size: 1,
+        max_wait: Duration::ZERO,
+        throttle: None,
+        // Lines stay in order.
+        parallel: 1,
+    };
+    let own = metrics.clone();
+    let queue = |output| Batches::start(LOG, output, batches, None, own);
+    let mut sink = Sink::new(LOG, output, settings.mode, queue, metrics.clone());
+    sink.max_event_bytes = settings.truncate.map(|truncate| truncate.max_event_bytes);
+    sink.needs_legacy = settings.format == LogFormat::Legacy;
+    Ok(sink)
+}
+
+async fn webhook_sink(settings: &WebhookSettings, metrics: &AuditMetrics) -> Result<Sink, AuditError> {
+    let output = Arc::new(WebhookOutput::start(settings).await?);
+    let max_bytes = settings.truncate.map(|truncate| truncate.max_batch_bytes);
+    let (batches, own) = (settings.batch, metrics.clone());
+    let queue = |output| Batches::start(WEBHOOK, output, batches, max_bytes, own);
+    let mut sink = Sink::new(WEBHOOK, output, settings.mode, queue, metrics.clone());
+    sink.max_event_bytes = settings.truncate.map(|truncate| truncate.max_event_bytes);
+    Ok(sink)
+}

@@ -1,0 +1,43 @@
+//! Errors at the start.
+
+use std::path::PathBuf;
+
+/// Why the audit log cannot be started.
+#[derive(Debug, thiserror::Error)]
+pub enum AuditError {
+    /// The policy cannot be read.
+    #[error("cannot read the audit policy {path}")]
+    ReadPolicy {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The policy is not valid.
+    #[error("the audit policy {path} is invalid: {text}")]
+    Policy {
+        /// The file.
+        path: PathBuf,
+        /// Everything that is wrong, on one line.
+        text: String,
+    },
+    /// The log cannot be written.
+    #[error("cannot write the audit log {path}")]
+    LogFile {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The kubeconfig of the webhook cannot be used.
+    #[error("cannot use the kubeconfig of the audit webhook {path}")]
+    Webhook {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+}

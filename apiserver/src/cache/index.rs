@@ -1,0 +1,156 @@
+//! The index of labels and declared fields, which finds the candidates for a selector with an equality.
+//!
+//! Clients choose the number of labels, so the entries of an object are limited by its stored size, which the storage
+//! limit counts. An object with more labels has one entry, [`Term::ANY`], and is a candidate for every selector.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::iter::{Peekable, Take};
+
+use drydock_storage::Key;
+
+use super::object::{CachedObject, Term};
+use super::tree::{Builder, Cursor, Item, Tree};
+
+/// The stored bytes that an object needs for each indexed label. An entry takes about a quarter of that.
+const BYTES_PER_LABEL: usize = 128;
+/// Objects with up to this many labels are always indexed.
+const MIN_LABELS: usize = 2;
+/// Objects with more labels are never indexed, which bounds the work for one write.
+const MAX_LABELS: usize = 64;
+
+/// The object under `key` has `term`. It names the object instead of holding it, so that writes which change neither
+/// labels nor fields leave the index alone.
+#[derive(Clone, Debug)]
+struct Posting {
+    term: Term,
+    key: Key,
+}
+
+impl Item for Posting {
+    type Separator = Self;
+    type Probe<'a> = (Term, &'a str);
+
+    fn probe(&self) -> (Term, &str) {
+        (self.term, self.key.as_str())
+    }
+
+    fn separator(&self) -> Self {
+        self.clone()
+    }
+
+    fn bytes(&self) -> u64 {
+        0
+    }
+
+    fn compare(&self, probe: (Term, &str)) -> Ordering {
+        self.probe().cmp(&probe)
+    }
+
+    fn compare_separator(separator: &Self, probe: (Term, &str)) -> Ordering {
+        separator.compare(probe)
+    }
+}
+
+fn is_indexed(object: &CachedObject) -> bool {
+    object.label_count() <= (object.value().bytes.len() / BYTES_PER_LABEL).clamp(MIN_LABELS, MAX_LABELS)
+}
+
+fn terms(object: &CachedObject) -> BTreeSet<Term> {
+    if is_indexed(object) {
+        object.terms().collect()
+    } else {
+        [Term::ANY].into()
+    }
+}
+
+/// The index of one state. Cloning is cheap.
+#[derive(Clone, Debug)]
+pub(super) struct Index(Tree<Posting>);
+
+impl Index {
+    pub(super) fn build(objects: impl Iterator<Item = impl AsRef<CachedObject>>) -> Self {
+        let mut postings = Vec::new();
+        for object in objects {
+            let object = object.as_ref();
+            postings.extend(terms(object).into_iter().map(|term| Posting {
+                term,
+                key: object.key().clone(),
+            }));
+        }
+        postings.sort_unstable_by(|one, other| one.compare(other.probe()));
+        let mut builder = Builder::default();
+        for posting in postings {
+            builder.push(posting);
+        }
+        Self(builder.finish())
+    }
+
+    #[cfg(test)]
+    pub(super) fn entries(&self) -> u64 {
+        self.0.count()
+    }
+
+    /// Replaces the entries of `old` by those of `new`.
+    pub(super) fn update(&mut self, key: &Key, old: Option<&CachedObject>, new: Option<&CachedObject>) {
+        if let (Some(old), Some(new)) = (old, new)
+            && old.has_terms_of(new)
+            && is_indexed(old) == is_indexed(new)
+        {
+            return;
+        }
+        let [old, new] = [old, new].map(|object| object.map(terms).unwrap_or_default());
+        for &term in old.difference(&new) {
+            self.0.remove((term, key.as_str()));
+        }
+        for &term in new.difference(&old) {
+            self.0.insert(Posting {
+                term,
+                key: key.clone(),
+            });
+        }
+    }
+
+    /// The keys from `start` and before `end` whose objects may have all `terms`, if they are fewer than `limit`.
+    pub(super) fn candidates(
+        &self,
+        terms: &[Term],
+        start: &str,
+        end: &str,
+        limit: u64,
+    ) -> Option<Candidates> {
+        let count = |term| {
+            self.0
+                .rank((term, end))
+                .saturating_sub(self.0.rank((term, start)))
+        };
+        let (indexed, rarest) = terms.iter().map(|&term| (count(term), term)).min()?;
+        let unindexed = count(Term::ANY);
+        let postings = |term, count| {
+            let count = usize::try_from(count).unwrap_or(usize::MAX);
+            self.0.cursor_from((term, start)).take(count).peekable()
+        };
+        (indexed + unindexed < limit).then(|| Candidates {
+            indexed: postings(rarest, indexed),
+            unindexed: postings(Term::ANY, unindexed),
+        })
+    }
+}
+
+/// Keys in order, each once.
+pub(super) struct Candidates {
+    indexed: Peekable<Take<Cursor<Posting>>>,
+    unindexed: Peekable<Take<Cursor<Posting>>>,
+}
+
+impl Iterator for Candidates {
+    type Item = Key;
+
+    fn next(&mut self) -> Option<Key> {
+        let indexed = self.indexed.peek();
+        let earlier = self
+            .unindexed
+            .next_if(|posting| indexed.is_none_or(|indexed| posting.key < indexed.key));
+        earlier.or_else(|| self.indexed.next()).map(|posting| posting.key)
+    }
+}

@@ -1,0 +1,105 @@
+//! Validation of the options of a drain.
+
+use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, NodeSelector, PodPolicy, Stage};
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
+use drydock_machinery::selector::label::validate_label_selector;
+
+use crate::registry::numbers::negative_error;
+
+/// All errors of the options.
+pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
+    let path = FieldPath::new("spec");
+    let mut errors = ErrorList::new();
+    if let Some(selector) = &spec.pod_selector {
+        errors.extend(validate_label_selector(selector, &path.child("podSelector")));
+    }
+    if let Some(DaemonSetPods::Other(other)) = &spec.daemon_set_pods {
+        errors.push(FieldError::not_supported(
+            &path.child("daemonSetPods"),
+            other.as_str(),
+            DaemonSetPods::KNOWN,
+        ));
+    }
+    for (name, policy) in [
+        ("unmanagedPods", &spec.unmanaged_pods),
+        ("emptyDirPods", &spec.empty_dir_pods),
+    ] {
+        if let Some(PodPolicy::Other(other)) = policy {
+            errors.push(FieldError::not_supported(
+                &path.child(name),
+                other.as_str(),
+                PodPolicy::KNOWN,
+            ));
+        }
+    }
+    if spec.complete_on_uncordon == Some(true) && !spec.node_selector.as_ref().is_some_and(names_one_node) {
+        let detail = "requires a spec.nodeSelector that names one node: one term with matchFields of metadata.name with In";
+        errors.push(FieldError::forbidden(&path.child("completeOnUncordon"), detail));
+    }
+    errors.extend(negative_error(
+        &path.child("gracePeriodSeconds"),
+        spec.grace_period_seconds.unwrap_or_default(),
+    ));
+    let (steps, below) = (
+        spec.escalation.clone().unwrap_or_default(),
+        path.child("escalation"),
+    );
+    for (parent, name, seconds) in [
+        (&path, "entryTimeoutSeconds", spec.entry_timeout_seconds),
+        (
+            &path,
+            "volumeDetachTimeoutSeconds",
+            spec.volume_detach_timeout_seconds,
+        ),
+        (&path, "ttlSecondsAfterComplete", spec.ttl_seconds_after_complete),
+        (
+            &below,
+            "skipInterceptorsAfterSeconds",
+            steps.skip_interceptors_after_seconds,
+        ),
+        (
+            &below,
+            "ignoreBudgetsAfterSeconds",
+            steps.ignore_budgets_after_seconds,
+        ),
+        (
+            &below,
+            "ignoreTerminatingAfterSeconds",
+            steps.ignore_terminating_after_seconds,
+        ),
+    ] {
+        errors.extend(seconds.and_then(|seconds| negative_error(&parent.child(name), seconds)));
+    }
+    errors
+}
+
+fn names_one_node(selector: &NodeSelector) -> bool {
+    let [term] = selector.node_selector_terms.as_slice() else {
+        return false;
+    };
+    term.match_fields
+        .iter()
+        .any(|field| field.operator == "In" && field.values.len() == 1)
+}
+
+/// All errors of a change of the options. Which pods a drain covers is fixed once it has started.
+pub(super) fn validate_change(new: &NodeMaintenanceSpec, old: &NodeMaintenanceSpec) -> ErrorList {
+    let mut errors = validate(new);
+    let daemon_set_pods = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();
+    for (name, is_changed) in [
+        ("podSelector", new.pod_selector != old.pod_selector),
+        ("daemonSetPods", daemon_set_pods(new) != daemon_set_pods(old)),
+    ] {
+        if is_changed && !matches!(old.stage, Stage::Idle | Stage::Cordon) {
+            let detail = format!(
+                "may change only while the stage is Idle or Cordon, and it is {}",
+                old.stage
+            );
+            errors.push(FieldError::forbidden(
+                &FieldPath::new("spec").child(name),
+                &detail,
+            ));
+        }
+    }
+    errors
+}
