@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use drydock_machinery::clock::{Clock, ManualClock};
+use drydock_machinery::names::AllowedNames;
 use http::{Request, Response};
 use jiff::Timestamp;
 use kube::Client;
@@ -12,14 +13,17 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tower::BoxError;
 
-use crate::api::Clients;
-use crate::context::Context;
-use crate::events::EventRecorder;
-use crate::informer::Store;
-use crate::metrics::Metrics;
-use crate::pod::Pod;
-use crate::request_labels::RequestLabels;
-use crate::stores::Stores;
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::cache::request_labels::RequestLabels;
+use crate::cache::stores::{Informers, Stores};
+use crate::registry::{Parts, Registry, SecurePort};
+use crate::runtime::access::Access;
+use crate::runtime::api::Clients;
+use crate::runtime::events::EventRecorder;
+use crate::runtime::informer::Store;
+use crate::runtime::lease_fence::LeaseFence;
+use crate::runtime::metrics::Metrics;
 
 /// A request that the API double received.
 #[derive(Debug, Clone, PartialEq)]
@@ -116,6 +120,7 @@ pub(crate) fn empty_stores() -> Stores {
         nodes: Store::synced_with(Vec::new()),
         namespaces: Store::synced_with(Vec::new()),
         budgets: Store::synced_with(Vec::new()),
+        registered: Arc::default(),
     }
 }
 
@@ -140,6 +145,25 @@ pub(crate) fn context(stores: Stores, clients: Clients, clock: &Arc<ManualClock>
         labels: RequestLabels::default(),
         clock,
     })
+}
+
+/// A registry whose watches have not begun.
+pub(crate) fn registry(clients: &Clients) -> Registry {
+    let (informers, stores) = Informers::new();
+    let clock = clock_at(0);
+    Registry {
+        context: context(stores, clients.clone(), &clock),
+        informers,
+        allowed_names: AllowedNames::default(),
+        own_namespace: None,
+        unfenced: clients.clone(),
+        fence: Arc::new(LeaseFence::open()),
+        secure_port: SecurePort::new(
+            clients.clone(),
+            Access::new(clients.host.clone(), Vec::new(), clock),
+        ),
+        parts: Parts::default(),
+    }
 }
 
 /// A running pod `web` with UID `uid-1` on node `one`, changed by a merge patch.

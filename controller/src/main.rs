@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use drydock_controller::config::{Config, ConfigError};
-use drydock_controller::{server, wakeups};
+use drydock_controller::app::config::{Config, ConfigError};
+use drydock_controller::app::server;
 use tokio::runtime::Builder;
 
 #[cfg(feature = "jemalloc")]
@@ -30,14 +30,17 @@ fn main() -> ExitCode {
 
 fn start(config: Config) -> anyhow::Result<()> {
     server::init_logging(&config.log)?;
-    let controllers = wakeups::runtime()?;
+    let controllers = Builder::new_current_thread().enable_all().build()?;
     let secure_port = Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("secure-port")
         .enable_all()
         .build()?;
-    controllers.block_on(server::run(config, secure_port.handle().clone()))?;
-    Ok(())
+    let ended = controllers.block_on(server::run(config, secure_port.handle().clone()));
+    // Dropping a runtime would wait for DNS lookups that hang.
+    controllers.shutdown_background();
+    secure_port.shutdown_background();
+    Ok(ended?)
 }
 
 #[expect(clippy::print_stderr, reason = "logging may not be initialized yet")]

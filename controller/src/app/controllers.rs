@@ -1,0 +1,36 @@
+//! The list of controllers.
+
+use crate::registry::{InvalidFlag, Register, Registry};
+use crate::{controllers, integrations, interceptors};
+
+macro_rules! list {
+    ($($name:ident: $flags:ty,)*) => {
+        /// The flags of every controller.
+        #[derive(Debug, clap::Args)]
+        pub struct Controllers {
+            $(#[command(flatten)] $name: $flags,)*
+        }
+
+        impl Register for Controllers {
+            fn validate(&self) -> Result<(), InvalidFlag> {
+                $(self.$name.validate()?;)*
+                Ok(())
+            }
+
+            fn register(self, registry: &mut Registry) {
+                $(self.$name.register(registry);)*
+            }
+        }
+    };
+}
+
+list! {
+    evictionrequest: controllers::evictionrequest::register::Flags,
+    nodemaintenance: controllers::nodemaintenance::register::Flags,
+    evictioninterceptor: controllers::evictioninterceptor::register::Flags,
+    daemonset: interceptors::daemonset::register::Flags,
+    workloads: interceptors::workloads::register::Flags,
+    bridge: integrations::bridge::register::Flags,
+    // After the bridge, on which a default depends.
+    descheduler: integrations::descheduler::register::Flags,
+}

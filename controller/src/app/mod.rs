@@ -1,0 +1,9 @@
+//! The process: flags, start and shutdown, and the list of controllers.
+
+pub mod config;
+pub mod controllers;
+pub mod endpoints;
+pub mod health;
+pub mod server;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,191 @@
+//! The list of controllers as a whole, against an API double.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
+use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+use k8s_openapi::api::core::v1::ConfigMap;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::config::Config;
+use crate::cache::stores::Cached;
+use crate::controllers::evictionrequest::interceptors::Orders;
+use crate::fixtures::{ReceivedRequest, api_double, failure, registry, typed};
+use crate::integrations::bridge;
+use crate::integrations::descheduler::nominations;
+use crate::registry::{Register, Registry};
+use crate::runtime::api::Clients;
+use crate::runtime::watch_health::READY_GRACE;
+
+fn registered(clients: &Clients, flags: &[&str]) -> Registry {
+    let arguments = ["drydock-controller"].iter().chain(flags).map(Into::into);
+    let config = Config::from_arguments(arguments.collect(), |_| None).unwrap();
+    let mut registry = registry(clients);
+    config.controllers.register(&mut registry);
+    registry
+}
+
+fn empty_list(_: &ReceivedRequest) -> (u16, Value) {
+    (200, json!({"metadata": {"resourceVersion": "5"}, "items": []}))
+}
+
+/// The resources that a process with these flags watches.
+async fn watched(flags: &[&str]) -> BTreeSet<String> {
+    let (clients, received) = api_double(empty_list);
+    let registry = registered(&clients, flags);
+    let (stores, mut tasks) = (registry.context.stores.clone(), JoinSet::new());
+    registry.start(&clients, &CancellationToken::new(), &mut tasks);
+    stores.wait_until_synced().await;
+    let received = received.lock().unwrap();
+    let watches = received.iter().filter(|call| call.query.contains("watch=true"));
+    watches.map(|call| call.last_segment().to_owned()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_controller_that_is_off_watches_nothing() {
+    let (off, on) = (watched(&["--surge=off"]).await, watched(&["--surge=all"]).await);
+    for resource in [
+        "deployments",
+        "replicasets",
+        "statefulsets",
+        "horizontalpodautoscalers",
+    ] {
+        assert!(
+            on.contains(resource) && !off.contains(resource),
+            "{resource}: {on:?} {off:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_controller_that_is_off_serves_nothing() {
+    let (clients, _) = api_double(empty_list);
+    let paths = [bridge::PATH, nominations::PATH];
+    let off = registered(&clients, &[]).secure_port;
+    assert!(paths.iter().all(|path| off.route(path).is_none()));
+    assert_eq!((off.client_authority, off.ready_grace), (None, READY_GRACE));
+    let flags = [
+        "--descheduling",
+        "--eviction-bridge",
+        "--eviction-bridge-client-ca-file=ca.pem",
+    ];
+    let on = registered(&clients, &flags).secure_port;
+    assert!(paths.iter().all(|path| on.route(path).is_some()));
+    assert_eq!(
+        (on.client_authority, on.ready_grace),
+        (Some("ca.pem".into()), bridge::READY_GRACE)
+    );
+}
+
+impl Cached for ConfigMap {}
+
+#[tokio::test(start_paused = true)]
+async fn an_optional_watch_that_fails_is_reported_and_stops_nothing() {
+    for (code, is_waited_for) in [(403, false), (404, false), (503, true)] {
+        let (clients, _) = api_double(move |_| failure(code, "Failed", "no config maps", json!({})));
+        let mut registry = registry(&clients);
+        // The required kinds are listed, and no informer writes to these stores.
+        let stores = crate::fixtures::empty_stores();
+        std::sync::Arc::get_mut(&mut registry.context).unwrap().stores = stores.clone();
+        let [first, second] = [(); 2].map(|()| registry.watch::<ConfigMap>().store());
+        assert_eq!(stores.unsynced(), ["configmaps"], "one watch for both");
+
+        let (began, mut tasks) = (Instant::now(), JoinSet::new());
+        registry.start(&clients, &CancellationToken::new(), &mut tasks);
+        stores.wait_until_synced().await;
+        assert_eq!(began.elapsed() >= READY_GRACE, is_waited_for, "{code}");
+        let gives_up_lease = stores.watch_failed_for(Duration::from_mins(2));
+        assert!(timeout(Duration::from_mins(5), gives_up_lease).await.is_err());
+        assert_eq!(stores.not_ready(Duration::ZERO), None);
+        assert_eq!(stores.failing_watches()[0].0, "configmaps");
+        assert_eq!(first.unavailable(), Some(format!("no config maps ({code})")));
+        assert_eq!(second.unavailable(), first.unavailable());
+    }
+}
+
+fn request(conditions: &Value) -> Value {
+    json!({
+        "metadata": {"name": "uid-1", "namespace": "shop"},
+        "spec": {"requesters": [{"name": "r.example.com"}, {"name": "descheduler.k8s.io"}]},
+        "status": {
+            "targetInterceptors": [{"name": "a.example.com"}, {"name": "b.example.com"}],
+            "activeInterceptors": ["b.example.com"],
+            "processedInterceptors": ["a.example.com"],
+            "conditions": conditions,
+        },
+    })
+}
+
+#[tokio::test]
+async fn objects_are_counted_at_a_scrape_and_finished_requests_are_not() {
+    let finished = json!([{
+        "type": "Evicted", "status": "True", "reason": "PodDeleted", "message": "",
+        "lastTransitionTime": "1970-01-01T00:00:00Z",
+    }]);
+    let mut second = request(&finished);
+    second["metadata"]["name"] = json!("uid-2");
+    let record = json!({"message": "Drained", "vanished": ["gone"]}).to_string();
+    let context = registered(&api_double(empty_list).0, &[]).context;
+    let stores = &context.stores;
+    stores.requests.put(typed(request(&json!([]))));
+    stores.requests.put(typed(second));
+    stores.maintenances.put(typed(
+        json!({"metadata": {"name": "m"}, "spec": {"stage": "Drain"}}),
+    ));
+    stores.nodes.put(typed(
+        json!({"metadata": {"name": "one", "annotations": {STATUS_ANNOTATION: record}}}),
+    ));
+    stores.nodes.put(typed(json!({"metadata": {"name": "two"}})));
+    let text = context.metrics.render();
+    let samples: BTreeSet<_> = text
+        .lines()
+        .filter(|line| line.contains('{') && !line.starts_with("workqueue"))
+        .collect();
+    assert_eq!(
+        samples,
+        BTreeSet::from([
+            "evictionrequest_controller_active_interceptor{interceptor=\"b.example.com\"} 1",
+            "evictionrequest_controller_processed_interceptor{interceptor=\"a.example.com\"} 1",
+            "evictionrequest_controller_active_requester{requester=\"descheduler.k8s.io\"} 1",
+            "evictionrequest_controller_active_requester{requester=\"r.example.com\"} 1",
+            "evictionrequest_controller_pod_interceptors{interceptor=\"a.example.com\"} 1",
+            "evictionrequest_controller_pod_interceptors{interceptor=\"b.example.com\"} 1",
+            "evacuation_controller_active_evacuator{evacuator=\"b.example.com\"} 1",
+            "evacuation_controller_active_instigator{instigator=\"descheduler.k8s.io\"} 1",
+            "evacuation_controller_active_instigator{instigator=\"r.example.com\"} 1",
+            "evacuation_controller_pod_evacuators{evacuator=\"a.example.com\"} 1",
+            "evacuation_controller_pod_evacuators{evacuator=\"b.example.com\"} 1",
+            "pod_evacuations_in_progress{requester=\"descheduler.k8s.io\"} 1",
+            "nodemaintenance_controller_maintenances{stage=\"Drain\"} 1",
+            "nodemaintenance_controller_nodes{drained=\"true\"} 1",
+            "nodemaintenance_controller_held_nodes{cause=\"vanished\"} 1",
+        ])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interceptor_is_off_until_the_verb_intercept_is_granted() {
+    let (grant, is_granted) = tokio::sync::watch::channel(false);
+    let (clients, _) = api_double(move |call| {
+        let access = &call.body["spec"]["resourceAttributes"];
+        if access["verb"] != "intercept" {
+            return (403, Value::Null);
+        }
+        let allowed = *is_granted.borrow() || access["name"] == HPA_INTERCEPTOR;
+        (201, json!({"spec": {}, "status": {"allowed": allowed}}))
+    });
+    let mut registry = registered(&clients, &[]);
+    let (orders, mut tasks) = (registry.shared::<Orders>(), JoinSet::new());
+    registry.start(&clients, &CancellationToken::new(), &mut tasks);
+    for is_off in [true, false] {
+        // The paused clock advances only when every task is idle.
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        assert_eq!(orders.is_off(DEPLOYMENT_INTERCEPTOR), is_off);
+        assert!(!orders.is_off(HPA_INTERCEPTOR));
+        grant.send_replace(true);
+    }
+}

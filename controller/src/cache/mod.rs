@@ -1,0 +1,9 @@
+//! What is kept of watched objects.
+
+pub mod context;
+pub mod node_state;
+pub mod pod;
+pub mod pod_groups;
+pub mod request_labels;
+pub mod stores;
+pub mod watch_metrics;

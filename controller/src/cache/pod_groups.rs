@@ -1,0 +1,174 @@
+//! The disruption modes of the `PodGroup`s that pods name.
+//!
+//! They are read when a pod appears, not watched: the mode is immutable, and most clusters do not serve the kind.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+
+use drydock_drain::groups::{VERSIONS, goes_together};
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::{Api, Client};
+
+use super::pod::Pod;
+use crate::runtime::api::{Error, call};
+use crate::runtime::informer::{Change, ObjectKey};
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::Outcome;
+
+/// How a pod may be disrupted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Disruption {
+    /// On its own.
+    #[default]
+    Single,
+    /// Only with all pods of its group.
+    Together,
+    /// Its group has not been read, for this reason.
+    Unknown(String),
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    pods: usize,
+    disruption: Option<Disruption>,
+}
+
+/// The groups that have pods.
+#[derive(Debug, Default)]
+pub struct PodGroups(Mutex<HashMap<ObjectKey, Group>>);
+
+impl PodGroups {
+    /// How the pod may be disrupted.
+    #[must_use]
+    pub fn disruption(&self, pod: &Pod) -> Disruption {
+        let Some(key) = group_of(pod) else {
+            return Disruption::Single;
+        };
+        let known = lock(&self.0).get(&key).and_then(|group| group.disruption.clone());
+        known.unwrap_or_else(|| Disruption::Unknown(format!("PodGroup {} has not been read yet", key.1)))
+    }
+
+    /// Whether a pod names this group.
+    #[must_use]
+    pub fn contains(&self, key: &ObjectKey) -> bool {
+        lock(&self.0).contains_key(key)
+    }
+
+    /// Records the change of a pod. Returns the group to [`read`](Self::read): that of a pod that is new, or newly
+    /// scheduled, since a pod may be created before its group.
+    pub fn observe(&self, change: &Change<Pod>) -> Option<ObjectKey> {
+        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        if old
+            .zip(new)
+            .is_some_and(|(old, new)| old.uid() == new.uid() && old.spec.node_name == new.spec.node_name)
+        {
+            return None;
+        }
+        let mut groups = lock(&self.0);
+        let joined = new.and_then(group_of);
+        if let Some(key) = &joined {
+            groups.entry(key.clone()).or_default().pods += 1;
+        }
+        if let Some(key) = old.and_then(group_of)
+            && let Some(group) = groups.get_mut(&key)
+        {
+            group.pods -= 1;
+            if group.pods == 0 {
+                groups.remove(&key);
+            }
+        }
+        joined
+    }
+
+    /// Reads a group from the host.
+    pub async fn read(&self, host: &Client, key: &ObjectKey) -> Outcome {
+        let found = Box::pin(get(host, key)).await;
+        let mut groups = lock(&self.0);
+        let Some(group) = groups.get_mut(key) else {
+            return Outcome::Wait(None);
+        };
+        let outcome = if found.is_ok() {
+            Outcome::Wait(None)
+        } else {
+            Outcome::Retry
+        };
+        let unknown = |error| Disruption::Unknown(format!("PodGroup {} cannot be read: {error}", key.1));
+        group.disruption = Some(found.unwrap_or_else(unknown));
+        outcome
+    }
+}
+
+fn group_of(pod: &Pod) -> Option<ObjectKey> {
+    pod.group_name()
+        .map(|name| (pod.namespace().to_owned(), name.to_owned()))
+}
+
+async fn get(host: &Client, (namespace, name): &ObjectKey) -> Result<Disruption, Error> {
+    for version in VERSIONS {
+        let resource =
+            ApiResource::from_gvk(&GroupVersionKind::gvk("scheduling.k8s.io", version, "PodGroup"));
+        let groups: Api<DynamicObject> = Api::namespaced_with(host.clone(), namespace, &resource);
+        match call(groups.get(name)).await {
+            Ok(group) if group.data.get("spec").is_some_and(goes_together) => {
+                return Ok(Disruption::Together);
+            }
+            Ok(_) => break,
+            Err(error) if error.status().is_some_and(|status| status.code == 404) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Disruption::Single)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::{api_double, failure, not_found, pod};
+
+    #[tokio::test]
+    async fn a_group_is_read_in_the_served_version_and_forgotten_with_its_last_pod() {
+        let (clients, _) = api_double(|request| {
+            match request
+                .path
+                .strip_prefix("/apis/scheduling.k8s.io/v1alpha3/namespaces/shop/podgroups/")
+            {
+                Some("forbidden") => failure(403, "Forbidden", "no", json!({})),
+                Some("missing") | None => not_found(),
+                Some(mode) => (
+                    200,
+                    json!({"metadata": {}, "spec": {"disruptionMode": {mode: {}}}}),
+                ),
+            }
+        });
+        let groups = PodGroups::default();
+        for (name, expected) in [
+            ("all", Some(Disruption::Together)),
+            ("single", Some(Disruption::Single)),
+            ("missing", Some(Disruption::Single)),
+            ("forbidden", None),
+        ] {
+            let member = Arc::new(pod(&json!({"spec": {"schedulingGroup": {"podGroupName": name}}})));
+            let known =
+                || Some(groups.disruption(&member)).filter(|found| !matches!(found, Disruption::Unknown(_)));
+            let key = groups
+                .observe(&Change {
+                    old: None,
+                    new: Some(Arc::clone(&member)),
+                })
+                .unwrap();
+            assert_eq!(known(), None);
+            let outcome = groups.read(&clients.host, &key).await;
+            assert_eq!(outcome == Outcome::Retry, expected.is_none());
+            assert_eq!(known(), expected);
+            groups.observe(&Change {
+                old: Some(member),
+                new: None,
+            });
+            assert!(!groups.contains(&key));
+        }
+    }
+}

@@ -1,0 +1,350 @@
+//! Executes steps: writes of the request, evictions of its pod, and Events. Executing a step twice is harmless: status
+//! writes and deletes have the observed resource version as a precondition, evictions the UID of the pod. An eviction is
+//! posted only after [`RequestWriter::write`] has written its intent.
+
+use std::sync::Arc;
+
+use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
+use drydock_client::metadata::Lean;
+use drydock_client::reason::Reason;
+use k8s_openapi::api::policy::v1::Eviction;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
+use kube::Api;
+use kube::api::DeleteParams;
+use serde_json::{Map, json};
+
+use super::blocked::Hold;
+use super::budget::Known;
+use super::cause::cause;
+use super::decide::{ActivationReason, FinishReason, RequestWarning, Step};
+use super::refusal::Refusal;
+use super::status;
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::controllers::evictionrequest::metrics::RequestMetrics;
+use crate::runtime::api::{self, Error, StatusPatch, call, merge_patch, merge_patch_status, status_patch};
+use crate::runtime::events::{EventContent, object_reference};
+
+/// The result of an eviction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EvictionOutcome {
+    /// The API accepted it.
+    Accepted,
+    /// The pod does not exist any more.
+    PodGone,
+    /// The API refused it, or the call failed.
+    Refused(Refusal),
+}
+
+/// Writes requests and evicts their pods.
+#[derive(Debug)]
+pub struct RequestWriter {
+    context: Arc<Context>,
+}
+
+impl RequestWriter {
+    /// A writer.
+    #[must_use]
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context }
+    }
+
+    fn requests(&self, request: &EvictionRequest) -> Api<Lean<EvictionRequest>> {
+        let namespace = request.metadata.namespace.as_deref().unwrap_or_default();
+        Api::namespaced(self.context.clients.drydock.clone(), namespace)
+    }
+
+    /// Deletes the request, if it is unchanged.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`] of the call. A request that is gone is not an error.
+    pub async fn delete(&self, request: &EvictionRequest) -> Result<(), Error> {
+        let preconditions = kube::api::Preconditions {
+            uid: request.metadata.uid.clone(),
+            resource_version: request.metadata.resource_version.clone(),
+        };
+        match api::delete(&self.requests(request), name(request), preconditions).await {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Executes a step that writes the request. Returns the request as written; `None` when the step does not apply.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`] of the call; a conflict when the request has changed.
+    pub async fn write(
+        &self,
+        request: &EvictionRequest,
+        pod: Option<&Pod>,
+        step: &Step,
+    ) -> Result<Option<Arc<EvictionRequest>>, Error> {
+        if let Step::CopyLabels { labels, annotations } = step {
+            let mut metadata = Map::new();
+            if !labels.is_empty() {
+                metadata.insert("labels".to_owned(), json!(labels));
+            }
+            if !annotations.is_empty() {
+                metadata.insert("annotations".to_owned(), json!(annotations));
+            }
+            let patch = json!({ "metadata": metadata });
+            let patched = merge_patch(&self.requests(request), name(request), &patch).await?;
+            return Ok(Some(Arc::new(patched.0)));
+        }
+        let Some(mut after) = status::after_step(request, step, self.context.clock.now()) else {
+            return Ok(None);
+        };
+        let cause = pod
+            .and_then(|pod| cause(&self.context.stores, request, pod))
+            .unwrap_or_default();
+        status::add_cause(&mut after, &cause);
+        let written = if step.evicts() {
+            self.write_intent(request, &after).await?
+        } else {
+            self.write_status(request, &after).await?
+        };
+        self.publish_step(request, pod, step, &cause);
+        Ok(Some(written))
+    }
+
+    /// Writes the status with the intent to evict. The write is sent in any case: it fails if the request has changed.
+    async fn write_intent(
+        &self,
+        request: &EvictionRequest,
+        after: &EvictionRequestStatus,
+    ) -> Result<Arc<EvictionRequest>, Error> {
+        let resource_version = request.metadata.resource_version.as_deref();
+        let patch = status_patch(resource_version, request.status.as_ref(), after).unwrap_or_else(|| {
+            StatusPatch::of_member(resource_version, "podEvictionStatus", &after.pod_eviction_status)
+        });
+        self.patch_status(request, &patch).await
+    }
+
+    async fn write_status(
+        &self,
+        request: &EvictionRequest,
+        after: &EvictionRequestStatus,
+    ) -> Result<Arc<EvictionRequest>, Error> {
+        let resource_version = request.metadata.resource_version.as_deref();
+        let Some(patch) = status_patch(resource_version, request.status.as_ref(), after) else {
+            return Ok(Arc::new(request.clone()));
+        };
+        self.patch_status(request, &patch).await
+    }
+
+    async fn patch_status(
+        &self,
+        request: &EvictionRequest,
+        patch: &StatusPatch,
+    ) -> Result<Arc<EvictionRequest>, Error> {
+        let patched = merge_patch_status(&self.requests(request), name(request), patch).await;
+        if patched.as_ref().is_err_and(Error::is_invalid) {
+            self.context
+                .metrics
+                .count_invalid_status_write("evictionrequests");
+        }
+        Ok(Arc::new(patched?.0))
+    }
+
+    /// Evicts the pod, or deletes it after `ignoreBudgetsAfter`, and publishes the result. The intent must have been written before.
+    pub async fn evict(&self, request: &EvictionRequest, pod: &Pod, budgets: Known<'_>) -> EvictionOutcome {
+        let now = self.context.clock.now();
+        let ignores_budgets = request.spec.ignore_budgets_after().is_some_and(|at| at <= now);
+        let grace_period = request.spec.grace_period_seconds();
+        let result = if ignores_budgets {
+            self.delete_pod(pod, grace_period).await
+        } else {
+            self.post_eviction(pod, grace_period).await
+        };
+        let error = match result {
+            Ok(()) => {
+                self.context
+                    .metrics
+                    .of::<RequestMetrics>()
+                    .count_eviction("accepted");
+                let subject = format!("pod {} for eviction request {}", pod.name(), name(request));
+                let cause = cause(&self.context.stores, request, pod).unwrap_or_default();
+                let content = if ignores_budgets {
+                    let note =
+                        format!("Deleted {subject}, bypassing PDBs: ignoreBudgetsAfter has passed.{cause}");
+                    EventContent::warning("BudgetsIgnored", "Delete", note)
+                } else {
+                    EventContent::normal("Evicted", "Evict", format!("Evicted {subject}.{cause}"))
+                };
+                self.publish(request, Some(pod), &content);
+                return EvictionOutcome::Accepted;
+            }
+            Err(error) => error,
+        };
+        if self.is_pod_gone(pod, &error).await {
+            return EvictionOutcome::PodGone;
+        }
+        let refusal = Refusal::from_error(&error, budgets);
+        self.context
+            .metrics
+            .of::<RequestMetrics>()
+            .count_eviction(refusal.result);
+        let note = format!("Could not evict pod {}: {}.", pod.name(), refusal.cause);
+        let content = EventContent::warning("EvictionBlocked", "Evict", note);
+        self.publish(request, Some(pod), &content);
+        EvictionOutcome::Refused(refusal)
+    }
+
+    /// Whether the eviction failed because the pod is gone: deleted, or replaced by another one of its name. A conflict
+    /// has other causes than the precondition on the UID, so the API is asked.
+    async fn is_pod_gone(&self, pod: &Pod, error: &Error) -> bool {
+        if !error
+            .status()
+            .is_some_and(|status| matches!(status.code, 404 | 409))
+        {
+            return false;
+        }
+        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
+        match call(pods.get_opt(pod.name())).await {
+            Ok(Some(current)) => current.uid() != pod.uid(),
+            Ok(None) => true,
+            Err(_) => false,
+        }
+    }
+
+    async fn delete_pod(&self, pod: &Pod, grace_period: Option<i64>) -> Result<(), Error> {
+        let params = DeleteParams {
+            grace_period_seconds: grace_period.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX)),
+            preconditions: Some(kube::api::Preconditions {
+                uid: pod.metadata.uid.clone(),
+                resource_version: None,
+            }),
+            ..DeleteParams::default()
+        };
+        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
+        call(pods.delete(pod.name(), &params)).await.map(drop)
+    }
+
+    async fn post_eviction(&self, pod: &Pod, grace_period_seconds: Option<i64>) -> Result<(), Error> {
+        let eviction = Eviction {
+            metadata: ObjectMeta {
+                name: pod.metadata.name.clone(),
+                namespace: pod.metadata.namespace.clone(),
+                ..ObjectMeta::default()
+            },
+            delete_options: Some(DeleteOptions {
+                grace_period_seconds,
+                preconditions: Some(Preconditions {
+                    uid: pod.metadata.uid.clone(),
+                    resource_version: None,
+                }),
+                ..DeleteOptions::default()
+            }),
+        };
+        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
+        api::create_subresource(&pods, "eviction", pod.name(), &eviction).await
+    }
+
+    /// Publishes an Event about the request, and about the pod where given.
+    fn publish(&self, request: &EvictionRequest, pod: Option<&Pod>, content: &EventContent) {
+        if let Some(pod) = pod {
+            self.context
+                .events
+                .publish(&object_reference(pod), content.clone());
+        }
+        self.context
+            .events
+            .publish(&object_reference(request), content.clone());
+    }
+
+    /// Publishes the Events of a warning.
+    pub fn publish_warning(&self, request: &EvictionRequest, pod: Option<&Pod>, warning: &RequestWarning) {
+        match warning {
+            RequestWarning::Unresponsive(interceptor) => {
+                let note = format!("Interceptor {interceptor} has sent no heartbeat since it was activated.");
+                let content = EventContent::warning("Unresponsive", "Intercept", note);
+                self.publish(request, None, &content);
+            }
+            RequestWarning::DeadlinePassed => self.publish(request, None, &deadline_passed()),
+            RequestWarning::FaultyDeclarations(declarations) => {
+                for declaration in declarations {
+                    let note = format!("Faulty {declaration}.");
+                    let content = EventContent::warning("InvalidInterceptor", "Declare", note);
+                    self.publish(request, pod, &content);
+                }
+            }
+        }
+    }
+
+    fn publish_step(&self, request: &EvictionRequest, pod: Option<&Pod>, step: &Step, cause: &str) {
+        match step {
+            Step::Finish { reason, message } => {
+                let content = match reason {
+                    FinishReason::PodDeleted => EventContent::normal("PodDeleted", "Finish", message),
+                    FinishReason::PodTerminal => EventContent::normal("PodTerminal", "Finish", message),
+                    FinishReason::NoRequesters => EventContent::normal("NoRequesters", "Cancel", message),
+                    FinishReason::ValidationFailed => {
+                        EventContent::warning("ValidationFailed", "Cancel", message)
+                    }
+                };
+                self.publish(request, pod, &content);
+            }
+            Step::Initialize { names, .. } => {
+                let first = names.first().map_or("", String::as_str);
+                self.publish(request, None, &first_activation(first, cause));
+            }
+            Step::Activate { index, reason, .. } => {
+                self.publish(
+                    request,
+                    None,
+                    &activation(request, *index, reason.as_ref(), cause),
+                );
+            }
+            // The silence of an interceptor has an Event of its own.
+            Step::RecordHold(Hold::By(blocked)) if blocked.reason != Reason::InterceptorSilent => {
+                let content = EventContent::warning("EvictionBlocked", "Evict", &blocked.message);
+                self.publish(request, None, &content);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn deadline_passed() -> EventContent {
+    let note = "A requester's deadline has passed; the remaining interceptors are skipped.";
+    EventContent::warning("InterceptorsSkipped", "Activate", note)
+}
+
+fn first_activation(name: &str, cause: &str) -> EventContent {
+    let note = format!("Interceptor {name} is activated first.{cause}");
+    EventContent::normal("InterceptorActivated", "Activate", note)
+}
+
+/// The Event about the activation of an interceptor.
+fn activation(
+    request: &EvictionRequest,
+    index: usize,
+    reason: Option<&ActivationReason>,
+    cause: &str,
+) -> EventContent {
+    let status = request.status.as_ref();
+    let next = status
+        .and_then(|status| status.target_interceptors.get(index))
+        .map_or("", |next| next.name.as_str());
+    let previous = status
+        .and_then(|status| status.active_interceptors.first())
+        .map_or("", String::as_str);
+    match reason {
+        None => first_activation(next, cause),
+        Some(ActivationReason::DeadlinePassed) => deadline_passed(),
+        Some(ActivationReason::PreviousCompleted) => {
+            let note = format!("Interceptor {previous} has completed; {next} is next.");
+            EventContent::normal("InterceptorActivated", "Activate", note)
+        }
+        Some(ActivationReason::PreviousPassedOver { message, .. }) => {
+            let note = format!("Interceptor {previous}: {message} Next is {next}.");
+            EventContent::warning("InterceptorPassedOver", "Activate", note)
+        }
+    }
+}
+
+fn name(request: &EvictionRequest) -> &str {
+    request.metadata.name.as_deref().unwrap_or_default()
+}

@@ -1,0 +1,23 @@
+//! Why a pod is evicted, for its owners, who usually cannot read maintenances.
+
+use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
+
+use crate::cache::node_state;
+use crate::cache::pod::Pod;
+use crate::cache::stores::Stores;
+
+/// The reason is copied into every request of a drain.
+const MAX_REASON_BYTES: usize = 256;
+
+/// A space and a sentence with the `spec.reason` of a maintenance that requests the eviction.
+pub(super) fn cause(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<String> {
+    let mut requesters = request.spec.requesters.iter();
+    requesters.find(|one| one.name == NODE_MAINTENANCE_REQUESTER)?;
+    let node = stores.nodes.get("", pod.spec.node_name.as_deref()?)?;
+    node_state::record(&node)?.drainers().find_map(|one| {
+        let maintenance = stores.maintenances.get("", &one.name)?;
+        let reason = &maintenance.spec.reason;
+        let reason = reason.get(..reason.floor_char_boundary(MAX_REASON_BYTES))?;
+        (!reason.is_empty()).then(|| format!(" Requested by maintenance {} ({reason}).", one.name))
+    })
+}

@@ -1,0 +1,88 @@
+//! When the order of a request's interceptors is written. It cannot change afterwards, so a doubt holds the request.
+
+use std::time::Duration;
+
+use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_client::reason::Reason;
+
+use super::super::blocked::{self, Blocked, Hold};
+use super::super::interceptors::{InterceptorOrder, NoOrder};
+use super::super::snapshot::{Snapshot, TargetPod};
+use super::{Decision, FinishReason, RequestWarning, Step, Supervision, after, evictor, may_evict};
+use crate::cache::pod_groups::Disruption;
+
+/// How often it is tried again whether a rule can be evaluated, or a group was read.
+const RETRY: Duration = Duration::from_mins(1);
+/// How long a new request waits for its pod's group to be read before it is `Blocked`.
+const GROUP_LAG: Duration = Duration::from_secs(30);
+/// How often it checks meanwhile.
+const GROUP_RETRY: Duration = Duration::from_secs(1);
+
+pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
+    let (request, now) = (snapshot.request, snapshot.now);
+    let is_new = after(request.created_at, GROUP_LAG).is_some_and(|until| until > now);
+    let hold = |hold| Supervision::wait(hold, after(now, RETRY)).decide(request);
+    let invalid = |cause: &str| {
+        Decision::now(Step::Finish {
+            reason: FinishReason::ValidationFailed,
+            message: format!("Target Pod {} cannot be evicted: {cause}.", pod.name),
+        })
+    };
+    match &pod.disruption {
+        Disruption::Single => {}
+        Disruption::Together => {
+            return invalid(
+                "the pods of its PodGroup can only be disrupted together, as a drain of its node does",
+            );
+        }
+        Disruption::Unknown(_) if is_new => return Decision::wait_until(after(now, GROUP_RETRY)),
+        Disruption::Unknown(cause) => {
+            return hold(Hold::By(Blocked {
+                reason: Reason::EvictionFailed,
+                message: format!("It is unknown whether the pod can be evicted on its own: {cause}."),
+                since: now,
+            }));
+        }
+    }
+    if let Some(evictor) = evictor(pod).filter(|_| request.is_past_deadline(now)) {
+        let mut names = vec![evictor.to_owned(), IMPERATIVE_EVICTION.to_owned()];
+        names.dedup();
+        let skips_none =
+            matches!(snapshot.order, Some(Ok(order)) if order.names == names && order.unreadable.is_empty());
+        return start(
+            names,
+            pod,
+            (!skips_none).then_some(RequestWarning::DeadlinePassed),
+        );
+    }
+    match snapshot.order {
+        None => Decision::wait_until(None),
+        Some(Ok(order)) => start_if_readable(snapshot, pod, order),
+        Some(Err(NoOrder::TooMany(error))) => invalid(&error.to_string()),
+        Some(Err(NoOrder::Unknown(rule))) => hold(blocked::by_rule(rule, request.blocked.as_ref(), now)),
+    }
+}
+
+/// An unreadable declaration holds the pod as long as a silent interceptor would.
+fn start_if_readable(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &InterceptorOrder) -> Decision {
+    let (request, now) = (snapshot.request, snapshot.now);
+    let since = request.blocked.as_ref().map_or(now, |stored| stored.since);
+    if !order.unreadable.is_empty()
+        && pod.deletion.is_none()
+        && let Some(until) = after(since, request.heartbeat_deadline).filter(|until| *until > now)
+    {
+        let hold = blocked::by_annotation(&order.unreadable, since, until);
+        return Supervision::wait(hold, Some(until)).decide(request);
+    }
+    let faults = [order.unreadable.as_slice(), &order.warnings].concat();
+    let warning = (!faults.is_empty()).then_some(RequestWarning::FaultyDeclarations(faults));
+    start(order.names.clone(), pod, warning)
+}
+
+fn start(names: Vec<String>, pod: &TargetPod, warning: Option<RequestWarning>) -> Decision {
+    let evict = names == [IMPERATIVE_EVICTION] && may_evict(pod);
+    Decision {
+        warnings: warning.into_iter().collect(),
+        ..Decision::now(Step::Initialize { names, evict })
+    }
+}

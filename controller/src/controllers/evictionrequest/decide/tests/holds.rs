@@ -1,0 +1,115 @@
+//! What holds a request before it starts, during an interceptor's turn, and after the eviction.
+
+use super::*;
+
+fn held(step: &Step) -> Option<Reason> {
+    match step {
+        Step::RecordHold(Hold::By(blocked)) => Some(blocked.reason),
+        _ => None,
+    }
+}
+
+fn stored(reason: &str, seconds_ago: i64) -> StoredBlock {
+    StoredBlock {
+        reason: reason.to_owned(),
+        message: "why".to_owned(),
+        since: ago(seconds_ago),
+    }
+}
+
+fn ordered(request: &Request, order: &Result<InterceptorOrder, NoOrder>) -> Decision {
+    decide(
+        &Snapshot {
+            order: Some(order),
+            ..snapshot(request, &present())
+        },
+        DAY,
+    )
+}
+
+#[test]
+fn an_unreadable_annotation_holds_the_pod_for_one_heartbeat_deadline() {
+    let faults = vec!["typo".to_owned()];
+    let misspelled = Ok(InterceptorOrder {
+        unreadable: faults.clone(),
+        ..order().unwrap()
+    });
+    let since = |seconds| Request {
+        blocked: Some(stored("InterceptorAnnotation", seconds)),
+        ..fresh()
+    };
+    for (request, left) in [(fresh(), 1200), (since(1199), 1)] {
+        let decision = ordered(&request, &misspelled);
+        assert_eq!(
+            (held(&decision.step), decision.next),
+            (Some(Reason::InterceptorAnnotation), in_seconds(left))
+        );
+    }
+    let expired = ordered(&since(1200), &misspelled);
+    assert!(matches!(expired.step, Step::Initialize { .. }));
+    assert_eq!(expired.warnings, [RequestWarning::FaultyDeclarations(faults)]);
+    assert_eq!(ordered(&since(1), &order()).step, expired.step);
+    assert!(finishes(
+        &decided(&since(1), &absent(), None).step,
+        FinishReason::PodDeleted
+    ));
+}
+
+#[test]
+fn a_new_request_waits_for_its_group_to_be_read() {
+    let aged = |seconds| Request {
+        created_at: ago(seconds),
+        ..fresh()
+    };
+    let grouped = Target::Present(TargetPod {
+        disruption: Disruption::Unknown("forbidden".to_owned()),
+        ..pod()
+    });
+    check(&aged(29), &grouped, &Step::Wait, in_seconds(1));
+    assert_eq!(
+        held(&decided(&aged(30), &grouped, None).step),
+        Some(Reason::EvictionFailed)
+    );
+}
+
+#[test]
+fn an_interceptor_can_report_reasons_of_blocked_only() {
+    for (reason, expected) in [
+        ("ReplacementNotReady", Some(Reason::ReplacementNotReady)),
+        ("Budget", Some(Reason::Budget)),
+        ("Restored", None),
+        ("OwnPod", None),
+        ("MadeUp", None),
+    ] {
+        let request = Request {
+            interceptor_blocked: Some(stored(reason, 1)),
+            ..request(Some(0))
+        };
+        assert_eq!(
+            held(&decided(&request, &present(), None).step),
+            expected,
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn a_pod_that_outlives_its_grace_period_is_stuck() {
+    let ended = |seconds| {
+        let deletion = PodDeletion {
+            ends_at: ago(seconds),
+            ..PodDeletion::default()
+        };
+        Target::Present(TargetPod {
+            deletion: Some(deletion),
+            ..pod()
+        })
+    };
+    for request in [request(Some(0)), request(Some(2))] {
+        check(&request, &ended(29), &Step::Wait, in_seconds(1));
+        assert_eq!(
+            held(&decided(&request, &ended(30), None).step),
+            Some(Reason::StuckTerminating)
+        );
+    }
+}

@@ -1,0 +1,245 @@
+//! The interceptors of a cached pod. [`drydock_machinery::interceptors`] merges their sources.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+
+use drydock_client::evictionrequest::{
+    DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
+};
+use drydock_machinery::interceptors::{Declarations, resolve};
+pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
+use drydock_machinery::names::AllowedNames;
+use kube::Client;
+
+use crate::cache::pod::Pod;
+use crate::cache::stores::Stores;
+use crate::controllers::evictioninterceptor::rules::{Matching, Rules, UnusableRule};
+use crate::runtime::api::Error;
+use crate::runtime::sync::lock;
+
+/// The built-in interceptors that can be turned off.
+const OPTIONAL: [&str; 4] = [
+    DEPLOYMENT_INTERCEPTOR,
+    STATEFUL_SET_INTERCEPTOR,
+    HPA_INTERCEPTOR,
+    REPLICA_SET_INTERCEPTOR,
+];
+
+/// An interceptor of this program that adds itself to pods.
+pub trait BuiltIn: Send + Sync + Debug {
+    /// Its name, priority and role.
+    fn declaration(&self) -> RuleSource<'static>;
+
+    /// Whether it applies to a pod that does not name it. Not asked before the registered watches have synced or failed.
+    fn applies_to(&self, pod: &Pod) -> bool;
+
+    /// Whether the controller lacks the permission to act as it, which turns it off.
+    fn is_denied(&self) -> bool {
+        false
+    }
+}
+
+/// The merged order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct InterceptorOrder {
+    /// The interceptors in the order of their activation, imperative eviction last.
+    pub names: Vec<String>,
+    /// Faults that leave no doubt about who is to run.
+    pub warnings: Vec<String>,
+    /// Faults that may hide an interceptor.
+    pub unreadable: Vec<String>,
+    /// The annotation with their priorities and roles, if the pod declares an evacuator.
+    pub evacuators: Option<String>,
+}
+
+/// Why there is no order of interceptors.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NoOrder {
+    /// The pod declares too many.
+    TooMany(TooManyInterceptors),
+    /// It is unknown whether a rule registers an interceptor.
+    Unknown(UnusableRule),
+}
+
+/// Orders the interceptors of pods.
+#[derive(Debug, Default)]
+pub struct Orders {
+    built_in: Mutex<Vec<Arc<dyn BuiltIn>>>,
+}
+
+impl Orders {
+    /// Adds a built-in interceptor that is turned on.
+    pub fn add(&self, source: Arc<dyn BuiltIn>) {
+        lock(&self.built_in).push(source);
+    }
+
+    /// Whether this is a built-in interceptor that is turned off.
+    #[must_use]
+    pub fn is_off(&self, name: &str) -> bool {
+        OPTIONAL.contains(&name)
+            && !lock(&self.built_in)
+                .iter()
+                .any(|source| source.declaration().name == name && !source.is_denied())
+    }
+
+    /// The order of the pod's interceptors. `allowed` contains the reserved names that may be used.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`] of reading the complete pod, which only rules with conditions need.
+    pub async fn of(
+        &self,
+        rules: &Rules,
+        stores: &Stores,
+        host: &Client,
+        allowed: &AllowedNames,
+        pod: &Pod,
+    ) -> Result<Result<InterceptorOrder, NoOrder>, Error> {
+        Ok(match rules.matching(stores, host, pod).await? {
+            Matching::Unknown(rule) => Err(NoOrder::Unknown(rule)),
+            Matching::Known(matched) => {
+                let rules = matched.iter().map(|rule| RuleSource {
+                    name: &rule.name,
+                    priority: rule.priority,
+                    is_controller: rule.is_controller,
+                });
+                self.merge(pod, rules.collect(), allowed)
+            }
+        })
+    }
+
+    fn merge(
+        &self,
+        pod: &Pod,
+        rules: Vec<RuleSource<'_>>,
+        allowed: &AllowedNames,
+    ) -> Result<InterceptorOrder, NoOrder> {
+        let mut declared = Declarations {
+            rules,
+            ..declarations(pod)
+        };
+        let sources = lock(&self.built_in).clone();
+        for source in sources {
+            if !declared.names(source.declaration().name) && source.applies_to(pod) {
+                declared.built_in.push(source.declaration());
+            }
+        }
+        let resolved = resolve(&declared, allowed);
+        let order = InterceptorOrder {
+            names: resolved.interceptors.into_iter().map(|one| one.name).collect(),
+            warnings: resolved.warnings,
+            unreadable: resolved.unreadable,
+            evacuators: resolved.evacuators,
+        };
+        match resolved.excess {
+            Some(excess) => Err(NoOrder::TooMany(excess)),
+            None => Ok(order),
+        }
+    }
+}
+
+/// Whether the pod's spec or annotations name this interceptor.
+#[must_use]
+pub fn is_named(pod: &Pod, name: &str) -> bool {
+    declarations(pod).names(name)
+}
+
+fn declarations(pod: &Pod) -> Declarations<'_> {
+    let (interceptors, responders) = (&pod.spec.eviction_interceptors, &pod.spec.eviction_responders);
+    Declarations {
+        eviction_interceptors: interceptors.iter().map(|one| one.name.as_str()).collect(),
+        eviction_responders: responders
+            .iter()
+            .map(|one| (one.name.as_str(), one.priority))
+            .collect(),
+        has_daemon_set: pod.is_daemon_set_pod() && !pod.is_mirror(),
+        ..Declarations::of_annotations(pod.annotations())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
+    use drydock_machinery::interceptors::LIST_ANNOTATION;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixtures::pod;
+
+    #[test]
+    fn every_source_of_a_pod_is_merged() {
+        let owner = json!([{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "2", "controller": true}]);
+        let mut all = json!({
+            "metadata": {"ownerReferences": owner, "annotations": {
+                LIST_ANNOTATION: "Listed.example.com,,", "evictionrequest.coordination.k8s.io/interceptor": "a.io",
+            }},
+            "spec": {
+                "evictionInterceptors": [{"name": "interceptor.example.com"}],
+                "evictionResponders": [{"name": "responder.example.com"}, {"name": "first.io/x", "priority": 30000}],
+            },
+        });
+        let order = |object: &Value| {
+            let rule = RuleSource {
+                name: "rule.example.com",
+                priority: 20_000,
+                is_controller: false,
+            };
+            Orders::default().merge(&pod(object), vec![rule], &AllowedNames::default())
+        };
+        let found = order(&all).unwrap();
+        let expected = [
+            "first.io/x",
+            "rule.example.com",
+            "interceptor.example.com",
+            "responder.example.com",
+            "listed.example.com",
+            DAEMON_SET_INTERCEPTOR,
+            IMPERATIVE_EVICTION,
+        ];
+        assert_eq!(found.names, expected);
+        assert_eq!((found.warnings.len(), found.unreadable.len()), (1, 1));
+
+        all["metadata"]["annotations"]["kubernetes.io/config.mirror"] = json!("");
+        assert!(
+            !order(&all)
+                .unwrap()
+                .names
+                .iter()
+                .any(|name| name == DAEMON_SET_INTERCEPTOR)
+        );
+
+        let list: Vec<_> = (0..16).map(|index| format!("i{index}.example.com")).collect();
+        all["metadata"]["annotations"][LIST_ANNOTATION] = json!(list.join(","));
+        assert!(matches!(order(&all), Err(NoOrder::TooMany(excess)) if excess.count == 20));
+    }
+
+    impl BuiltIn for bool {
+        fn declaration(&self) -> RuleSource<'static> {
+            RuleSource {
+                name: HPA_INTERCEPTOR,
+                priority: 9000,
+                is_controller: false,
+            }
+        }
+
+        fn applies_to(&self, _: &Pod) -> bool {
+            *self
+        }
+    }
+
+    #[test]
+    fn built_in_interceptors_are_asked_unless_the_pod_names_them() {
+        for (applies, count) in [(true, Some(2)), (false, Some(1))] {
+            let orders = Orders::default();
+            assert!(orders.is_off(HPA_INTERCEPTOR) && !orders.is_off("a.example.com"));
+            orders.add(Arc::new(applies));
+            assert!(!orders.is_off(HPA_INTERCEPTOR));
+            let length = |list: &str| {
+                let pod = pod(&json!({"metadata": {"annotations": {LIST_ANNOTATION: list}}}));
+                let order = orders.merge(&pod, Vec::new(), &AllowedNames::default());
+                order.ok().map(|order| order.names.len())
+            };
+            assert_eq!((length(""), length(HPA_INTERCEPTOR)), (count, Some(2)));
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Requests that may no longer be wanted: those from a backup, and those of a maintenance whose node was released by force.
+
+use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER, RESTORED_ANNOTATION};
+use drydock_client::nodemaintenance::Stage;
+use drydock_machinery::node_release::released_from;
+
+use super::snapshot::Suspension;
+use crate::cache::node_state;
+use crate::cache::pod::Pod;
+use crate::cache::stores::Stores;
+
+/// Why the request must not proceed now.
+pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Suspension> {
+    let node = pod
+        .spec
+        .node_name
+        .as_deref()
+        .and_then(|name| stores.nodes.get("", name));
+    let mut requesters = request.spec.requesters.iter();
+    let node = node.filter(|_| requesters.any(|one| one.name == NODE_MAINTENANCE_REQUESTER));
+    let is_released = node
+        .as_ref()
+        .is_some_and(|node| released_from(node).next().is_some());
+    let suspension = if request
+        .metadata
+        .annotations
+        .iter()
+        .any(|all| all.contains_key(RESTORED_ANNOTATION))
+    {
+        Suspension::Restored
+    } else if is_released && request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden() {
+        Suspension::Released
+    } else {
+        return None;
+    };
+    let record = node.as_deref().and_then(node_state::record).unwrap_or_default();
+    let is_wanted = record.drainers().any(|one| {
+        stores.maintenances.get("", &one.name).is_some_and(|stored| {
+            stored.spec.stage == Stage::Drain
+                && one.is(&one.name, stored.metadata.uid.as_deref().unwrap_or_default())
+        })
+    });
+    (!is_wanted).then_some(suspension)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{empty_stores, pod, typed};
+    use drydock_client::evictionrequest::NODE_MAINTENANCE_REQUESTER as OURS;
+    use drydock_client::nodemaintenance::{RELEASED_ANNOTATION, STATUS_ANNOTATION};
+    use serde_json::json;
+
+    #[test]
+    fn a_request_in_doubt_proceeds_only_for_a_maintenance_that_drains_its_node() {
+        let held = |uid: &str| {
+            let record = json!({"maintenances": [{"name": "m", "uid": uid, "stage": "Drain"}]});
+            json!({STATUS_ANNOTATION: record.to_string()})
+        };
+        let released = || json!({RELEASED_ANNOTATION: "u"});
+        for (annotation, requester, node, expected) in [
+            (RESTORED_ANNOTATION, OURS, json!({}), Some(Suspension::Restored)),
+            (RESTORED_ANNOTATION, OURS, held("u"), None),
+            (
+                RESTORED_ANNOTATION,
+                OURS,
+                held("vanished"),
+                Some(Suspension::Restored),
+            ),
+            (
+                RESTORED_ANNOTATION,
+                "a.example.com",
+                held("u"),
+                Some(Suspension::Restored),
+            ),
+            ("other", OURS, released(), Some(Suspension::Released)),
+            ("other", "a.example.com", released(), None),
+            ("other", OURS, json!({}), None),
+        ] {
+            let stores = empty_stores();
+            stores
+                .nodes
+                .put(typed(json!({"metadata": {"name": "one", "annotations": node}})));
+            stores.maintenances.put(typed(
+                json!({"metadata": {"name": "m", "uid": "u"}, "spec": {"stage": "Drain"}}),
+            ));
+            let request = typed(json!({
+                "metadata": {"annotations": {annotation: "x"}}, "spec": {"requesters": [{"name": requester}]},
+            }));
+            assert_eq!(
+                suspension(&stores, &request, &pod(&json!({}))),
+                expected,
+                "{annotation} {requester} {node}"
+            );
+        }
+    }
+}

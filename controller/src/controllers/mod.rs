@@ -1,0 +1,6 @@
+//! Reconcilers of the served kinds: observe, decide or plan, act.
+
+pub mod evictioninterceptor;
+pub mod evictionrequest;
+pub mod nodemaintenance;
+pub mod rejection;

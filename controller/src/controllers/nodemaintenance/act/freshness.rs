@@ -1,0 +1,61 @@
+//! Whether what was planned is still wanted. A plan is executed for seconds, and a maintenance that is called off meanwhile
+//! must not request one more pod to leave.
+
+use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_machinery::node_release::released_from;
+
+use crate::cache::node_state::NodeRecord;
+use crate::cache::stores::Stores;
+use crate::controllers::nodemaintenance::model::PodFacts;
+use crate::controllers::nodemaintenance::observe::ObservedCluster;
+
+/// Whether a maintenance that drained the node when it was observed still does, and the pod is still there.
+pub(super) fn is_still_drained(
+    stores: &Stores,
+    observed: &ObservedCluster,
+    pod: &PodFacts,
+    node: usize,
+) -> bool {
+    let is_there = stores
+        .pods
+        .get(&pod.namespace, &pod.name)
+        .is_some_and(|current| current.uid() == pod.uid);
+    let drainers = observed.state.maintenances.iter();
+    let mut drainers = drainers.filter(|one| one.is_draining() && one.selects(node));
+    let is_drained = |stage: &Stage| *stage == Stage::Drain;
+    let node = observed.state.nodes.get(node);
+    let is_released = node.is_some_and(|then| {
+        let now = stores.nodes.get("", &then.name);
+        now.is_some_and(|now| {
+            released_from(&now).any(|id| !then.released_from.iter().any(|known| known == id))
+        })
+    });
+    // A new generation may have options that keep the pod.
+    let is_unchanged = drainers.clone().all(|one| {
+        let now = stores.maintenances.get("", &one.name);
+        now.is_none_or(|now| now.metadata.generation <= one.generation)
+    });
+    is_there
+        && !is_released
+        && is_unchanged
+        && drainers.any(|one| is_in_stage(stores, &one.name, &one.uid, is_drained))
+}
+
+/// Whether one of the maintenances in the record still keeps its nodes unschedulable.
+pub(super) fn is_still_held(stores: &Stores, record: &NodeRecord) -> bool {
+    let is_held = |stage: &Stage| matches!(stage, Stage::Cordon | Stage::Drain);
+    let mut named = record.maintenances.iter();
+    named.any(|one| is_in_stage(stores, &one.name, &one.uid, is_held))
+}
+
+/// Whether the maintenance with this name and UID is in such a stage now, and not being deleted.
+fn is_in_stage(stores: &Stores, name: &str, uid: &str, is_wanted: impl Fn(&Stage) -> bool) -> bool {
+    stores
+        .maintenances
+        .get("", name)
+        .is_some_and(|current: std::sync::Arc<NodeMaintenance>| {
+            current.metadata.uid.as_deref().unwrap_or_default() == uid
+                && current.metadata.deletion_timestamp.is_none()
+                && is_wanted(&current.spec.stage)
+        })
+}

@@ -1,0 +1,82 @@
+//! Writes a node, also one that others write so often that its resource version is never current.
+
+use drydock_client::nodemaintenance::RELEASED_ANNOTATION;
+use k8s_openapi::api::core::v1::Node;
+use kube::{Api, Client};
+use serde_json::{Value, json};
+
+use crate::runtime::api::{Error, call, merge_patch};
+
+/// Sends the merge patch. After a conflict it is sent again, conditional only on the fields that it was decided from.
+pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<Node, Error> {
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    let nodes: Api<Node> = Api::all(host.clone());
+    let conflict = match merge_patch(&nodes, name, patch).await {
+        Err(error) if error.is_conflict() => error,
+        written => return written,
+    };
+    let request = http::Request::patch(format!("{}/{name}", nodes.resource_url()))
+        .header(http::header::CONTENT_TYPE, "application/json-patch+json")
+        .body(json_patch(node, patch).to_string().into_bytes());
+    let written = call(async { host.request(request.map_err(kube::Error::HttpError)?).await }).await;
+    // A failed test is reported as 422.
+    written.map_err(|error| if error.is_invalid() { conflict } else { error })
+}
+
+/// The JSON patch that tests each field before it writes it. To Kubernetes an absent field equals `null`.
+fn json_patch(node: &Node, merge: &Value) -> Value {
+    let node = json!(node);
+    let path = |parent: &str, key: &str| format!("{parent}/{}", key.replace('/', "~1"));
+    let test = |path: &str| json!({"op": "test", "path": path, "value": node.pointer(path)});
+    let mut operations = vec![test("/metadata/uid")];
+    if node.pointer("/metadata/annotations").is_some() {
+        operations.push(test(&path("/metadata/annotations", RELEASED_ANNOTATION)));
+    }
+    for parent in ["/metadata/annotations", "/metadata/labels", "/spec"] {
+        let Some(fields) = merge.pointer(parent).and_then(Value::as_object) else {
+            continue;
+        };
+        if node.pointer(parent).is_none() {
+            operations.extend([test(parent), json!({"op": "add", "path": parent, "value": {}})]);
+        }
+        for (key, value) in fields {
+            let path = path(parent, key);
+            operations.push(test(&path));
+            if !value.is_null() {
+                operations.push(json!({"op": "add", "path": path, "value": value}));
+            } else if node.pointer(&path).is_some() {
+                operations.push(json!({"op": "remove", "path": path}));
+            }
+        }
+    }
+    Value::Array(operations)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{api_double, failure, typed};
+
+    #[tokio::test]
+    async fn the_second_attempt_loses_against_a_cordon_or_a_forced_release() {
+        let (clients, received) =
+            api_double(|request| failure(if request.body.is_array() { 422 } else { 409 }, "", "", json!({})));
+        let node = typed(json!({"metadata": {"name": "one", "uid": "u", "annotations": {}}, "spec": {}}));
+        let patch = json!({"metadata": {"resourceVersion": "1"}, "spec": {"unschedulable": true}});
+        assert!(
+            write(&clients.host, &node, &patch)
+                .await
+                .unwrap_err()
+                .is_conflict()
+        );
+        assert_eq!(
+            received.lock().unwrap()[1].body,
+            json!([
+                {"op": "test", "path": "/metadata/uid", "value": "u"},
+                {"op": "test", "path": "/metadata/annotations/nodemaintenance.coordination.k8s.io~1released", "value": null},
+                {"op": "test", "path": "/spec/unschedulable", "value": null},
+                {"op": "add", "path": "/spec/unschedulable", "value": true},
+            ])
+        );
+    }
+}

@@ -1,0 +1,296 @@
+//! The nodemaintenance controller: which changes queue a reconciliation, and one reconciliation, which observes, plans
+//! and acts on all maintenances that have changed, together with those that they depend on. Start at
+//! [`Controller::reconcile`]; the rules are in [`plan`].
+
+pub mod act;
+mod components;
+pub mod debounce;
+pub mod index;
+pub mod metrics;
+pub mod model;
+mod node_conditions;
+pub mod observe;
+mod own_interceptors;
+pub mod own_pods;
+pub mod pace;
+pub mod plan;
+pub mod recovery;
+pub mod register;
+pub mod replacement;
+pub mod request_facts;
+#[cfg(test)]
+mod scale;
+pub mod shared;
+pub mod successor;
+mod volumes;
+mod withheld;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_drain::plan::{Rules, entries, targeted_from};
+use drydock_machinery::own_pods::PART_OF;
+use k8s_openapi::api::core::v1::{Namespace, Node};
+use kube::Api;
+use kube::api::ListParams;
+
+use crate::cache::context::Context;
+use crate::cache::node_state;
+use crate::cache::pod::Pod;
+use crate::cache::stores::{Informers, Stores};
+use crate::runtime::api::call;
+use crate::runtime::informer::Change;
+use crate::runtime::work_queue::{Outcome, WorkQueue};
+
+pub use act::DeletedRequests;
+use act::PlanExecutor;
+use debounce::Debounce;
+pub use index::ClusterIndex;
+use model::Plan;
+use observe::{ObservedCluster, Observer};
+use own_interceptors::OwnInterceptors;
+use own_pods::inventory::{self, Lookup};
+use plan::plan;
+
+/// How often an unavailable server is asked while a node waits to be cordoned again.
+const SERVER_RETRY: Duration = Duration::from_secs(2);
+
+/// The nodemaintenance controller.
+#[derive(Debug)]
+pub struct Controller {
+    context: Arc<Context>,
+    observer: Arc<Observer>,
+    executor: PlanExecutor,
+    debounce: Arc<Debounce>,
+    own_pods: Arc<Lookup>,
+    own_interceptors: OwnInterceptors,
+}
+
+impl Controller {
+    /// Reconciles all maintenances.
+    ///
+    /// # Panics
+    ///
+    /// Resumes a panic of the planner.
+    pub async fn reconcile(&self) -> Outcome {
+        self.debounce.wait().await;
+        let own = self.own_pods.read().await;
+        let begun = self.context.clock.now();
+        // Volumes and permissions are not watched.
+        let has_own_pods = !own.pods.is_empty() || own.failure.is_some() || own.is_incomplete;
+        let is_draining = self
+            .context
+            .stores
+            .maintenances
+            .all()
+            .iter()
+            .any(|one| one.spec.stage == Stage::Drain);
+        let lookup = begun
+            .checked_add(own.max_age())
+            .ok()
+            .filter(|_| has_own_pods && is_draining);
+        let (source, refused) = (Arc::clone(&self.observer), self.executor.refusals());
+        let Some(mut observation) = compute(move || source.observe(&own, begun)).await else {
+            return Outcome::Retry;
+        };
+        observation.cluster.state.refused = refused;
+        let expiry = self
+            .own_interceptors
+            .resolve(&mut observation.cluster.state, begun)
+            .await;
+        let planned = compute(move || (plan(&observation.cluster.state, begun), observation));
+        let Some((mut plan, observation)) = planned.await else {
+            return Outcome::Retry;
+        };
+        plan.next = plan.next.into_iter().chain(expiry).min();
+        self.observer.planned(&observation, &plan, begun);
+        if !self.may_execute(&observation.cluster, &plan).await {
+            return Outcome::Wait(self.context.clock.now().checked_add(SERVER_RETRY).ok());
+        }
+        let again = self.executor.execute(&observation.cluster, &plan).await;
+        Outcome::Wait(
+            [plan.next, observation.next, again, lookup]
+                .into_iter()
+                .flatten()
+                .min(),
+        )
+    }
+
+    /// A plan that reverts somebody's change of a node needs the server: without it nobody can end the maintenance, and the
+    /// change may be what brings the server back. It is asked, since a watch is slow to notice a power cut.
+    async fn may_execute(&self, observed: &ObservedCluster, plan: &Plan) -> bool {
+        let reverts = plan.nodes.iter().any(|(index, action)| {
+            let node = observed.nodes.get(*index);
+            node.is_some_and(|node| node_state::repaired_record(node, action).is_some())
+        });
+        if !reverts {
+            return true;
+        }
+        let maintenances: Api<NodeMaintenance> = Api::all(self.context.clients.drydock.clone());
+        let listed = call(maintenances.list_metadata(&ListParams::default().limit(1))).await;
+        listed
+            .inspect_err(|error| tracing::warn!(%error, "drydock-apiserver is unavailable; changes of nodes are not reverted"))
+            .is_ok()
+    }
+}
+
+/// Queues a reconciliation when something changes that maintenances depend on. The queue has a single key, as all
+/// maintenances are planned together. Keeps the index up to date, and adds requests that somebody deletes before they
+/// are finished to `deleted`.
+pub fn add_handlers(
+    informers: &mut Informers,
+    stores: &Stores,
+    queue: &Arc<WorkQueue<()>>,
+    index: &Arc<ClusterIndex>,
+    deleted: &Arc<DeletedRequests>,
+    debounce: &Arc<Debounce>,
+) {
+    // The index has a change before the round that it queues.
+    informers.pods.add_handler({
+        let index = Arc::clone(index);
+        move |change: &Change<Pod>| index.pod_changed(change)
+    });
+    informers.requests.add_handler({
+        let index = Arc::clone(index);
+        move |change: &Change<EvictionRequest>| index.request_changed(change)
+    });
+    informers.namespaces.add_handler({
+        let (queue, maintenances) = (Arc::clone(queue), stores.maintenances.clone());
+        let index = Arc::clone(index);
+        move |change: &Change<Namespace>| {
+            let deleted = |namespace: &Option<Arc<Namespace>>| {
+                namespace
+                    .as_ref()
+                    .and_then(|one| one.metadata.deletion_timestamp.clone())
+            };
+            if deleted(&change.old) == deleted(&change.new) {
+                return;
+            }
+            let name = change.latest().and_then(|one| one.metadata.name.as_deref());
+            index.namespace_changed(name.unwrap_or_default());
+            if !maintenances.is_empty() {
+                queue.add(());
+            }
+        }
+    });
+    informers.maintenances.add_handler({
+        let (queue, debounce) = (Arc::clone(queue), Arc::clone(debounce));
+        move |change: &Change<NodeMaintenance>| {
+            debounce.changed(change);
+            queue.add(());
+        }
+    });
+    informers.nodes.add_handler({
+        let (queue, maintenances) = (Arc::clone(queue), stores.maintenances.clone());
+        move |change: &Change<Node>| {
+            let is_under_maintenance = change.states().any(|node| node_state::is_under_maintenance(node));
+            if !is_unchanged(change) && (is_under_maintenance || !maintenances.is_empty()) {
+                queue.add(());
+            }
+        }
+    });
+    informers.pods.add_handler({
+        let (queue, stores) = (Arc::clone(queue), stores.clone());
+        move |change: &Change<Pod>| {
+            if change.latest().is_some_and(|pod| affects_drains(&stores, pod)) {
+                queue.add(());
+            }
+        }
+    });
+    informers.requests.add_handler({
+        let (queue, stores, deleted) = (Arc::clone(queue), stores.clone(), Arc::clone(deleted));
+        move |change: &Change<EvictionRequest>| {
+            if let Change {
+                old: Some(old),
+                new: None,
+            } = change
+                && request_facts::has_maintenance_requester(old)
+                && !old.is_finished()
+            {
+                deleted.add(old.metadata.name.as_deref().unwrap_or_default());
+            }
+            if change.states().any(|request| {
+                request_facts::has_maintenance_requester(request) || concerns_maintenance(&stores, request)
+            }) {
+                queue.add(());
+            }
+        }
+    });
+}
+
+/// Large clusters take long to plan, and workers of the runtime have other tasks. `None` at shutdown.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => Some(result),
+        Err(error) => std::panic::resume_unwind(error.try_into_panic().ok()?),
+    }
+}
+
+/// The reason of the maintenance that drains the pod's node; `None` unless the drain has reached the pod. This is judged
+/// as the plans judge it: a pod that they count must also be evicted.
+#[must_use]
+pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
+    let node = stores.nodes.get("", pod.spec.node_name.as_deref()?)?;
+    let record = node_state::record(&node).filter(|record| !record.has_own_pods && !record.omits_taint)?;
+    let plans: Vec<_> = record
+        .drainers()
+        .filter_map(|one| {
+            Some((
+                &one.name,
+                Rules::of_stored(stores.maintenances.get("", &one.name)?.spec.clone()),
+            ))
+        })
+        .collect();
+    let properties = observe::pod_properties(pod);
+    let profile = properties.profile();
+    targeted_from(
+        &profile,
+        &entries(&record.targets),
+        plans.iter().map(|(_, rules)| rules),
+    )
+    .filter(|from| from.is_reached(record.reached.as_ref()))?;
+    let (name, rules) = plans.iter().min_by_key(|(_, rules)| !rules.takes(&profile))?;
+    Some(
+        Some(&rules.spec.reason)
+            .filter(|reason| !reason.is_empty())
+            .unwrap_or(name)
+            .clone(),
+    )
+}
+
+/// The kubelet updates the node status every few minutes; the stored fields rarely change.
+fn is_unchanged(change: &Change<Node>) -> bool {
+    matches!((&change.old, &change.new), (Some(old), Some(new))
+        if old.spec == new.spec
+            && old.status == new.status
+            && old.metadata.labels == new.metadata.labels
+            && old.metadata.annotations == new.metadata.annotations)
+}
+
+/// Whether the pod is on a node under maintenance, or may be a replica that an own pod there waits for, or
+/// in a group with a pod there.
+fn affects_drains(stores: &Stores, pod: &Pod) -> bool {
+    let node = pod
+        .spec
+        .node_name
+        .as_deref()
+        .and_then(|name| stores.nodes.get("", name));
+    let may_be_own = pod
+        .labels()
+        .get(PART_OF.0)
+        .is_some_and(|value| value == PART_OF.1)
+        || inventory::is_dns(pod.namespace(), pod.labels());
+    node.is_some_and(|node| node_state::is_under_maintenance(&node))
+        || ((may_be_own || pod.group_name().is_some()) && !stores.maintenances.is_empty())
+}
+
+/// Whether the pod of the request is on a node under maintenance.
+fn concerns_maintenance(stores: &Stores, request: &EvictionRequest) -> bool {
+    let namespace = request.metadata.namespace.as_deref().unwrap_or_default();
+    let reference = request.spec.target.pod.as_ref();
+    let pod = reference.and_then(|reference| stores.pods.get(namespace, &reference.name));
+    let node = pod.and_then(|pod| stores.nodes.get("", pod.spec.node_name.as_deref()?));
+    node.is_some_and(|node| node_state::is_under_maintenance(&node))
+}

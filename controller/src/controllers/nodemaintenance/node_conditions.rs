@@ -1,0 +1,198 @@
+//! Mirrors the record of a node in its conditions. This has a queue of its own, so that no drain waits for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::Stage;
+use drydock_machinery::node_conditions::{
+    DRAIN_IN_PROGRESS, DRAINED, MAINTENANCE_IN_PROGRESS, MAINTENANCE_PLANNED, REASON, find, is_ours, removal,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use serde_json::{Value, json};
+
+use crate::cache::context::Context;
+use crate::cache::node_state;
+use crate::registry::Registry;
+use crate::runtime::api::call;
+use crate::runtime::conditions::whole_seconds;
+use crate::runtime::events::{EventContent, node_reference};
+use crate::runtime::informer::Change;
+use crate::runtime::work_queue::Outcome;
+
+/// How many nodes are written at a time.
+const WORKERS: usize = 8;
+/// After this many conflicts the patch goes without a precondition: a busy node must not stay `Drained` wrongly.
+const MAX_CONFLICTS: usize = 3;
+/// How long the watch gets to deliver what a patch conflicted with.
+const CONFLICT_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) fn register(registry: &mut Registry) {
+    let context = Arc::clone(&registry.context);
+    let nodes = context.stores.nodes.clone();
+    let queue = registry.queue("nodeconditions", move |name: &String| {
+        nodes.get("", name).is_none()
+    });
+    registry.informers.nodes.add_handler({
+        let queue = Arc::clone(&queue);
+        move |change: &Change<Node>| {
+            if let Some(node) = &change.new
+                && !super::is_unchanged(change)
+                && patch(node, Timestamp::UNIX_EPOCH).is_some()
+            {
+                queue.add(node.name_any());
+            }
+        }
+    });
+    registry.workers(WORKERS, queue, context, |context, name| async move {
+        reconcile(&context, &name).await
+    });
+}
+
+async fn reconcile(context: &Context, name: &str) -> Outcome {
+    let nodes: Api<Node> = Api::all(context.clients.host.clone());
+    for conflicts in 0..=MAX_CONFLICTS {
+        let node = context.stores.nodes.get("", name);
+        let Some((Value::Object(mut patch), node)) =
+            node.and_then(|node| Some((patch(&node, context.clock.now())?, node)))
+        else {
+            return Outcome::Wait(None);
+        };
+        if conflicts < MAX_CONFLICTS {
+            patch.insert(
+                "metadata".to_owned(),
+                json!({"resourceVersion": node.metadata.resource_version}),
+            );
+        }
+        match Box::pin(call(nodes.patch_status(
+            name,
+            &PatchParams::default(),
+            &Patch::Strategic(patch),
+        )))
+        .await
+        {
+            Err(error) if error.is_conflict() => tokio::time::sleep(CONFLICT_DELAY).await,
+            Err(error) if !error.is_not_found() => {
+                tracing::warn!(node = name, %error, "cannot write the conditions of a node");
+                let text = format!("Cannot write the node's conditions; the maintenance continues: {error}");
+                context.events.publish(
+                    &node_reference(name),
+                    EventContent::warning("ConditionsNotWritten", "Report", text),
+                );
+                break;
+            }
+            _ => return Outcome::Wait(None),
+        }
+    }
+    Outcome::Retry
+}
+
+/// The strategic merge patch of the node's status; `None` when no condition of Drydock changes.
+fn patch(node: &Node, now: Timestamp) -> Option<Value> {
+    let Some(record) = node_state::record(node) else {
+        return removal(node);
+    };
+    let is_true = |type_| find(node, type_).is_some_and(|one| one.status == "True");
+    let is_draining = record.draining().is_some();
+    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    let is_drained = is_draining && is_cordoned && record.is_drained();
+    let has_stage = |stage: Stage| record.maintenances.iter().any(|one| one.stage == stage);
+    let wanted = [
+        (MAINTENANCE_PLANNED, has_stage(Stage::Cordon)),
+        (DRAIN_IN_PROGRESS, is_draining && !is_drained),
+        (DRAINED, is_drained),
+        (
+            MAINTENANCE_IN_PROGRESS,
+            is_drained || (is_true(MAINTENANCE_IN_PROGRESS) && has_stage(Stage::Drain)),
+        ),
+    ];
+    let now = whole_seconds(now);
+    let changes: Vec<_> = wanted
+        .into_iter()
+        .filter(|(type_, holds)| find(node, type_).is_none_or(is_ours) && *holds != is_true(type_))
+        .map(|(type_, holds)| {
+            json!({
+                "type": type_, "status": if holds { "True" } else { "False" }, "reason": REASON,
+                "message": format!("NodeMaintenance {}", record.names()),
+                "lastTransitionTime": now, "lastHeartbeatTime": now,
+            })
+        })
+        .collect();
+    (!changes.is_empty()).then(|| json!({"status": {"conditions": changes}}))
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+
+    use super::*;
+    use crate::fixtures::typed;
+
+    #[test]
+    fn only_transitions_of_our_own_conditions_are_written() {
+        let drained = &[DRAINED, MAINTENANCE_IN_PROGRESS][..];
+        for (stage, message, present, reason, expected) in [
+            ("Cordon", "", &[][..], REASON, "MaintenancePlanned=True"),
+            (
+                "Drain",
+                "Draining",
+                &[MAINTENANCE_PLANNED],
+                REASON,
+                "MaintenancePlanned=False DrainInProgress=True",
+            ),
+            (
+                "Drain",
+                "Drained",
+                &[],
+                REASON,
+                "Drained=True MaintenanceInProgress=True",
+            ),
+            ("Drain", "Drained", drained, REASON, ""),
+            (
+                "Drain",
+                "Draining",
+                drained,
+                REASON,
+                "DrainInProgress=True Drained=False",
+            ),
+            ("Drain", "Draining", drained, "ByHand", "DrainInProgress=True"),
+            (
+                "",
+                "",
+                drained,
+                REASON,
+                "Drained=removed MaintenanceInProgress=removed",
+            ),
+            ("", "", drained, "ByHand", ""),
+        ] {
+            let record = json!({"maintenances": [{"name": "m", "stage": stage}], "message": message});
+            let annotations = (!stage.is_empty()).then(|| json!({STATUS_ANNOTATION: record.to_string()}));
+            let conditions: Vec<_> = present
+                .iter()
+                .map(|type_| json!({"type": type_, "status": "True", "reason": reason}))
+                .collect();
+            let node = typed(json!({
+                "metadata": {"annotations": annotations}, "spec": {"unschedulable": true},
+                "status": {"conditions": conditions},
+            }));
+            let patch = patch(&node, Timestamp::UNIX_EPOCH).unwrap_or_default();
+            let written = patch["status"]["conditions"].as_array().into_iter().flatten();
+            let written: Vec<_> = written
+                .map(|one| {
+                    format!(
+                        "{}={}",
+                        one["type"].as_str().unwrap(),
+                        one["status"].as_str().unwrap_or("removed")
+                    )
+                })
+                .collect();
+            assert_eq!(
+                written.join(" "),
+                expected,
+                "{stage} {message} {present:?} {reason}"
+            );
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Reads Drydock's own pods in full, with their volumes, from the host's API alone. The cache of all pods lacks the fields
+//! that decide where a pod can run; it tells when to read again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
+use drydock_machinery::placement::{Placement, Volumes, claims};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
+use tokio::time::{Instant, timeout};
+
+use crate::runtime::api::{Error, call};
+use crate::runtime::informer::Store;
+use crate::runtime::sync::lock;
+
+/// How long a result is used while no own pod changes.
+pub const MAX_AGE: Duration = Duration::from_secs(30);
+/// How long an incomplete result is used.
+const RETRY: Duration = Duration::from_secs(2);
+/// How long each part of a lookup may delay the drain of other pods.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Where Drydock is assumed to run if neither the `APIService` nor a service account says so.
+const DEFAULT_NAMESPACE: &str = "drydock-system";
+
+/// Which pods are Drydock's.
+#[derive(Debug, Clone, Default, Hash)]
+pub struct Scope {
+    /// Its namespaces, each with the selector of the server's Service if that is there.
+    pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether it depends on cluster DNS.
+    pub has_dns: bool,
+}
+
+impl Scope {
+    /// Whether a pod with this namespace and these labels is among them.
+    #[must_use]
+    pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+        self.namespaces
+            .get(namespace)
+            .is_some_and(|selector| is_own(labels, selector))
+            || (self.has_dns && is_dns(namespace, labels))
+    }
+}
+
+/// Whether the pod is one of cluster DNS.
+#[must_use]
+pub fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+    namespace == DNS_NAMESPACE && labels.get(DNS_LABEL.0).is_some_and(|value| value == DNS_LABEL.1)
+}
+
+/// The result of a lookup.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    /// Which pods are Drydock's.
+    pub scope: Scope,
+    /// Those that have not finished.
+    pub pods: Vec<Pod>,
+    /// The volumes that could be read.
+    pub volumes: Volumes,
+    /// Why the pods cannot be read, if a retry will not help.
+    pub failure: Option<String>,
+    /// Whether a read failed that a retry may fix.
+    pub is_incomplete: bool,
+}
+
+impl Inventory {
+    /// When to read again although no own pod has changed.
+    #[must_use]
+    pub fn max_age(&self) -> Duration {
+        if self.is_incomplete { RETRY } else { MAX_AGE }
+    }
+
+    /// The pods among these nodes.
+    #[must_use]
+    pub fn placement<'a>(&'a self, nodes: &[&'a Node], closing: &[&'a str]) -> Placement<'a> {
+        Placement::new(nodes, closing, &self.pods, &self.volumes)
+    }
+}
+
+/// The UIDs and resource versions of pods.
+type Versions = BTreeSet<(String, Option<String>)>;
+
+/// Looks up the inventory.
+pub struct Lookup {
+    host: Client,
+    pods: Store<crate::cache::pod::Pod>,
+    namespace: Option<String>,
+    last: Mutex<Option<(Instant, Versions, Arc<Inventory>)>>,
+}
+
+impl std::fmt::Debug for Lookup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Lookup")
+    }
+}
+
+impl Lookup {
+    /// `namespace` is that of this process, if it is a pod.
+    #[must_use]
+    pub fn new(host: Client, pods: Store<crate::cache::pod::Pod>, namespace: Option<String>) -> Self {
+        Self {
+            host,
+            pods,
+            namespace,
+            last: Mutex::default(),
+        }
+    }
+
+    /// The inventory, at least as new as the cache of pods.
+    pub async fn read(&self) -> Arc<Inventory> {
+        let last = lock(&self.last).clone();
+        let mut scope = Scope::default();
+        if let Some((at, versions, inventory)) = last {
+            if at.elapsed() < inventory.max_age() && versions == self.versions(&inventory.scope) {
+                return inventory;
+            }
+            scope.clone_from(&inventory.scope);
+        }
+        // What was found before stays valid: the APIService may be missing while the server is down.
+        if let Err(error) = bounded(self.locate(&mut scope)).await {
+            tracing::debug!(%error, "cannot read Drydock's APIService or Service");
+        }
+        let assumed = scope.namespaces.is_empty().then_some(DEFAULT_NAMESPACE);
+        if let Some(namespace) = self.namespace.as_deref().or(assumed) {
+            scope.namespaces.entry(namespace.to_owned()).or_default();
+        }
+        let versions = self.versions(&scope);
+        let mut inventory = Inventory {
+            scope,
+            ..Inventory::default()
+        };
+        if !versions.is_empty() {
+            self.fill(&mut inventory).await;
+        }
+        let inventory = Arc::new(inventory);
+        *lock(&self.last) = Some((Instant::now(), versions, Arc::clone(&inventory)));
+        inventory
+    }
+
+    fn versions(&self, scope: &Scope) -> Versions {
+        let namespaces = scope.namespaces.keys().map(String::as_str);
+        namespaces
+            .chain(scope.has_dns.then_some(DNS_NAMESPACE))
+            .flat_map(|namespace| self.pods.in_namespace(namespace))
+            .filter(|pod| scope.contains(pod.as_ref().namespace(), pod.as_ref().labels()))
+            .map(|pod| {
+                (
+                    pod.as_ref().uid().to_owned(),
+                    pod.metadata.resource_version.clone(),
+                )
+            })
+            .collect()
+    }
+
+    async fn locate(&self, scope: &mut Scope) -> Result<(), Error> {
+        let registered = call(Api::<APIService>::all(self.host.clone()).get(API_SERVICE)).await?;
+        let reference = registered.spec.and_then(|spec| spec.service);
+        let Some((namespace, name)) = reference.and_then(|service| service.namespace.zip(service.name))
+        else {
+            return Ok(());
+        };
+        let services: Api<Service> = Api::namespaced(self.host.clone(), &namespace);
+        scope.namespaces.retain(|known, _| *known == namespace);
+        let selector = scope.namespaces.entry(namespace).or_default();
+        *selector = call(services.get(&name))
+            .await?
+            .spec
+            .and_then(|spec| spec.selector)
+            .unwrap_or_default();
+        Ok(())
+    }
+
+    async fn fill(&self, inventory: &mut Inventory) {
+        match bounded(self.list(&mut inventory.scope)).await {
+            Ok(pods) => inventory.pods = pods,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read Drydock's own pods; drains leave them in place");
+                inventory.scope.has_dns = true;
+                inventory.is_incomplete = !is_permanent(&error);
+                inventory.failure = is_permanent(&error).then(|| error.to_string());
+            }
+        }
+        let claims: BTreeSet<_> = inventory.pods.iter().flat_map(claims).collect();
+        let reads: Vec<_> = claims.iter().map(|claim| bounded(self.volume(claim))).collect();
+        let volumes = futures_util::future::join_all(reads).await;
+        for (claim, volume) in claims.into_iter().zip(volumes) {
+            match volume {
+                Ok(volume) => inventory.volumes.extend(volume.map(|volume| (claim, volume))),
+                Err(error) => {
+                    tracing::warn!(claim = claim.1, %error, "cannot read a volume; drains leave its pod in place");
+                    inventory.is_incomplete |= !is_permanent(&error);
+                }
+            }
+        }
+    }
+
+    async fn list(&self, scope: &mut Scope) -> Result<Vec<Pod>, Error> {
+        let api = |namespace: &str| Api::<Pod>::namespaced(self.host.clone(), namespace);
+        let mut pods = Vec::new();
+        for (namespace, selector) in &scope.namespaces {
+            let listed = call(api(namespace).list(&ListParams::default())).await?;
+            pods.extend(listed.into_iter().filter(|pod| is_own(pod.labels(), selector)));
+        }
+        scope.has_dns = pods.iter().any(needs_dns);
+        if scope.has_dns {
+            let dns = ListParams::default().labels(&format!("{}={}", DNS_LABEL.0, DNS_LABEL.1));
+            pods.extend(call(api(DNS_NAMESPACE).list(&dns)).await?);
+        }
+        pods.retain(|pod| {
+            let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+            !matches!(phase, Some("Succeeded" | "Failed"))
+        });
+        Ok(pods)
+    }
+
+    /// The volume of a claim; `None` while it is not bound.
+    async fn volume(&self, (namespace, name): &(String, String)) -> Result<Option<PersistentVolume>, Error> {
+        let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.host.clone(), namespace);
+        match call(claims.get(name))
+            .await?
+            .spec
+            .and_then(|spec| spec.volume_name)
+        {
+            Some(volume) => call(Api::all(self.host.clone()).get(&volume)).await.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+fn is_permanent(error: &Error) -> bool {
+    error
+        .status()
+        .is_some_and(|status| matches!(status.code, 403 | 404))
+}
+
+fn bounded<T>(calls: impl Future<Output = Result<T, Error>>) -> impl Future<Output = Result<T, Error>> {
+    let calls = timeout(DEADLINE, Box::pin(calls));
+    async { calls.await.unwrap_or(Err(Error::Timeout(DEADLINE))) }
+}

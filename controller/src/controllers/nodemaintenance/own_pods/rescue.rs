@@ -1,0 +1,145 @@
+//! Helps an own pod that a maintenance keeps from being scheduled or from starting. Every replica runs this, without the
+//! Lease and with the host's API alone: while the server is down, none can become the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
+use drydock_machinery::own_pods::{is_serving, other_replicas};
+use drydock_machinery::placement::{CORDON_TAINT, Pinned, Placement, is_node_ready, node_name, tolerates};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use kube::{Api, Client, ResourceExt};
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::inventory::{Lookup, MAX_AGE, is_dns};
+use crate::cache::context::Context;
+use crate::cache::node_state;
+use crate::runtime::api::merge_patch;
+use crate::runtime::events::{EventContent, object_reference};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// How long a pod that seems to fit on a node in service may be unschedulable, such as while others are preempted for it.
+const GRACE: SignedDuration = SignedDuration::from_secs(45);
+
+/// Runs until cancelled. `host` must not be fenced by the Lease.
+pub async fn run(context: Arc<Context>, host: Client, lookup: Arc<Lookup>, cancel: CancellationToken) {
+    let rounds = async {
+        loop {
+            let delay = round(&context, &host, &lookup).await;
+            tokio::time::sleep(delay).await;
+        }
+    };
+    cancel.run_until_cancelled(Box::pin(rounds)).await;
+}
+
+/// Returns the delay before the next round.
+async fn round(context: &Context, host: &Client, lookup: &Lookup) -> Duration {
+    let mut delay = INTERVAL;
+    let nodes = context.stores.nodes.all();
+    let nodes: Vec<&Node> = nodes.iter().map(Arc::as_ref).collect();
+    if !nodes.iter().copied().any(is_held) {
+        return delay;
+    }
+    let inventory = lookup.read().await;
+    let placement = inventory.placement(&nodes, &[]);
+    for pod in &inventory.pods {
+        let (written, action, reason, note) = if let Some(patch) = patch(pod, &placement, context.clock.now())
+        {
+            let pods: Api<Pod> = Api::namespaced(host.clone(), &pod.namespace().unwrap_or_default());
+            let written = merge_patch(&pods, &pod.name_any(), &patch).await.map(drop);
+            let note = "Drydock needs this pod, so it may now run on a node under maintenance.";
+            (written, "add tolerations", "TolerationsAdded", note)
+        } else if let Some((node, patch)) = untaint(pod, &placement) {
+            let written = merge_patch(&Api::<Node>::all(host.clone()), &node, &patch)
+                .await
+                .map(drop);
+            let note = "Drydock needs this pod, so DaemonSet pods may run on its node again.";
+            (written, "remove the drain taint", "DrainTaintRemoved", note)
+        } else {
+            continue;
+        };
+        let event = match written {
+            Ok(()) => EventContent::normal(reason, "Recover", note),
+            // Another replica was faster.
+            Err(error) if error.is_conflict() || error.is_not_found() => continue,
+            Err(error) => {
+                tracing::warn!(pod = pod.name_any(), %error, "cannot {action} for a pod of Drydock");
+                delay = MAX_AGE;
+                let note =
+                    format!("Cannot {action}: {error}. Free its node: kubectl drydock release NODE --force");
+                EventContent::warning("RecoveryFailed", "Recover", note)
+            }
+        };
+        context.events.publish(&object_reference(pod), event);
+    }
+    delay
+}
+
+fn is_held(node: &Node) -> bool {
+    node_state::is_under_maintenance(node) || node_state::is_tainted(node)
+}
+
+/// Whether too few other replicas serve. One that a drain took out of service on purpose is not needed.
+fn is_needed(pod: &Pod, placement: &Placement<'_>) -> bool {
+    let replicas = || other_replicas(pod, placement.pods);
+    let serving = replicas().filter(|other| is_serving(other, placement)).count();
+    pod.metadata.deletion_timestamp.is_none() && (serving < 2 || 2 * serving <= replicas().count())
+}
+
+/// Whether the pod is needed and has no node.
+pub(super) fn is_missed(pod: &Pod, placement: &Placement<'_>) -> bool {
+    node_name(pod).is_none()
+        && !is_dns(&pod.namespace().unwrap_or_default(), pod.labels())
+        && is_needed(pod, placement)
+}
+
+/// The pod's node and the patch that removes its drain taint, if the pod may be waiting for a CSI or CNI DaemonSet pod.
+pub(super) fn untaint(pod: &Pod, placement: &Placement<'_>) -> Option<(String, Value)> {
+    let node = placement.node_of(pod)?;
+    let would_help = node_state::is_tainted(node) && is_node_ready(node) && !is_serving(pod, placement);
+    (would_help && is_needed(pod, placement)).then(|| {
+        let patch = json!({
+            "metadata": {"resourceVersion": node.metadata.resource_version},
+            "spec": {"taints": node_state::patched_taints(node, false)},
+        });
+        (node.name_any(), patch)
+    })
+}
+
+/// The patch that lets the pod onto nodes under maintenance, if it needs one.
+pub(super) fn patch(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> Option<Value> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    let rejected = conditions
+        .find(|one| one.type_ == "PodScheduled" && one.reason.as_deref() == Some("Unschedulable"))?;
+    let is_recent = rejected
+        .last_transition_time
+        .as_ref()
+        .is_some_and(|since| now.duration_since(since.0) < GRACE);
+    let mut held = placement.nodes.values().filter(|node| is_held(node));
+    let would_help =
+        held.any(|node| matches!(placement.fits(pod, node), Ok(()) | Err(Pinned::UnknownVolume(_))));
+    if !would_help || !is_missed(pod, placement) || (is_recent && placement.elsewhere(pod).is_ok()) {
+        return None;
+    }
+    let missing: Vec<Value> = [CORDON_TAINT, DRAIN_TAINT]
+        .into_iter()
+        .map(|key| Taint {
+            key: key.to_owned(),
+            effect: DRAIN_TAINT_EFFECT.to_owned(),
+            ..Taint::default()
+        })
+        .filter(|taint| !tolerates(pod, taint))
+        .map(|taint| json!({"key": taint.key, "operator": "Exists", "effect": taint.effect}))
+        .collect();
+    if missing.is_empty() {
+        return None;
+    }
+    let present = pod.spec.as_ref()?.tolerations.iter().flatten();
+    let tolerations: Vec<Value> = present.map(|one| json!(one)).chain(missing).collect();
+    Some(json!({
+        "metadata": {"resourceVersion": pod.metadata.resource_version},
+        "spec": {"tolerations": tolerations},
+    }))
+}

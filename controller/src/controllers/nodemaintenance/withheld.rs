@@ -1,0 +1,33 @@
+//! The selected nodes that a maintenance must leave alone: after a forced release, and after a restore. Pure functions.
+
+use super::model::{Maintenance, NodeFacts, Withheld};
+
+/// Moves such nodes from `nodes` to `withheld` of each maintenance, and notes which marks of forced releases are obsolete.
+/// It needs all maintenances, and the records as the nodes have them, before any is recovered.
+pub(super) fn withhold(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]) {
+    for maintenance in &mut *maintenances {
+        for index in std::mem::take(&mut maintenance.nodes) {
+            let Some(node) = nodes.get(index) else { continue };
+            let mut holders = node.record.iter().flat_map(|record| &record.maintenances);
+            if is_released(node, maintenance) {
+                maintenance.withheld.insert(node.name.clone(), Withheld::Released);
+            } else if maintenance.is_restored
+                && !holders.any(|one| one.is(&maintenance.name, &maintenance.uid))
+            {
+                maintenance.withheld.insert(node.name.clone(), Withheld::Restored);
+            } else {
+                maintenance.nodes.push(index);
+            }
+        }
+    }
+    for node in nodes.iter_mut().filter(|node| !node.released_from.is_empty()) {
+        let mut unfinished = maintenances
+            .iter()
+            .filter(|one| one.has_finalizer || !one.is_ending());
+        node.untidy.mark = !unfinished.any(|one| is_released(node, one));
+    }
+}
+
+fn is_released(node: &NodeFacts, maintenance: &Maintenance) -> bool {
+    node.released_from.contains(&maintenance.uid) || node.released_from.contains(&maintenance.name)
+}

@@ -1,0 +1,62 @@
+//! The metrics of the eviction bridge.
+
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+
+use crate::runtime::metrics::{Label, MetricSet, durations, registered};
+
+/// The counters. Get them with `Metrics::of`.
+#[derive(Debug)]
+pub struct BridgeMetrics {
+    reviews: Family<Label, Counter>,
+    review_duration: Family<Label, Histogram, fn() -> Histogram>,
+    bridge_requests: Family<Label, Counter>,
+}
+
+impl MetricSet for BridgeMetrics {
+    fn new(to: &mut Registry) -> Self {
+        Self {
+            reviews: registered(
+                to,
+                "eviction_bridge_reviews",
+                "Reviews of evictions by outcome",
+                Family::default(),
+            ),
+            review_duration: registered(
+                to,
+                "eviction_bridge_review_duration_seconds",
+                "Time a review of an eviction takes, by outcome",
+                durations(),
+            ),
+            bridge_requests: registered(
+                to,
+                "eviction_bridge_requests",
+                "Writes of eviction requests by the bridge: created, renewed, replaced",
+                Family::default(),
+            ),
+        }
+    }
+}
+
+impl BridgeMetrics {
+    /// Counts a review of an eviction by its outcome, and how long it took.
+    pub fn count_review(&self, outcome: &'static str, took: Duration) {
+        self.reviews
+            .get_or_create(&[("outcome", outcome.to_owned())])
+            .inc();
+        self.review_duration
+            .get_or_create(&[("outcome", outcome.to_owned())])
+            .observe(took.as_secs_f64());
+    }
+
+    /// Counts a write of a request by the bridge: `created`, `renewed` or `replaced`.
+    pub fn count_bridge_request(&self, write: &'static str) {
+        self.bridge_requests
+            .get_or_create(&[("write", write.to_owned())])
+            .inc();
+    }
+}

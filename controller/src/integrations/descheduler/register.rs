@@ -1,0 +1,138 @@
+//! The flags, watches and workers of the support for programs that move pods.
+
+use std::sync::Arc;
+
+use super::annotations::{self, Annotated};
+use super::metrics::NominationMetrics;
+use super::nominations::{Options, PARTY, PATH, Requester};
+use super::plan::Limits;
+use crate::integrations::bridge;
+use crate::integrations::lookup::Lookup;
+use crate::integrations::temporary_requests::register::{check_lifetime, register_party};
+use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
+use crate::runtime::informer::ObjectKey;
+
+/// How many pods are annotated at a time.
+const WORKERS: usize = 4;
+
+/// The flags.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Flags {
+    /// Which pods get the annotations by which the descheduler knows evictions in progress; by default those with requests if --eviction-bridge is on.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULER_ANNOTATIONS",
+        value_enum,
+        value_name = "PODS"
+    )]
+    descheduler_annotations: Option<Annotated>,
+    /// Serve /descheduling/nominations, where programs nominate pods for eviction within the --descheduling-max limits.
+    #[arg(long, env = "DRYDOCK_DESCHEDULING", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    descheduling: bool,
+    /// Reject nominations at this many evictions in flight on the node, from any requester.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULING_MAX_PER_NODE",
+        default_value_t = 2,
+        value_name = "COUNT"
+    )]
+    descheduling_max_per_node: usize,
+    /// Reject nominations at this many evictions in flight in the namespace.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULING_MAX_PER_NAMESPACE",
+        default_value_t = 5,
+        value_name = "COUNT"
+    )]
+    descheduling_max_per_namespace: usize,
+    /// Reject nominations at this many evictions in flight in the cluster.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULING_MAX_TOTAL",
+        default_value_t = 20,
+        value_name = "COUNT"
+    )]
+    descheduling_max_total: usize,
+    /// Maximum number of accepted nominations per hour.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULING_MAX_PER_HOUR",
+        default_value_t = 200,
+        value_name = "COUNT"
+    )]
+    descheduling_max_per_hour: usize,
+    /// TTL of the request of a nominated pod.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULING_REQUEST_LIFETIME",
+        default_value = "2h",
+        value_name = "DURATION"
+    )]
+    descheduling_request_lifetime: GoDuration,
+    /// How long a pod cannot be nominated after it was created, and after a request for it ended.
+    #[arg(
+        long,
+        env = "DRYDOCK_DESCHEDULING_PAUSE",
+        default_value = "5m",
+        value_name = "DURATION"
+    )]
+    descheduling_pause: GoDuration,
+}
+
+impl Register for Flags {
+    fn validate(&self) -> Result<(), InvalidFlag> {
+        check_lifetime(
+            "descheduling-request-lifetime",
+            self.descheduling_request_lifetime,
+        )
+    }
+
+    fn register(self, registry: &mut Registry) {
+        let context = Arc::clone(&registry.context);
+        context.metrics.of::<NominationMetrics>();
+        let by_default = match registry.secure_port.route(bridge::PATH) {
+            Some(_) => Annotated::Requested,
+            None => Annotated::None,
+        };
+        register_annotations(registry, self.descheduler_annotations.unwrap_or(by_default));
+        let lifetime = self.descheduling_request_lifetime.0;
+        register_party(registry, "nominations", PARTY, lifetime);
+        if !self.descheduling {
+            return;
+        }
+        let limits = Limits {
+            per_node: self.descheduling_max_per_node,
+            per_namespace: self.descheduling_max_per_namespace,
+            total: self.descheduling_max_total,
+            per_hour: self.descheduling_max_per_hour,
+            pause: self.descheduling_pause.0,
+        };
+        let lookup = Lookup::new(registry);
+        let (port, fence) = (&mut registry.secure_port, Arc::clone(&registry.fence));
+        let requester = Requester::new(
+            context,
+            Arc::clone(&port.access),
+            fence,
+            lookup,
+            Options { limits, lifetime },
+        );
+        port.serve(PATH, requester, |requester, request, _| async move {
+            requester.respond(request).await
+        });
+    }
+}
+
+/// Annotates pods for the descheduler, or takes off what an earlier process has put there.
+fn register_annotations(registry: &mut Registry, annotated: Annotated) {
+    let context = Arc::clone(&registry.context);
+    let pods = context.stores.pods.clone();
+    let queue = registry.queue("descheduling", move |key: &ObjectKey| {
+        pods.get(&key.0, &key.1).is_none()
+    });
+    annotations::add_handlers(&mut registry.informers, &context.stores, &queue, annotated);
+    let controller = annotations::Controller::new(context, Lookup::new(registry), annotated);
+    registry.workers(WORKERS, queue, controller, |controller, key| async move {
+        controller.reconcile(key).await
+    });
+}

@@ -1,0 +1,87 @@
+//! Which interceptors another program's eviction of a pod has to wait for.
+
+use std::sync::Arc;
+
+use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
+use drydock_machinery::interceptors::TooManyInterceptors;
+use drydock_machinery::names::AllowedNames;
+use kube::Client;
+
+use crate::cache::pod::Pod;
+use crate::cache::pod_groups::{Disruption, PodGroups};
+use crate::cache::stores::Stores;
+use crate::controllers::evictioninterceptor::rules::Rules;
+use crate::controllers::evictionrequest::interceptors::{NoOrder, Orders};
+use crate::registry::Registry;
+use crate::runtime::api::Error;
+
+/// What is known about the interceptors of a pod without a request that has ordered them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Declared {
+    /// Their names in order, those of the controller among them.
+    Known(Vec<String>),
+    /// There are too many.
+    TooMany(TooManyInterceptors),
+    /// A rule or an annotation cannot be read, or a cache is behind. That must not let a pod be evicted sooner.
+    Unknown,
+    /// The pod cannot be requested without its group.
+    Grouped,
+}
+
+/// Asks the sources that the evictionrequest controller asks.
+#[derive(Debug, Default)]
+pub struct Lookup {
+    rules: Arc<Rules>,
+    orders: Arc<Orders>,
+    groups: Arc<PodGroups>,
+    allowed: AllowedNames,
+}
+
+impl Lookup {
+    /// A lookup in the sources of this process.
+    pub fn new(registry: &mut Registry) -> Self {
+        Self {
+            rules: registry.shared(),
+            orders: registry.shared(),
+            groups: registry.shared(),
+            allowed: registry.allowed_names.clone(),
+        }
+    }
+
+    /// Whether the pod cannot be requested without its group. While that is unknown, its request waits.
+    #[must_use]
+    pub fn is_grouped(&self, pod: &Pod) -> bool {
+        matches!(self.groups.disruption(pod), Disruption::Together)
+    }
+
+    /// The interceptors that a new request of the pod would get.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`] of reading the complete pod, which only rules with conditions need.
+    pub async fn declared(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<Declared, Error> {
+        if self.is_grouped(pod) {
+            return Ok(Declared::Grouped);
+        }
+        Ok(
+            match self
+                .orders
+                .of(&self.rules, stores, host, &self.allowed, pod)
+                .await?
+            {
+                Ok(mut order) if order.unreadable.is_empty() => {
+                    order.names.retain(|name| !self.orders.is_off(name));
+                    Declared::Known(order.names)
+                }
+                Err(NoOrder::TooMany(excess)) => Declared::TooMany(excess),
+                Ok(_) | Err(_) => Declared::Unknown,
+            },
+        )
+    }
+}
+
+/// Whether an eviction waits for this interceptor. Those that only evict do what the caller is doing already.
+#[must_use]
+pub fn delays_eviction(name: &str) -> bool {
+    ![IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&name)
+}

@@ -1,0 +1,69 @@
+//! The metrics of requests for other programs.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+
+use super::Party;
+use crate::cache::stores::Stores;
+use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, registered};
+
+/// The counters. Get them with `Metrics::of`.
+#[derive(Debug)]
+pub struct PartyMetrics {
+    withdrawals: Family<Label, Counter>,
+    evacuations: Family<Label, PlainCounter>,
+}
+
+impl MetricSet for PartyMetrics {
+    fn new(to: &mut Registry) -> Self {
+        Self {
+            withdrawals: registered(
+                to,
+                "drydock_controller_withdrawn_requests",
+                "Eviction requests from which a requester was withdrawn because its TTL expired",
+                Family::default(),
+            ),
+            evacuations: registered(
+                to,
+                "pod_evacuations",
+                "Evictions requested by the bridge and for nominations, by requester",
+                Family::default(),
+            ),
+        }
+    }
+}
+
+impl PartyMetrics {
+    /// Counts that a requester was withdrawn because its time was over.
+    pub fn count_withdrawal(&self, requester: &'static str) {
+        self.withdrawals
+            .get_or_create(&[("requester", requester.to_owned())])
+            .inc();
+    }
+
+    /// Counts a pod that was requested to leave for a program that moves pods.
+    pub fn count_evacuation(&self, requester: &'static str) {
+        self.evacuations
+            .get_or_create(&[("requester", requester.to_owned())])
+            .0
+            .inc();
+    }
+}
+
+/// Counts objects, at each scrape.
+pub(super) fn counts(stores: &Stores, parties: &[Party]) -> Vec<Counts> {
+    let mut evacuations = Counts::new(
+        "pod_evacuations_in_progress",
+        "requester",
+        "Unfinished eviction requests of the bridge and of nominations, by requester",
+    );
+    for request in stores.requests.all().iter().filter(|one| !one.is_finished()) {
+        for party in parties {
+            if party.is_requester(request) {
+                evacuations.count(party.requester);
+            }
+        }
+    }
+    vec![evacuations]
+}

@@ -1,0 +1,44 @@
+//! The workers and metrics that every party needs.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::Party;
+use super::expiry::{Controller, add_handlers};
+use super::metrics::{PartyMetrics, counts};
+use crate::registry::{GoDuration, InvalidFlag, Registry};
+use crate::runtime::sync::lock;
+
+/// How many requests are withdrawn from at a time.
+const WORKERS: usize = 4;
+/// The shortest lifetime of a request: longer than clients that ask again pause.
+const SHORTEST_LIFETIME: Duration = Duration::from_mins(1);
+
+pub(crate) fn check_lifetime(flag: &'static str, lifetime: GoDuration) -> Result<(), InvalidFlag> {
+    if lifetime.0 < SHORTEST_LIFETIME {
+        return Err(InvalidFlag::new(flag, "must be at least 1m"));
+    }
+    Ok(())
+}
+
+/// Withdraws the party when its time is over. A party that is off needs this too: it may have been on before.
+pub(crate) fn register_party(registry: &mut Registry, queue: &'static str, party: Party, lifetime: Duration) {
+    let context = Arc::clone(&registry.context);
+    // All parties share one gauge.
+    let parties = registry.shared::<Mutex<Vec<Party>>>();
+    if lock(&parties).is_empty() {
+        context.metrics.of::<PartyMetrics>();
+        let (stores, parties) = (context.stores.clone(), Arc::clone(&parties));
+        context
+            .metrics
+            .add_counts(move || counts(&stores, &lock(&parties)));
+    }
+    lock(&parties).push(party);
+
+    let queue = registry.request_queue(queue);
+    add_handlers(&mut registry.informers, &queue, party);
+    let controller = Controller::new(context, party, lifetime);
+    registry.workers(WORKERS, queue, controller, |controller, key| async move {
+        controller.reconcile(key).await
+    });
+}

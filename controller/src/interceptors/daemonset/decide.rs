@@ -1,0 +1,60 @@
+//! Decides when the eviction of a DaemonSet pod is tried again. Pure.
+
+use std::time::Duration;
+
+use drydock_client::reason::Reason;
+use jiff::Timestamp;
+
+use crate::controllers::evictionrequest::blocked::NOT_DELETING_AFTER;
+use crate::controllers::evictionrequest::budget::Budget;
+use crate::controllers::evictionrequest::refusal::Refusal;
+use crate::runtime::backoff::backoff;
+
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_mins(15);
+
+/// The last call of the eviction API for a pod. Losing it costs one more call.
+#[derive(Debug, Clone)]
+pub(super) struct Attempt {
+    /// The number of calls so far.
+    pub(super) count: u32,
+    pub(super) at: Timestamp,
+    /// The PDBs of the pod before the call.
+    pub(super) budgets: Vec<Budget>,
+    /// Whether the call bypassed them.
+    pub(super) was_escalated: bool,
+    pub(super) rejection: Option<Refusal>,
+    /// A random number from 0 to 1.
+    pub(super) jitter: f64,
+}
+
+impl Attempt {
+    /// When the next call is due, given the pod's PDBs now.
+    pub(super) fn next(&self, budgets: &[Budget], ignore_budgets_after: Option<Timestamp>) -> Timestamp {
+        let least = match &self.rejection {
+            Some(rejection)
+                if Reason::is_by_budget(rejection.reason.as_str()) && self.is_outdated(budgets) =>
+            {
+                return self.at;
+            }
+            Some(rejection) => rejection.retry_after.unwrap_or_default(),
+            None => NOT_DELETING_AFTER,
+        };
+        let delay = backoff(self.count, FIRST_BACKOFF, MAX_BACKOFF, self.jitter).max(least);
+        let due = self.at.checked_add(delay).unwrap_or(Timestamp::MAX);
+        let escalation = ignore_budgets_after.filter(|_| !self.was_escalated);
+        escalation.map_or(due, |after| after.min(due))
+    }
+
+    /// Whether a call would succeed now, or fail for another reason. A PDB that changes and stays closed causes none.
+    fn is_outdated(&self, budgets: &[Budget]) -> bool {
+        match (self.budgets.as_slice(), budgets) {
+            ([before], [now]) => {
+                (before != now && (now.places() > 0 || now.lets_pod_go))
+                    || before.is_observed != now.is_observed
+                    || before.sync_failure.is_some() != now.sync_failure.is_some()
+            }
+            (before, now) => before.len() != now.len(),
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! The built-in interceptor `daemonset.apps.k8s.io`. It evicts a DaemonSet pod once a maintenance of its node has reached
+//! it: only then does the drain taint keep the DaemonSet from creating the pod again.
+//!
+//! The turns share a work queue, so a PDB that opens causes a few evictions at a time, not one on every node.
+
+mod decide;
+pub mod register;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::evictionrequest::INTERCEPTOR_BLOCKED;
+use drydock_client::interceptor::{BoxError, Turn};
+use drydock_client::reason::Reason;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::Resource;
+
+use self::decide::Attempt;
+use super::turns::pod_of;
+use crate::cache::context::Context;
+use crate::cache::node_state;
+use crate::cache::pod::Pod;
+use crate::cache::stores::Informers;
+use crate::controllers::evictionrequest::act::{EvictionOutcome, RequestWriter};
+use crate::controllers::evictionrequest::blocked::DAEMON_SET_POD_AFTER;
+use crate::controllers::evictionrequest::budget::{Budget, Known};
+use crate::controllers::evictionrequest::observe::{budget_of, selector_of, selects};
+use crate::controllers::evictionrequest::snapshot::EvictionExemption;
+use crate::controllers::nodemaintenance::drain_reason;
+use crate::runtime::informer::{Change, ObjectKey, key_of};
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::{Outcome, WorkQueue};
+
+/// The grace period of pods that do not set one.
+const DEFAULT_GRACE_SECONDS: i64 = 30;
+/// How long a request whose status cannot be written occupies a worker.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone)]
+struct Interceptor {
+    context: Arc<Context>,
+    queue: Arc<WorkQueue<ObjectKey>>,
+    active: Arc<Mutex<HashMap<ObjectKey, Arc<Active>>>>,
+}
+
+#[derive(Debug)]
+struct Active {
+    turn: Turn,
+    last: Mutex<Option<Attempt>>,
+}
+
+/// Removes a turn from the active ones when it ends, unless the pod's next turn has begun.
+struct Removal<'a>(&'a Interceptor, ObjectKey, Arc<Active>);
+
+impl Drop for Removal<'_> {
+    fn drop(&mut self) {
+        let Self(interceptor, key, own) = self;
+        let mut active = lock(&interceptor.active);
+        if active.get(key).is_some_and(|current| Arc::ptr_eq(current, own)) {
+            active.remove(key);
+        }
+    }
+}
+
+impl Interceptor {
+    fn new(context: Arc<Context>, queue: Arc<WorkQueue<ObjectKey>>) -> Self {
+        let active = Arc::default();
+        Self {
+            context,
+            queue,
+            active,
+        }
+    }
+
+    /// The turn lasts as long as the pod, since no later interceptor would evict it. The write that sets `Evicted` also
+    /// completes the turn.
+    async fn intercept(self, turn: Turn) -> Result<String, BoxError> {
+        let key = key_of(&*turn.request());
+        let active = Arc::new(Active {
+            turn,
+            last: Mutex::default(),
+        });
+        lock(&self.active).insert(key.clone(), Arc::clone(&active));
+        self.queue.add(key.clone());
+        let _removal = Removal(&self, key, active);
+        std::future::pending().await
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Outcome {
+        let Some(active) = lock(&self.active).get(key).cloned() else {
+            return Outcome::Wait(None);
+        };
+        let (stores, turn) = (&self.context.stores, &active.turn);
+        let Some(pod) = pod_of(stores, turn).filter(|pod| pod.is_daemon_set_pod() && !pod.is_terminating())
+        else {
+            return Outcome::Wait(None);
+        };
+        let Some(reason) = drain_reason(stores, &pod) else {
+            *lock(&active.last) = None;
+            return wait_for_maintenance(turn, &pod);
+        };
+        let (request, budgets, last) = (turn.request(), self.budgets_of(&pod), lock(&active.last).clone());
+        let due = |attempt: &Attempt| attempt.next(&budgets, request.spec.ignore_budgets_after());
+        match &last {
+            Some(last) if due(last) > turn.now() => return Outcome::Wait(Some(due(last))),
+            Some(Attempt { rejection: None, .. }) => {
+                turn.blocked(
+                    Reason::NotDeleting,
+                    "The eviction was accepted, but the pod is not being deleted.",
+                );
+            }
+            // What blocked the pod, also before a restart, stands until the result is known.
+            Some(_) => {}
+            None if request
+                .status
+                .iter()
+                .any(|status| status.is_condition_true(INTERCEPTOR_BLOCKED)) => {}
+            None => announce(turn, &pod, &reason),
+        }
+        match tokio::time::timeout(FENCE_TIMEOUT, turn.fence()).await {
+            Ok(Ok(())) if drain_reason(stores, &pod).is_some() => {}
+            Ok(_) => return Outcome::Wait(None),
+            Err(_) => return Outcome::Retry,
+        }
+        let (fenced, at, unwatched) = (turn.request(), turn.now(), stores.budgets.unavailable());
+        let known = Known {
+            budgets: &budgets,
+            unwatched: unwatched.as_deref(),
+        };
+        let writer = RequestWriter::new(Arc::clone(&self.context));
+        let rejection = match writer.evict(&fenced, &pod, known).await {
+            EvictionOutcome::Refused(rejection) => {
+                turn.blocked(rejection.reason, &rejection.message);
+                // A time that has passed removes the estimate.
+                turn.expect_finish(at);
+                Some(rejection)
+            }
+            EvictionOutcome::Accepted | EvictionOutcome::PodGone => {
+                if last.as_ref().is_none_or(|last| last.rejection.is_some()) {
+                    announce(turn, &pod, &reason);
+                }
+                None
+            }
+        };
+        let attempt = Attempt {
+            count: last.map_or(1, |last| last.count.saturating_add(1)),
+            at,
+            budgets: budgets.clone(),
+            was_escalated: fenced
+                .spec
+                .ignore_budgets_after()
+                .is_some_and(|after| after <= at),
+            rejection,
+            jitter: fastrand::f64(),
+        };
+        Outcome::Wait(Some(due(lock(&active.last).insert(attempt))))
+    }
+
+    fn budgets_of(&self, pod: &Pod) -> Vec<Budget> {
+        let mut budgets = self.context.stores.budgets.in_namespace(pod.namespace());
+        budgets.retain(|budget| selects(selector_of(budget).as_ref(), pod));
+        budgets.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        budgets.iter().map(|budget| budget_of(budget, pod)).collect()
+    }
+
+    /// Queues turns when something changes that they wait for. Add these after the handler that feeds the turns.
+    fn add_handlers(&self, informers: &mut Informers) {
+        let this = self.clone();
+        informers.requests.add_handler(move |change| {
+            if let Some(request) = change.latest().filter(|_| changes_spec(change)) {
+                this.wake(key_of(&**request));
+            }
+        });
+        let this = self.clone();
+        informers.pods.add_handler(move |change| {
+            if let Some(pod) = change.latest().filter(|pod| pod.is_daemon_set_pod()) {
+                this.wake((pod.namespace().to_owned(), pod.uid().to_owned()));
+            }
+        });
+        let this = self.clone();
+        informers.budgets.add_handler(move |change| {
+            let namespace = change
+                .latest()
+                .and_then(|budget| budget.metadata.namespace.as_deref());
+            this.wake_all(|turn| Some(turn.namespace()) == namespace);
+        });
+        let this = self.clone();
+        informers.maintenances.add_handler(move |change| {
+            if changes_spec(change) {
+                this.wake_all(|_| true);
+            }
+        });
+        let this = self.clone();
+        informers.nodes.add_handler(move |change| {
+            let targets = |node: &Option<Arc<Node>>| {
+                let record = node.as_deref().and_then(node_state::record)?;
+                Some((
+                    record.maintenances,
+                    record.targets,
+                    record.reached,
+                    record.has_own_pods,
+                    record.omits_taint,
+                ))
+            };
+            if let Some(node) = change.latest()
+                && targets(&change.old) != targets(&change.new)
+            {
+                let is_on_node =
+                    |pod: Arc<Pod>| pod.spec.node_name.as_deref() == node.metadata.name.as_deref();
+                this.wake_all(|turn| pod_of(&this.context.stores, turn).is_some_and(is_on_node));
+            }
+        });
+    }
+
+    fn wake(&self, key: ObjectKey) {
+        if lock(&self.active).contains_key(&key) {
+            self.queue.add(key);
+        }
+    }
+
+    fn wake_all(&self, is_concerned: impl Fn(&Turn) -> bool) {
+        for (key, active) in &*lock(&self.active) {
+            if is_concerned(&active.turn) {
+                self.queue.add(key.clone());
+            }
+        }
+    }
+}
+
+fn changes_spec<K: Resource>(change: &Change<K>) -> bool {
+    let generation = |state: &Option<Arc<K>>| state.as_ref().map(|object| object.meta().generation);
+    generation(&change.old) != generation(&change.new)
+}
+
+/// The request is not `Blocked` at once, since the node's record may arrive after it.
+fn wait_for_maintenance(turn: &Turn, pod: &Pod) -> Outcome {
+    let blocked_from = turn
+        .activated_at()
+        .and_then(|at| at.checked_add(DAEMON_SET_POD_AFTER).ok());
+    let exemption = if pod.is_tolerant_daemon_set_pod() {
+        EvictionExemption::TolerantDaemonSetPod
+    } else if blocked_from > Some(turn.now()) {
+        turn.progress("Waiting for a maintenance of the node to reach the pod.");
+        return Outcome::Wait(blocked_from);
+    } else {
+        EvictionExemption::DaemonSetPod
+    };
+    turn.blocked(Reason::DaemonSetPod, exemption.message());
+    Outcome::Wait(None)
+}
+
+fn announce(turn: &Turn, pod: &Pod, reason: &str) {
+    let owner = pod.controller_owner().map_or("the DaemonSet", |(_, name)| name);
+    turn.progress(format!(
+        "{owner} is terminating the pod due to node maintenance ({reason})."
+    ));
+    let grace = turn
+        .request()
+        .spec
+        .grace_period_seconds()
+        .or(pod.spec.termination_grace_period_seconds);
+    // Whole seconds, so that repeating this changes nothing.
+    let end = turn
+        .now()
+        .as_second()
+        .saturating_add(grace.unwrap_or(DEFAULT_GRACE_SECONDS));
+    if let Ok(end) = Timestamp::from_second(end) {
+        turn.expect_finish(end);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,206 @@
+//! What the workload interceptors know of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_drain::budgets::selects;
+use drydock_drain::surge::{self, Deployment, Mode};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
+
+use super::index::{Index, Key};
+use super::model::Timer;
+use super::objects::{Autoscaler, Facts, ReplicaSet, Slim, StatefulSet};
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::cache::stores::is_ready;
+use crate::registry::Registry;
+use crate::runtime::events::{EventContent, object_reference};
+use crate::runtime::informer::Store;
+
+/// The longest chain of controllers above a pod: a ReplicaSet, a Deployment, a custom resource.
+const MAX_OWNERS: usize = 3;
+
+/// A kind that is watched unless the mode is off.
+#[derive(Debug, Default)]
+pub(super) struct Watched<F> {
+    store: Option<Store<Slim<F>>>,
+    pub(super) index: Index<Slim<F>>,
+}
+
+impl<F: Facts> Watched<F> {
+    fn new(registry: &mut Registry, mode: Mode, by: fn(&Slim<F>) -> Option<Key>) -> Self {
+        let mut watched = Self::default();
+        if mode != Mode::Off {
+            let informer = registry.watch::<Slim<F>>();
+            informer.add_handler(watched.index.by(by));
+            watched.store = Some(informer.store());
+        }
+        watched
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<Arc<Slim<F>>> {
+        let store = self.store.as_ref().filter(|_| key.kind == Slim::<F>::kind(&()))?;
+        store.get(&key.namespace, &key.name)
+    }
+
+    /// Why its objects were never listed, as a clause. A later outage of the watch is no reason to evict without a replacement.
+    pub(super) fn unavailable(&self) -> Option<String> {
+        let cause = self
+            .store
+            .as_ref()
+            .filter(|store| !store.is_synced())?
+            .unavailable()?;
+        Some(format!(
+            "the controller cannot watch {}: {cause}",
+            Slim::<F>::plural(&())
+        ))
+    }
+
+    fn controller(&self, key: &Key) -> Option<Key> {
+        Key::of_controller(&*self.get(key)?)
+    }
+
+    fn add_dependents(&self, owners: &mut Vec<Key>) {
+        let dependents = self.index.get(owners.iter());
+        owners.extend(dependents.iter().map(|dependent| Key::of(&**dependent)));
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Cluster {
+    pub(super) context: Arc<Context>,
+    pub(super) mode: Mode,
+    pub(super) deployments: Watched<Deployment>,
+    pub(super) replica_sets: Watched<ReplicaSet>,
+    pub(super) stateful_sets: Watched<StatefulSet>,
+    /// Indexed by target; the others by controller.
+    pub(super) autoscalers: Watched<Autoscaler>,
+    pub(super) claims: Store<PersistentVolumeClaim>,
+    timeout: Duration,
+    pods: Index<Pod>,
+    closed_budgets: Index<PodDisruptionBudget>,
+    schedulable_nodes: Index<Node>,
+}
+
+impl Cluster {
+    pub(super) fn watch(registry: &mut Registry, mode: Mode, timeout: Duration) -> Self {
+        let cluster = Self {
+            context: Arc::clone(&registry.context),
+            mode,
+            deployments: Watched::new(registry, mode, Key::of_controller),
+            replica_sets: Watched::new(registry, mode, Key::of_controller),
+            stateful_sets: Watched::new(registry, mode, Key::of_controller),
+            autoscalers: Watched::<Autoscaler>::new(registry, mode, |hpa| hpa.facts.target.clone()),
+            // Maintenances watch them in every mode.
+            claims: registry.watch().store(),
+            timeout,
+            pods: Index::default(),
+            closed_budgets: Index::default(),
+            schedulable_nodes: Index::default(),
+        };
+        let informers = &mut registry.informers;
+        informers.pods.add_handler(cluster.pods.by(Key::of_controller));
+        informers.budgets.add_handler(
+            cluster
+                .closed_budgets
+                .by(|budget| surge::never_allows(budget).then_some(namespace_key(&budget.namespace()?))),
+        );
+        informers.nodes.add_handler(cluster.schedulable_nodes.by(|node| {
+            let is_cordoned = node
+                .spec
+                .as_ref()
+                .is_some_and(|spec| spec.unschedulable == Some(true));
+            (is_ready(node) && !is_cordoned).then(|| namespace_key(""))
+        }));
+        cluster
+    }
+
+    /// The pod's controller, that one's controller, and so on.
+    pub(super) fn owners(&self, pod: &Pod) -> impl Iterator<Item = Key> {
+        let owners = std::iter::successors(Key::of_controller(pod), |key| {
+            self.replica_sets
+                .controller(key)
+                .or_else(|| self.deployments.controller(key))
+                .or_else(|| self.stateful_sets.controller(key))
+        });
+        owners.take(MAX_OWNERS)
+    }
+
+    /// The pods of a workload or of an autoscaler's target, or the one pod that the key names.
+    pub(super) fn pods(&self, key: &Key) -> Vec<Arc<Pod>> {
+        if key.kind == "Pod" {
+            return Vec::from_iter(self.context.stores.pods.get(&key.namespace, &key.name));
+        }
+        let target = self.autoscalers.get(key).and_then(|hpa| hpa.facts.target.clone());
+        let mut owners = vec![target.unwrap_or_else(|| key.clone())];
+        self.stateful_sets.add_dependents(&mut owners);
+        self.deployments.add_dependents(&mut owners);
+        self.replica_sets.add_dependents(&mut owners);
+        self.pods.get(&owners)
+    }
+
+    /// The name of a PDB of the pod that never allows a disruption.
+    pub(super) fn closed_budget(&self, pod: &Pod) -> Option<String> {
+        let mut budgets = self
+            .closed_budgets
+            .get([&namespace_key(pod.namespace())])
+            .into_iter();
+        Some(
+            budgets
+                .find(|budget| selects(budget, pod.namespace(), pod.labels()))?
+                .name_any(),
+        )
+    }
+
+    pub(super) fn has_schedulable_node<'a>(
+        &self,
+        deployment: &Deployment,
+        pods: impl Iterator<Item = &'a Arc<Pod>>,
+    ) -> bool {
+        let hosts: Vec<_> = pods
+            .filter_map(|pod| self.context.stores.nodes.get("", pod.spec.node_name.as_ref()?))
+            .collect();
+        let nodes = self.schedulable_nodes.get([&namespace_key("")]);
+        deployment
+            .constraints
+            .allow_any(nodes.iter().map(Arc::as_ref), hosts.iter().map(Arc::as_ref))
+    }
+
+    /// The time, and the timeout of a workload or autoscaler.
+    pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> Timer {
+        Timer {
+            now: self.context.clock.now(),
+            timeout: object
+                .and_then(|object| surge::timeout(object).ok()?)
+                .unwrap_or(self.timeout),
+        }
+    }
+
+    /// Whether the object has opted in. Reports its invalid annotations.
+    pub(super) fn has_opted_in<K: Resource<DynamicType = ()>>(&self, object: &K) -> bool {
+        self.report_annotations(object);
+        surge::opt_in(object.meta()) == Ok(Some(true))
+    }
+
+    pub(super) fn report_annotations<K: Resource<DynamicType = ()>>(&self, object: &K) {
+        let errors = [
+            surge::opt_in(object.meta()).err(),
+            surge::timeout(object.meta()).err(),
+        ];
+        for error in errors.into_iter().flatten() {
+            self.warn(object, "InvalidSurgeAnnotation", error.to_string());
+        }
+    }
+
+    pub(super) fn warn<K: Resource<DynamicType = ()>>(&self, object: &K, reason: &'static str, note: String) {
+        let content = EventContent::warning(reason, "Intercept", note);
+        self.context.events.publish(&object_reference(object), content);
+    }
+}
+
+fn namespace_key(name: &str) -> Key {
+    Key::new("", "Namespace", name)
+}

@@ -1,0 +1,199 @@
+//! `horizontalpodautoscaler.autoscaling.k8s.io`: adds a pod by raising `minReplicas`, for targets that cannot be surged.
+
+use std::collections::BTreeSet;
+
+use drydock_drain::interceptors::RuleSource;
+use drydock_drain::surge::{HPA_INTERCEPTOR, Raise, Skip};
+use kube::api::ListParams;
+use kube::{Api, Client};
+
+use super::cluster::Cluster;
+use super::index::Key;
+use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
+use super::objects::{Autoscaler, Slim};
+use super::reconciler::{Interceptor, Plan, Workload};
+use super::write::{Change, Write};
+use crate::cache::pod::Pod;
+use crate::runtime::api::{Error, call};
+
+pub(super) static INTERCEPTOR: Interceptor = Interceptor {
+    // After the Deployment's interceptor, which makes this one unnecessary.
+    declaration: RuleSource {
+        name: HPA_INTERCEPTOR,
+        priority: 9_000,
+        is_controller: false,
+    },
+    queue: "horizontalpodautoscaler",
+    unavailable: |cluster| cluster.autoscalers.unavailable(),
+    key,
+    applies: |cluster, pod| {
+        let hpa = key(cluster, pod).and_then(|key| cluster.autoscalers.get(&key));
+        hpa.is_some_and(|hpa| cluster.has_opted_in(&*hpa))
+    },
+    is_marked: Raise::is_on,
+    plan,
+};
+
+fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
+    let hpa = cluster
+        .owners(pod)
+        .find_map(|owner| cluster.autoscalers.index.get([&owner]).pop())?;
+    Some(Key::of(&*hpa))
+}
+
+fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
+    let Some(hpa) = cluster.autoscalers.get(&workload.key) else {
+        let verdict = Verdict::skipped("no HorizontalPodAutoscaler scales the pod's owner");
+        return Plan {
+            writes: Vec::new(),
+            verdicts: verdict.for_all(&workload.members),
+        };
+    };
+    let before = Raise::of(&hpa.metadata);
+    let timer = cluster.timer(Some(&hpa.metadata));
+    let (after, verdicts) = decide(&hpa.facts, before.as_ref(), &workload.members, timer);
+    let write = match after {
+        None => undo(&hpa),
+        Some(after) if before.as_ref() == Some(&after) => None,
+        Some(after) => {
+            let added = &after.pods - &before.map(|raise| raise.pods).unwrap_or_default();
+            Some(Write::new(
+                &hpa.metadata,
+                Change::Autoscaler(after.patch(&hpa.metadata)),
+                Vec::from_iter(added),
+            ))
+        }
+    };
+    Plan {
+        writes: Vec::from_iter(write),
+        verdicts,
+    }
+}
+
+fn undo(hpa: &Slim<Autoscaler>) -> Option<Write> {
+    Raise::is_on(&hpa.metadata).then(|| {
+        let patch = Raise::undo(&hpa.metadata, hpa.facts.min_replicas);
+        Write::new(&hpa.metadata, Change::Autoscaler(patch), Vec::new())
+    })
+}
+
+/// Restores every raised autoscaler, for a controller that does not watch them. Returns whether that is the end of it.
+pub(super) async fn undo_all(host: Client) -> bool {
+    let Err(error) = Box::pin(try_undo_all(&host)).await else {
+        return true;
+    };
+    tracing::warn!(%error, "cannot check for HorizontalPodAutoscalers with a raised minReplicas");
+    error.is_forbidden()
+}
+
+async fn try_undo_all(host: &Client) -> Result<(), Error> {
+    let autoscalers = Api::<Slim<Autoscaler>>::all(host.clone());
+    for hpa in call(autoscalers.list(&ListParams::default())).await? {
+        if let Some(write) = undo(&hpa) {
+            write.send(host).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The record that the autoscaler is to have, and the verdicts.
+fn decide(
+    hpa: &Autoscaler,
+    before: Option<&Raise>,
+    members: &[Member],
+    timer: Timer,
+) -> (Option<Raise>, Verdicts) {
+    if before.is_some_and(|raise| raise.raised() != hpa.min_replicas) {
+        return (
+            None,
+            Verdict::skipped("somebody else has changed minReplicas").for_all(members),
+        );
+    }
+    let mut raise = before.cloned().unwrap_or(Raise {
+        min_replicas: hpa.min_replicas,
+        replicas: hpa.replicas.max(hpa.min_replicas),
+        pods: BTreeSet::new(),
+    });
+    let requested = members
+        .iter()
+        .filter(|member| member.stage != Stage::Unrequested && raise.pods.contains(&member.uid));
+    raise.pods = requested.map(|member| member.uid.clone()).collect();
+    let mut ready = members
+        .iter()
+        .filter(|member| member.ready_since.is_some() && !member.stage.is_past())
+        .count();
+    let awaited = Awaited::replacement(members.iter().find(|member| member.ready_since.is_none()));
+    let last_progress = timer.last_progress(members);
+    let mut turns = active(members);
+    turns.sort_by_key(|(member, _)| member.release.is_none());
+    let mut verdicts = Verdicts::new();
+    for (member, since) in turns {
+        let verdict = if member.ready_since.is_none() {
+            Verdict::skipped(Skip::NotReady)
+        } else if member.release.is_some() {
+            ready -= 1;
+            Verdict::skipped("the pod has a replacement already")
+        } else if raise.replicas >= hpa.max_replicas {
+            Verdict::skipped("the HorizontalPodAutoscaler is at maxReplicas")
+        } else {
+            if raise.raised() < hpa.max_replicas {
+                raise.pods.insert(member.uid.clone());
+            }
+            if raise.pods.contains(&member.uid) && ready > raise.replicas {
+                ready -= 1;
+                Verdict::Complete("An extra pod is ready.".to_owned())
+            } else {
+                timer.wait(since.max(last_progress), &awaited)
+            }
+        };
+        if matches!(verdict, Verdict::TimedOut(_)) {
+            raise.pods.remove(&member.uid);
+        }
+        verdicts.insert(member.uid.clone(), verdict);
+    }
+    (Some(raise).filter(|raise| !raise.pods.is_empty()), verdicts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::model::fixtures::{at, completed, member, timer};
+    use super::*;
+
+    fn hpa(min_replicas: usize, max_replicas: usize) -> Autoscaler {
+        Autoscaler {
+            target: None,
+            min_replicas,
+            max_replicas,
+            replicas: 2,
+        }
+    }
+
+    #[test]
+    fn the_minimum_rises_above_the_replicas_by_one_per_request_within_the_maximum() {
+        let members = ["a", "b"].map(|name| member(name, Stage::Active(at(0))));
+        for (max, raised, skipped) in [(9, Some(4), 0), (3, Some(3), 0), (2, None, 2)] {
+            let (raise, verdicts) = decide(&hpa(1, max), None, &members, timer(0));
+            assert_eq!(
+                (raise.map(|raise| raise.raised()), completed(&verdicts).len()),
+                (raised, skipped)
+            );
+        }
+    }
+
+    #[test]
+    fn each_extra_pod_lets_one_go_and_every_end_restores() {
+        let mut members = Vec::from(["a", "b"].map(|name| member(name, Stage::Active(at(0)))));
+        let (raise, _) = decide(&hpa(1, 9), None, &members, timer(0));
+        let next = |min, members: &[Member], now| decide(&hpa(min, 9), raise.as_ref(), members, timer(now));
+        assert_eq!(next(4, &members, 600).0, None, "timeout");
+        assert_eq!(next(7, &members, 1).0, None, "edit");
+        members.push(member("c", Stage::Unrequested));
+        assert_eq!(completed(&next(4, &members, 1).1), ["a"]);
+        members[0].stage = Stage::Rejected;
+        let (kept, verdicts) = next(4, &members, 1);
+        assert!(kept == raise && !verdicts["b"].is_final());
+        members[1].stage = Stage::Unrequested;
+        assert_eq!(next(4, &members, 1).0.unwrap().raised(), 3, "cancellation");
+        assert_eq!(next(4, &members[1..], 1).0, None, "eviction");
+    }
+}

@@ -1,0 +1,85 @@
+//! Watched objects grouped by what they belong to, so that the work for one workload does not grow with its namespace.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex};
+
+use drydock_drain::pods::controller;
+use kube::{Resource, ResourceExt};
+
+use crate::runtime::informer::Change;
+use crate::runtime::sync::lock;
+
+/// Names an object of any kind.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Key {
+    pub(super) namespace: String,
+    pub(super) kind: String,
+    pub(super) name: String,
+}
+
+impl Key {
+    pub(super) fn new(namespace: &str, kind: &str, name: &str) -> Self {
+        Self {
+            namespace: namespace.to_owned(),
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    pub(super) fn of<K: Resource<DynamicType = ()>>(object: &K) -> Self {
+        Self {
+            namespace: object.namespace().unwrap_or_default(),
+            kind: K::kind(&()).into_owned(),
+            name: object.name_any(),
+        }
+    }
+
+    pub(super) fn of_controller<K: Resource>(object: &K) -> Option<Self> {
+        let owner = controller(object.meta())?;
+        Some(Self::new(
+            object.meta().namespace.as_ref()?,
+            &owner.kind,
+            &owner.name,
+        ))
+    }
+}
+
+/// By key, then by name.
+type Groups<K> = HashMap<Key, BTreeMap<String, Arc<K>>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Index<K>(Arc<Mutex<Groups<K>>>);
+
+impl<K: Resource> Index<K> {
+    /// The informer handler that fills the index. Objects without a key are left out.
+    pub(super) fn by(&self, key: fn(&K) -> Option<Key>) -> impl Fn(&Change<K>) + use<K> {
+        let groups = Arc::clone(&self.0);
+        move |change| {
+            let mut groups = lock(&groups);
+            if let Some(old) = &change.old
+                && let Some(key) = key(old)
+                && let Some(group) = groups.get_mut(&key)
+            {
+                group.remove(&old.name_any());
+                if group.is_empty() {
+                    groups.remove(&key);
+                }
+            }
+            if let Some(new) = &change.new
+                && let Some(key) = key(new)
+            {
+                groups
+                    .entry(key)
+                    .or_default()
+                    .insert(new.name_any(), Arc::clone(new));
+            }
+        }
+    }
+
+    /// One snapshot of these groups: an object that moves between them is in it once.
+    pub(super) fn get<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> Vec<Arc<K>> {
+        let groups = lock(&self.0);
+        let found = keys.into_iter().filter_map(|key| groups.get(key));
+        found.flat_map(BTreeMap::values).cloned().collect()
+    }
+}

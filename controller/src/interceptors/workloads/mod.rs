@@ -1,0 +1,18 @@
+//! The interceptors for Deployments, StatefulSets, autoscalers and ReplicaSets.
+//!
+//! The requests of one workload depend on each other, so they are decided together: `reconciler` collects their turns under
+//! one queue key, shows the workload's pods to an interceptor, and carries out its plan.
+
+mod cluster;
+mod deployment;
+mod hpa;
+mod index;
+mod model;
+mod objects;
+mod reconciler;
+pub mod register;
+mod replicaset;
+mod source;
+mod statefulset;
+mod ticket;
+mod write;

@@ -1,0 +1,270 @@
+//! What the decisions of all workload interceptors take and return.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICTION};
+use drydock_client::reason::Reason;
+use drydock_drain::pods::controller;
+use drydock_drain::surge::Release;
+use jiff::{SignedDuration, Timestamp};
+
+use crate::cache::pod::Pod;
+
+/// How long a replacement may take before the request is `Blocked`.
+const BLOCKED_AFTER: SignedDuration = SignedDuration::from_secs(30);
+
+/// Where a pod's request is, seen from one interceptor.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// There is no request, or it has ended.
+    #[default]
+    Unrequested,
+    /// The interceptor has not had its turn.
+    Before,
+    /// It has been active since then.
+    Active(Timestamp),
+    /// It is done, and another interceptor follows.
+    Later,
+    /// The pod can be evicted at any moment.
+    Evicting,
+    /// The eviction is blocked, usually by a PDB.
+    Rejected,
+}
+
+impl Stage {
+    /// The stage outside the turn of `name`. `has_completed` covers a completion that the request does not show yet.
+    pub(super) fn of(request: &EvictionRequest, name: &str, has_completed: bool) -> Self {
+        let status = match &request.status {
+            _ if request.is_finished() => return Self::Unrequested,
+            None => return Self::Before,
+            Some(status) => status,
+        };
+        if status
+            .active_interceptors
+            .iter()
+            .any(|active| active == IMPERATIVE_EVICTION)
+        {
+            let mut conditions = status.conditions.iter();
+            let is_blocked =
+                conditions.any(|condition| condition.type_ == BLOCKED && condition.status == "True");
+            return if is_blocked {
+                Self::Rejected
+            } else {
+                Self::Evicting
+            };
+        }
+        let is_done = |other: &str| {
+            (has_completed && other == name)
+                || status.processed_interceptors.iter().any(|done| done == other)
+                || status
+                    .interceptors
+                    .iter()
+                    .any(|entry| entry.name == other && entry.completion_time.is_some())
+        };
+        let mut order = status.target_interceptors.iter();
+        if !is_done(name) {
+            Self::Before
+        } else if order.all(|other| other.name == IMPERATIVE_EVICTION || is_done(&other.name)) {
+            Self::Evicting
+        } else {
+            Self::Later
+        }
+    }
+
+    /// Whether the interceptor has let the pod go.
+    pub(super) const fn is_past(self) -> bool {
+        matches!(self, Self::Later | Self::Evicting | Self::Rejected)
+    }
+}
+
+/// A pod of the workload that is neither terminating nor finished.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) uid: String,
+    /// The UID of its controller.
+    pub(super) owner: String,
+    pub(super) created: Timestamp,
+    pub(super) ready_since: Option<Timestamp>,
+    /// The scheduler's message, while it finds no node.
+    pub(super) unschedulable: Option<String>,
+    pub(super) release: Option<Release>,
+    pub(super) stage: Stage,
+    /// Empty without a request.
+    pub(super) request_uid: String,
+}
+
+impl Member {
+    pub(super) fn new(pod: &Pod, stage: Stage, request_uid: String) -> Self {
+        Self {
+            name: pod.name().to_owned(),
+            uid: pod.uid().to_owned(),
+            owner: controller(&pod.metadata)
+                .map(|owner| owner.uid.clone())
+                .unwrap_or_default(),
+            created: pod
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .map(|time| time.0)
+                .unwrap_or_default(),
+            ready_since: pod.ready_since(),
+            unschedulable: pod.unschedulable().map(str::to_owned),
+            release: Release::of(&pod.metadata),
+            stage,
+            request_uid,
+        }
+    }
+
+    pub(super) fn is_available(&self, min_ready_seconds: i32, now: Timestamp) -> bool {
+        // The time is the kubelet's, which may be ahead.
+        self.ready_since.is_some_and(|since| {
+            min_ready_seconds == 0 || now.duration_since(since).as_secs() >= i64::from(min_ready_seconds)
+        })
+    }
+}
+
+/// The pods that wait for a verdict, each with the start of its turn, the oldest first.
+pub(super) fn active(members: &[Member]) -> Vec<(&Member, Timestamp)> {
+    let turns = members.iter().filter_map(|member| match member.stage {
+        Stage::Active(since) => Some((member, since)),
+        _ => None,
+    });
+    let mut turns: Vec<_> = turns.collect();
+    turns.sort_by_key(|&(member, since)| (since, &member.name));
+    turns
+}
+
+/// What an interceptor reports for one pod, with its message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// With a reason, the request is `Blocked`.
+    Wait(Option<Reason>, String),
+    Complete(String),
+    /// Completes with a Warning event.
+    TimedOut(String),
+    /// Completes with a Warning event.
+    Failed(String),
+}
+
+/// By the pod's UID.
+pub(super) type Verdicts = BTreeMap<String, Verdict>;
+
+impl Verdict {
+    pub(super) fn skipped(clause: impl Display) -> Self {
+        Self::Complete(format!("Skipped: {clause}."))
+    }
+
+    pub(super) fn failed(clause: impl Display) -> Self {
+        Self::Failed(format!("Skipped: {clause}."))
+    }
+
+    pub(super) fn for_all(&self, members: &[Member]) -> Verdicts {
+        active(members)
+            .into_iter()
+            .map(|(member, _)| (member.uid.clone(), self.clone()))
+            .collect()
+    }
+
+    pub(super) const fn is_final(&self) -> bool {
+        !matches!(self, Self::Wait(..))
+    }
+}
+
+/// What a turn waits for: the reason if it takes long, and the words after "Waiting for".
+#[derive(Debug, Clone)]
+pub(super) struct Awaited(pub(super) Option<Reason>, pub(super) String);
+
+impl Awaited {
+    /// A pod that is not available, or one that does not exist yet.
+    pub(super) fn replacement(pod: Option<&Member>) -> Self {
+        let what = match pod {
+            None => "a replacement to be created".to_owned(),
+            Some(Member {
+                name,
+                unschedulable: Some(why),
+                ..
+            }) => {
+                let what = format!("the replacement {name} to be scheduled: {why}");
+                return Self(Some(Reason::ReplacementUnschedulable), what);
+            }
+            Some(Member {
+                name,
+                ready_since: None,
+                ..
+            }) => format!("the replacement {name} to become ready"),
+            Some(Member { name, .. }) => format!("the replacement {name} to stay ready for minReadySeconds"),
+        };
+        Self(Some(Reason::ReplacementNotReady), what)
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Timer {
+    pub(super) now: Timestamp,
+    pub(super) timeout: Duration,
+}
+
+impl Timer {
+    /// Waits until the timeout has passed.
+    pub(super) fn wait(self, since: Timestamp, Awaited(reason, what): &Awaited) -> Verdict {
+        let (waited, what) = (self.now.duration_since(since), what.trim_end_matches('.'));
+        let timeout = SignedDuration::try_from(self.timeout).unwrap_or(SignedDuration::MAX);
+        if waited >= timeout {
+            return Verdict::TimedOut(format!("Timed out after {timeout:#} waiting for {what}."));
+        }
+        Verdict::Wait(
+            reason.filter(|_| waited >= BLOCKED_AFTER),
+            format!("Waiting for {what}."),
+        )
+    }
+
+    /// When a pod was last released, or a new one became ready. An old pod whose readiness flaps is no progress.
+    pub(super) fn last_progress(self, members: &[Member]) -> Timestamp {
+        let readied = members.iter().filter_map(|member| {
+            member
+                .ready_since
+                .filter(|since| since.duration_since(member.created).unsigned_abs() <= self.timeout)
+        });
+        let released = members
+            .iter()
+            .filter_map(|member| Some(member.release.as_ref()?.time));
+        readied.chain(released).max().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod fixtures {
+    use super::*;
+
+    pub(crate) fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    pub(in super::super) fn timer(second: i64) -> Timer {
+        Timer {
+            now: at(second),
+            timeout: Duration::from_mins(10),
+        }
+    }
+
+    /// A ready pod whose name is its UID.
+    pub(in super::super) fn member(name: &str, stage: Stage) -> Member {
+        Member {
+            name: name.to_owned(),
+            uid: name.to_owned(),
+            ready_since: Some(at(0)),
+            stage,
+            ..Member::default()
+        }
+    }
+
+    pub(in super::super) fn completed(verdicts: &Verdicts) -> Vec<&str> {
+        let completed = verdicts
+            .iter()
+            .filter(|(_, verdict)| matches!(verdict, Verdict::Complete(_)));
+        completed.map(|(uid, _)| uid.as_str()).collect()
+    }
+}

@@ -1,0 +1,179 @@
+//! What is kept of workloads and autoscalers. Pod templates are dropped while an object is decoded.
+
+use std::borrow::Cow;
+use std::fmt::Debug;
+
+use drydock_drain::surge::{self, RAISE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
+use k8s_openapi::api::apps::v1 as apps;
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::{NamespaceResourceScope, Resource as _};
+use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+
+use super::index::Key;
+use crate::cache::stores::Cached;
+
+/// What is read of a kind.
+pub(super) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
+    type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
+
+    fn of(full: Self::Full) -> Self;
+}
+
+/// An object, reduced to its identity, owners, Drydock's annotations and [`Facts`].
+#[derive(Debug, Clone, Default)]
+pub(super) struct Slim<F> {
+    pub(super) metadata: ObjectMeta,
+    pub(super) facts: F,
+}
+
+impl<'de, F: Facts> Deserialize<'de> for Slim<F> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let full = F::Full::deserialize(deserializer)?;
+        let annotations = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, RAISE_ANNOTATION]
+            .into_iter()
+            .filter_map(|key| Some((key.to_owned(), full.annotations().get(key)?.clone())));
+        let metadata = ObjectMeta {
+            name: full.meta().name.clone(),
+            namespace: full.namespace(),
+            uid: full.uid(),
+            resource_version: full.resource_version(),
+            deletion_timestamp: full.meta().deletion_timestamp.clone(),
+            owner_references: full.meta().owner_references.clone(),
+            annotations: Some(annotations.collect()),
+            ..ObjectMeta::default()
+        };
+        Ok(Self {
+            metadata,
+            facts: F::of(full),
+        })
+    }
+}
+
+impl<F: Facts> Resource for Slim<F> {
+    type DynamicType = ();
+    type Scope = NamespaceResourceScope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        F::Full::KIND.into()
+    }
+
+    fn group((): &()) -> Cow<'_, str> {
+        F::Full::GROUP.into()
+    }
+
+    fn version((): &()) -> Cow<'_, str> {
+        F::Full::VERSION.into()
+    }
+
+    fn plural((): &()) -> Cow<'_, str> {
+        F::Full::URL_PATH_SEGMENT.into()
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}
+
+impl<F: Facts> Cached for Slim<F> {}
+
+impl Facts for surge::Deployment {
+    type Full = apps::Deployment;
+
+    fn of(full: Self::Full) -> Self {
+        Self::from(&full)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct ReplicaSet {
+    pub(super) replicas: usize,
+    /// The highest revision of a Deployment has its current template.
+    pub(super) revision: Option<u64>,
+    /// Why it cannot create a pod.
+    pub(super) failure: Option<String>,
+}
+
+impl Facts for ReplicaSet {
+    type Full = apps::ReplicaSet;
+
+    fn of(full: Self::Full) -> Self {
+        let revision = full.annotations().get("deployment.kubernetes.io/revision");
+        let revision = revision.and_then(|text| text.parse().ok());
+        let mut conditions = full
+            .status
+            .and_then(|status| status.conditions)
+            .into_iter()
+            .flatten();
+        Self {
+            replicas: count(full.spec.replicas),
+            revision,
+            failure: conditions
+                .find(|condition| condition.type_.as_deref() == Some("ReplicaFailure"))
+                .and_then(|condition| condition.message),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct StatefulSet {
+    pub(super) replicas: usize,
+    pub(super) max_unavailable: usize,
+    pub(super) min_ready_seconds: i32,
+    pub(super) is_on_delete: bool,
+}
+
+impl Facts for StatefulSet {
+    type Full = apps::StatefulSet;
+
+    fn of(full: Self::Full) -> Self {
+        let spec = full.spec;
+        let replicas = count(spec.replicas);
+        let strategy = spec.update_strategy.unwrap_or_default();
+        let limit = strategy.rolling_update.and_then(|update| update.max_unavailable);
+        Self {
+            replicas,
+            max_unavailable: limit.map_or(1, |limit| surge::scaled(&limit, replicas).max(1)),
+            min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
+            is_on_delete: strategy.type_.as_deref() == Some("OnDelete"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Autoscaler {
+    pub(super) target: Option<Key>,
+    pub(super) min_replicas: usize,
+    pub(super) max_replicas: usize,
+    /// The replicas that its target has or is about to get.
+    pub(super) replicas: usize,
+}
+
+impl Facts for Autoscaler {
+    type Full = HorizontalPodAutoscaler;
+
+    fn of(full: Self::Full) -> Self {
+        let (spec, status) = (full.spec, full.status.unwrap_or_default());
+        let target = spec.scale_target_ref;
+        Self {
+            target: full
+                .metadata
+                .namespace
+                .map(|namespace| Key::new(&namespace, &target.kind, &target.name)),
+            min_replicas: count(spec.min_replicas),
+            max_replicas: count(Some(spec.max_replicas)),
+            replicas: count(status.current_replicas.max(Some(status.desired_replicas))),
+        }
+    }
+}
+
+/// A number of replicas, which defaults to 1.
+fn count(replicas: Option<i32>) -> usize {
+    usize::try_from(replicas.unwrap_or(1)).unwrap_or_default()
+}

@@ -1,0 +1,296 @@
+//! Runs one interceptor: observes a workload with all its turns, asks for a plan, writes, and hands out the verdicts.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::interceptor::Turn;
+use drydock_drain::interceptors::RuleSource;
+use drydock_drain::surge::Skip;
+use futures_util::{StreamExt, stream};
+use jiff::SignedDuration;
+use kube::ResourceExt;
+use kube::api::ObjectMeta;
+use tokio::time::{sleep, timeout};
+
+use super::cluster::Cluster;
+use super::index::Key;
+use super::model::{Member, Stage, Verdict, Verdicts};
+use super::ticket::Ticket;
+use super::write::Write;
+use crate::cache::pod::Pod;
+use crate::interceptors::turns::pod_of;
+use crate::runtime::api::Error;
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::{Outcome, WorkQueue};
+
+/// A busy workload is reconciled when one of its pods changes, and at this interval for everything else. That reads only caches.
+const POLL: Duration = Duration::from_secs(1);
+/// The delay between two reconciles of a workload, per pod. It batches the changes of a large one.
+const DELAY_PER_POD: Duration = Duration::from_micros(100);
+const FENCE_DEADLINE: Duration = Duration::from_secs(30);
+/// Per workload.
+const CONCURRENT_WRITES: usize = 8;
+
+/// What differs between the workload interceptors.
+#[derive(Debug)]
+pub(super) struct Interceptor {
+    pub(super) declaration: RuleSource<'static>,
+    /// The name of its queue in metrics.
+    pub(super) queue: &'static str,
+    /// Why it cannot work, as a clause.
+    pub(super) unavailable: fn(&Cluster) -> Option<String>,
+    /// The workload of a pod. A pod without one is decided by itself.
+    pub(super) key: fn(&Cluster, &Pod) -> Option<Key>,
+    /// Whether a pod has the interceptor without naming it. Reports invalid annotations.
+    pub(super) applies: fn(&Cluster, &Pod) -> bool,
+    /// Whether a pod or autoscaler has a change that may have to be undone.
+    pub(super) is_marked: fn(&ObjectMeta) -> bool,
+    pub(super) plan: fn(&Cluster, &Workload) -> Plan,
+}
+
+#[derive(Debug)]
+pub(super) struct Workload {
+    pub(super) key: Key,
+    /// Its pods that are not terminating, by UID.
+    pub(super) pods: HashMap<String, Arc<Pod>>,
+    pub(super) members: Vec<Member>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) writes: Vec<Write>,
+    /// They hold only if all writes succeed.
+    pub(super) verdicts: Verdicts,
+}
+
+/// What is remembered of a workload while it has turns or marks.
+#[derive(Debug, Clone, Default)]
+struct Busy {
+    /// By the pod's UID.
+    tickets: HashMap<String, Arc<Ticket>>,
+    /// The resource versions that writes have replaced, by UID.
+    replaced: HashMap<Option<String>, Option<String>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Reconciler {
+    interceptor: &'static Interceptor,
+    cluster: Arc<Cluster>,
+    queue: Arc<WorkQueue<Key>>,
+    busy: Mutex<HashMap<Key, Busy>>,
+}
+
+impl Reconciler {
+    pub(super) fn new(
+        interceptor: &'static Interceptor,
+        cluster: Arc<Cluster>,
+        queue: Arc<WorkQueue<Key>>,
+    ) -> Self {
+        Self {
+            interceptor,
+            cluster,
+            queue,
+            busy: Mutex::default(),
+        }
+    }
+
+    fn key(&self, pod: &Pod) -> Key {
+        (self.interceptor.key)(&self.cluster, pod).unwrap_or_else(|| Key::of(pod))
+    }
+
+    pub(super) fn pod_changed(&self, pod: &Pod) {
+        let is_marked = (self.interceptor.is_marked)(&pod.metadata);
+        if is_marked || !lock(&self.busy).is_empty() {
+            let key = self.key(pod);
+            if is_marked || lock(&self.busy).contains_key(&key) {
+                self.queue.add(key);
+            }
+        }
+    }
+
+    /// The SDK's function: waits for the final verdict, and returns its message.
+    pub(super) async fn intercept(&self, turn: Turn) -> String {
+        loop {
+            if let Some(pod) = pod_of(&self.cluster.context.stores, &turn) {
+                // For its warnings: it was not asked about a pod that names the interceptor.
+                (self.interceptor.applies)(&self.cluster, &pod);
+                let key = self.key(&pod);
+                let (ticket, verdict) = Ticket::new(turn.clone(), self.interceptor.declaration.name);
+                lock(&self.busy)
+                    .entry(key.clone())
+                    .or_default()
+                    .tickets
+                    .insert(pod.uid().to_owned(), Arc::new(ticket));
+                self.queue.add(key);
+                let warn = |reason, message: String| {
+                    self.cluster.warn(&*pod, reason, message.clone());
+                    message
+                };
+                match verdict.await {
+                    Ok(Verdict::Complete(message)) => return message,
+                    Ok(Verdict::TimedOut(message)) => return warn("SurgeTimedOut", message),
+                    Ok(Verdict::Failed(message)) => return warn("SurgeFailed", message),
+                    // The pod has another owner now.
+                    Ok(Verdict::Wait(..)) | Err(_) => {}
+                }
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    pub(super) async fn reconcile(&self, key: Key) -> Outcome {
+        let context = &self.cluster.context;
+        let busy = self.update(&key, |busy| {
+            busy.tickets.retain(|_, ticket| ticket.is_valid(&context.stores));
+            busy.clone()
+        });
+        let workload = self.observe(&key, &busy);
+        let autoscaler = self.cluster.autoscalers.get(&key);
+        let pods = workload.pods.values().map(|pod| &pod.metadata);
+        let objects: Vec<_> = pods.chain(autoscaler.as_ref().map(|hpa| &hpa.metadata)).collect();
+        let is_stale = objects
+            .iter()
+            .any(|object| busy.replaced.get(&object.uid) == Some(&object.resource_version));
+        if !is_stale && !self.act(&workload, &busy).await {
+            return Outcome::Retry;
+        }
+        sleep(DELAY_PER_POD * u32::try_from(objects.len()).unwrap_or_default()).await;
+        let mut all = lock(&self.busy);
+        let is_idle = all
+            .get(&key)
+            .is_none_or(|busy| busy.tickets.is_empty() && busy.replaced.is_empty());
+        if is_idle && !objects.into_iter().any(self.interceptor.is_marked) {
+            all.remove(&key);
+            return Outcome::Wait(None);
+        }
+        Outcome::Wait(context.clock.now().checked_add(POLL).ok())
+    }
+
+    fn update<T>(&self, key: &Key, change: impl FnOnce(&mut Busy) -> T) -> T {
+        change(lock(&self.busy).entry(key.clone()).or_default())
+    }
+
+    fn observe(&self, key: &Key, busy: &Busy) -> Workload {
+        let mut pods = self.cluster.pods(key);
+        // A pod that has found an owner is no longer decided by itself.
+        pods.retain(|pod| !pod.is_terminating() && (key.kind != "Pod" || self.key(pod) == *key));
+        let members = pods.iter().filter(|pod| !pod.is_terminal()).map(|pod| {
+            let Some(request) = self
+                .cluster
+                .context
+                .stores
+                .requests
+                .get(pod.namespace(), pod.uid())
+            else {
+                return Member::new(pod, Stage::Unrequested, String::new());
+            };
+            let stage = match busy.tickets.get(pod.uid()) {
+                Some(ticket) if ticket.is_open() => Stage::Active(ticket.since),
+                ticket => Stage::of(&request, self.interceptor.declaration.name, ticket.is_some()),
+            };
+            Member::new(pod, stage, request.uid().unwrap_or_default())
+        });
+        Workload {
+            key: key.clone(),
+            members: members.collect(),
+            pods: pods.into_iter().map(|pod| (pod.uid().to_owned(), pod)).collect(),
+        }
+    }
+
+    /// Returns `false` if a write is to be retried with backoff.
+    async fn act(&self, workload: &Workload, busy: &Busy) -> bool {
+        let Plan { writes, mut verdicts } = (self.interceptor.plan)(&self.cluster, workload);
+        if let Some(cause) = (self.interceptor.unavailable)(&self.cluster) {
+            verdicts = Verdict::failed(cause).for_all(&workload.members);
+        }
+        let mut completions = Vec::new();
+        for (uid, ticket) in busy.tickets.iter().filter(|(_, ticket)| ticket.is_open()) {
+            match verdicts.remove(uid) {
+                Some(verdict) if verdict.is_final() => completions.push((ticket, verdict)),
+                // Before the writes, so that the fence carries the message.
+                Some(verdict) => ticket.report(verdict),
+                None if pod_of(&self.cluster.context.stores, &ticket.turn)
+                    .is_some_and(|pod| pod.is_terminating()) =>
+                {
+                    ticket.report(Verdict::skipped(Skip::Terminating));
+                }
+                None => drop(self.update(&workload.key, |busy| busy.tickets.remove(uid))),
+            }
+        }
+        self.update(&workload.key, |busy| busy.replaced.clear());
+        let results = stream::iter(writes).map(|write| self.write(&workload.key, busy, write));
+        let results: Vec<_> = results.buffer_unordered(CONCURRENT_WRITES).collect().await;
+        if results.iter().all(|result| *result == Written::Yes) {
+            for (ticket, verdict) in completions {
+                ticket.report(verdict);
+            }
+        }
+        !results.contains(&Written::Failed)
+    }
+
+    async fn write(&self, key: &Key, busy: &Busy, write: Write) -> Written {
+        for uid in &write.turns {
+            if let Some(ticket) = busy.tickets.get(uid)
+                && timeout(FENCE_DEADLINE, ticket.turn.fence()).await != Ok(Ok(()))
+            {
+                return Written::Outdated;
+            }
+        }
+        let object = &write.object;
+        let sent = Box::pin(write.send(&self.cluster.context.clients.host)).await;
+        let (cause, is_permanent) = match sent {
+            Ok(after) if after.resource_version != object.resource_version => {
+                self.update(key, |busy| {
+                    busy.replaced.insert(after.uid, object.resource_version.clone())
+                });
+                return Written::Yes;
+            }
+            Ok(_) => ("admission reverts the change".to_owned(), true),
+            Err(error) if error.is_conflict() || error.is_not_found() => return Written::Outdated,
+            Err(error) => (error.to_string(), is_permanent(&error)),
+        };
+        let name = object.name.as_deref().unwrap_or_default();
+        tracing::warn!(
+            interceptor = self.interceptor.declaration.name,
+            namespace = key.namespace,
+            name,
+            cause,
+            "a patch failed"
+        );
+        // A failed undo holds up every turn of the workload.
+        let affected = busy
+            .tickets
+            .iter()
+            .filter(|(uid, _)| write.turns.is_empty() || write.turns.contains(uid));
+        let timer = self.cluster.timer(None);
+        let patience = SignedDuration::try_from(timer.timeout).unwrap_or(SignedDuration::MAX);
+        for (_, ticket) in affected {
+            if is_permanent || timer.now.duration_since(ticket.since) >= patience {
+                ticket.report(Verdict::failed(format!("cannot patch {name}: {cause}")));
+            } else if let Some(pod) = pod_of(&self.cluster.context.stores, &ticket.turn) {
+                self.cluster.warn(
+                    &*pod,
+                    "SurgeFailed",
+                    format!("Retrying: cannot patch {name}: {cause}."),
+                );
+            }
+        }
+        Written::Failed
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Written {
+    Yes,
+    /// The object or the turn has changed since the plan.
+    Outdated,
+    Failed,
+}
+
+/// Whether RBAC, validation or admission has rejected a write.
+fn is_permanent(error: &Error) -> bool {
+    error
+        .status()
+        .is_some_and(|status| matches!(status.code, 400 | 403 | 422))
+}

@@ -1,0 +1,124 @@
+//! The flags, watches and workers of the workload interceptors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_drain::surge::{MODE_ANNOTATION, Mode, Raise};
+use tokio_util::sync::CancellationToken;
+
+use super::cluster::Cluster;
+use super::index::Key;
+use super::objects::{Autoscaler, Slim};
+use super::reconciler::{Interceptor, Reconciler};
+use super::source::Source;
+use super::{deployment, hpa, replicaset, statefulset};
+use crate::controllers::evictionrequest::interceptors::Orders;
+use crate::interceptors::turns::Turns;
+use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
+use crate::runtime::work_queue::WorkQueue;
+
+/// How many workloads each interceptor reconciles at a time.
+const WORKERS: usize = 16;
+/// The interval between attempts at what is done once after the start.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// The flags.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Flags {
+    /// Which Deployments get a replacement pod before an eviction: annotated or all. off turns all workload interceptors off.
+    #[arg(long, env = "DRYDOCK_SURGE", value_name = "MODE", default_value_t)]
+    surge: Mode,
+    /// How long a workload interceptor waits for a replacement before the eviction proceeds without one.
+    #[arg(
+        long,
+        env = "DRYDOCK_SURGE_TIMEOUT",
+        value_name = "DURATION",
+        default_value = "10m"
+    )]
+    surge_timeout: GoDuration,
+}
+
+impl Register for Flags {
+    fn validate(&self) -> Result<(), InvalidFlag> {
+        if self.surge_timeout.0.is_zero() {
+            return Err(InvalidFlag::new("surge-timeout", "must be positive"));
+        }
+        Ok(())
+    }
+
+    fn register(self, registry: &mut Registry) {
+        registry.lease_annotation(MODE_ANNOTATION, self.surge.to_string());
+        let cluster = Arc::new(Cluster::watch(registry, self.surge, self.surge_timeout.0));
+        // These two undo their changes to pods in every mode.
+        add(registry, &cluster, &deployment::INTERCEPTOR);
+        add(registry, &cluster, &replicaset::INTERCEPTOR);
+        if self.surge == Mode::Off {
+            let host = registry.context.clients.host.clone();
+            registry.while_leading(|cancel| until_done(cancel, move || hpa::undo_all(host.clone())));
+            return;
+        }
+        add(registry, &cluster, &statefulset::INTERCEPTOR);
+        let queue = add(registry, &cluster, &hpa::INTERCEPTOR);
+        registry.watch::<Slim<Autoscaler>>().add_handler(move |change| {
+            if let Some(hpa) = change.new.as_deref().filter(|hpa| Raise::is_on(&hpa.metadata)) {
+                queue.add(Key::of(hpa));
+            }
+        });
+    }
+}
+
+fn add(
+    registry: &mut Registry,
+    cluster: &Arc<Cluster>,
+    interceptor: &'static Interceptor,
+) -> Arc<WorkQueue<Key>> {
+    let known = Arc::clone(cluster);
+    let queue = registry.queue(interceptor.queue, move |key| {
+        known.pods(key).is_empty() && known.autoscalers.get(key).is_none()
+    });
+    let reconciler = Arc::new(Reconciler::new(
+        interceptor,
+        Arc::clone(cluster),
+        Arc::clone(&queue),
+    ));
+    let notified = Arc::clone(&reconciler);
+    registry.informers.pods.add_handler(move |change| {
+        if let Some(pod) = change.latest() {
+            notified.pod_changed(pod);
+        }
+    });
+    registry.workers(
+        WORKERS,
+        Arc::clone(&queue),
+        Arc::clone(&reconciler),
+        |reconciler, key| async move { reconciler.reconcile(key).await },
+    );
+    if cluster.mode == Mode::Off {
+        return queue;
+    }
+
+    let source = Arc::new(Source::new(interceptor, Arc::clone(cluster)));
+    registry.shared::<Orders>().add(source.clone());
+    let host = registry.unfenced.host.clone();
+    registry.in_background(|cancel| until_done(cancel, move || Arc::clone(&source).review(host.clone())));
+
+    let turns = Turns::watch(&mut registry.informers.requests, interceptor.declaration.name);
+    let context = Arc::clone(&registry.context);
+    registry.while_leading(|cancel| async move {
+        let intercept = move |turn| {
+            let reconciler = Arc::clone(&reconciler);
+            async move { Ok(reconciler.intercept(turn).await) }
+        };
+        cancel.run_until_cancelled(turns.run(&context, intercept)).await;
+    });
+    queue
+}
+
+/// Repeats an attempt until it returns `true`, then waits for the cancellation.
+async fn until_done<F: Future<Output = bool>>(cancel: CancellationToken, attempt: impl Fn() -> F) {
+    while cancel.run_until_cancelled(attempt()).await == Some(false) {
+        cancel.run_until_cancelled(tokio::time::sleep(RETRY)).await;
+    }
+    cancel.cancelled().await;
+}

@@ -1,0 +1,83 @@
+//! Adds a workload interceptor to the pods that it applies to, provided that the controller may run it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use drydock_client::GROUP;
+use drydock_drain::interceptors::RuleSource;
+use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
+use kube::api::PostParams;
+use kube::{Api, Client};
+
+use super::cluster::Cluster;
+use super::reconciler::Interceptor;
+use crate::cache::pod::Pod;
+use crate::controllers::evictionrequest::interceptors::BuiltIn;
+use crate::runtime::api::call;
+
+#[derive(Debug)]
+pub(super) struct Source {
+    interceptor: &'static Interceptor,
+    cluster: Arc<Cluster>,
+    /// Without the verb `intercept` it could not even complete, and would hold each pod for a heartbeat deadline.
+    is_denied: AtomicBool,
+}
+
+impl Source {
+    pub(super) fn new(interceptor: &'static Interceptor, cluster: Arc<Cluster>) -> Self {
+        Self {
+            interceptor,
+            cluster,
+            is_denied: AtomicBool::new(false),
+        }
+    }
+
+    /// Reviews the permission to act as the interceptor. Returns whether it is known to be granted.
+    pub(super) async fn review(self: Arc<Self>, host: Client) -> bool {
+        let mut review = SelfSubjectAccessReview::default();
+        review.spec.resource_attributes = Some(ResourceAttributes {
+            verb: Some("intercept".to_owned()),
+            group: Some(GROUP.to_owned()),
+            resource: Some("evictioninterceptors".to_owned()),
+            name: Some(self.interceptor.declaration.name.to_owned()),
+            ..ResourceAttributes::default()
+        });
+        let response = Box::pin(call(Api::all(host).create(&PostParams::default(), &review))).await;
+        let Some(status) = response.ok().and_then(|review| review.status) else {
+            return false;
+        };
+        let was_denied = self.is_denied.swap(!status.allowed, Ordering::Relaxed);
+        if !was_denied && let Some(denial) = self.denial() {
+            tracing::warn!("{denial}");
+        }
+        status.allowed
+    }
+
+    fn denial(&self) -> Option<String> {
+        let name = self.interceptor.declaration.name;
+        self.is_denied()
+            .then(|| format!("the controller lacks the permission to intercept evictioninterceptors/{name}"))
+    }
+}
+
+impl BuiltIn for Source {
+    fn declaration(&self) -> RuleSource<'static> {
+        self.interceptor.declaration.clone()
+    }
+
+    fn is_denied(&self) -> bool {
+        self.is_denied.load(Ordering::Relaxed)
+    }
+
+    fn applies_to(&self, pod: &Pod) -> bool {
+        if !(self.interceptor.applies)(&self.cluster, pod) {
+            return false;
+        }
+        let Some(cause) = (self.interceptor.unavailable)(&self.cluster).or_else(|| self.denial()) else {
+            return true;
+        };
+        self.cluster
+            .warn(pod, "SurgeFailed", format!("Skipped: {cause}."));
+        false
+    }
+}

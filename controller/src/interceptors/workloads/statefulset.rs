@@ -1,0 +1,147 @@
+//! `statefulset.apps.k8s.io`: lets requested pods go as a rolling update would, highest ordinal first and in batches.
+
+use std::cmp::Reverse;
+
+use drydock_drain::interceptors::RuleSource;
+use drydock_drain::surge::{STATEFUL_SET_INTERCEPTOR, Skip};
+use jiff::SignedDuration;
+
+use super::cluster::Cluster;
+use super::index::Key;
+use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts};
+use super::objects::StatefulSet;
+use super::reconciler::{Interceptor, Plan, Workload};
+
+/// The requests of one drain arrive in any order. A pod waits this long for those of higher ordinals.
+const GATHER: SignedDuration = SignedDuration::from_secs(2);
+
+pub(super) static INTERCEPTOR: Interceptor = Interceptor {
+    declaration: RuleSource {
+        name: STATEFUL_SET_INTERCEPTOR,
+        priority: 10_000,
+        is_controller: true,
+    },
+    queue: "statefulset",
+    unavailable: |cluster| cluster.stateful_sets.unavailable(),
+    key: |_, pod| Key::of_controller(pod),
+    applies: |cluster, pod| {
+        let set = Key::of_controller(pod).and_then(|key| cluster.stateful_sets.get(&key));
+        set.is_some_and(|set| cluster.has_opted_in(&*set))
+    },
+    is_marked: |_| false,
+    plan,
+};
+
+fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
+    let verdicts = match cluster.stateful_sets.get(&workload.key) {
+        Some(set) => decide(&set.facts, &workload.members, cluster.timer(Some(&set.metadata))),
+        None => Verdict::skipped("no StatefulSet controls the pod").for_all(&workload.members),
+    };
+    Plan {
+        writes: Vec::new(),
+        verdicts,
+    }
+}
+
+fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
+    if set.is_on_delete {
+        return Verdict::skipped("the StatefulSet's update strategy is OnDelete").for_all(members);
+    }
+    let is_available = |member: &Member| member.is_available(set.min_ready_seconds, timer.now);
+    let staying = members
+        .iter()
+        .filter(|member| is_available(member) && !member.stage.is_past());
+    let is_whole = staying.count() >= set.replicas;
+    let mut batch = if is_whole { set.max_unavailable } else { 0 };
+    let awaited = match members.iter().find(|member| member.stage.is_past()) {
+        Some(member) => Awaited(None, format!("{} to be evicted", member.name)),
+        None if is_whole => Awaited(None, "pods with a higher ordinal".to_owned()),
+        None => Awaited::replacement(members.iter().find(|member| !is_available(member))),
+    };
+    let mut last_progress = timer.last_progress(members);
+    let mut ordered: Vec<_> = members.iter().collect();
+    // Names differ only in their ordinal.
+    ordered.sort_by_key(|member| Reverse((member.name.len(), &member.name)));
+    let mut may_be_overtaken = false;
+    let mut verdicts = Verdicts::new();
+    for member in ordered {
+        may_be_overtaken |= member.stage == Stage::Unrequested;
+        if member.stage == Stage::Before {
+            batch = 0;
+        }
+        let Stage::Active(since) = member.stage else {
+            continue;
+        };
+        let verdict = if member.ready_since.is_none() {
+            Verdict::skipped(Skip::NotReady)
+        } else if batch > 0 && (!may_be_overtaken || timer.now.duration_since(since) >= GATHER) {
+            batch -= 1;
+            last_progress = timer.now;
+            Verdict::Complete("All pods of the StatefulSet are available, and this one is next.".to_owned())
+        } else {
+            batch = 0;
+            timer.wait(since.max(last_progress), &awaited)
+        };
+        verdicts.insert(member.uid.clone(), verdict);
+    }
+    verdicts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::model::fixtures::{at, completed, member, timer};
+    use super::*;
+
+    #[test]
+    fn pods_go_in_batches_from_the_highest_ordinal() {
+        let (active, idle) = (Stage::Active(at(0)), Stage::Unrequested);
+        for (max_unavailable, highest, now, expected) in [
+            (1, active, 0, &["db-10"][..]),
+            (2, active, 0, &["db-10", "db-9"]),
+            (1, idle, 1, &[]),
+            (1, idle, 2, &["db-9"]),
+            (2, Stage::Before, 9, &[]),
+            (2, Stage::Rejected, 9, &[]),
+        ] {
+            let set = StatefulSet {
+                replicas: 3,
+                max_unavailable,
+                ..StatefulSet::default()
+            };
+            let members = [
+                member("db-8", active),
+                member("db-9", active),
+                member("db-10", highest),
+            ];
+            assert_eq!(
+                completed(&decide(&set, &members, timer(now))),
+                expected,
+                "{highest:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_next_batch_waits_for_available_successors_until_the_timeout() {
+        let mut set = StatefulSet {
+            replicas: 2,
+            max_unavailable: 1,
+            min_ready_seconds: 10,
+            is_on_delete: false,
+        };
+        let mut members = [
+            member("db-0", Stage::Active(at(0))),
+            member("db-1", Stage::Unrequested),
+        ];
+        members[1].ready_since = Some(at(100));
+        assert!(!decide(&set, &members, timer(109))["db-0"].is_final());
+        assert_eq!(completed(&decide(&set, &members, timer(110))), ["db-0"]);
+        assert!(!decide(&set, &members[..1], timer(599))["db-0"].is_final());
+        assert!(matches!(
+            decide(&set, &members[..1], timer(600))["db-0"],
+            Verdict::TimedOut(_)
+        ));
+        set.is_on_delete = true;
+        assert_eq!(completed(&decide(&set, &members[..1], timer(0))), ["db-0"]);
+    }
+}

@@ -1,0 +1,89 @@
+//! A turn of the SDK that waits for the verdict of its workload's reconciler.
+
+use std::sync::Mutex;
+
+use drydock_client::interceptor::{Turn, is_turn_of};
+use drydock_client::reason::Reason;
+use jiff::{SignedDuration, Timestamp};
+use tokio::sync::oneshot;
+
+use super::model::Verdict;
+use crate::cache::stores::Stores;
+use crate::runtime::sync::lock;
+
+/// In a large workload the awaited pod changes all the time. The interval between messages doubles up to this, so that
+/// the writes per pod do not grow with the workload.
+const MAX_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
+const FIRST_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) struct Ticket {
+    pub(super) turn: Turn,
+    /// When the turn began, also across restarts.
+    pub(super) since: Timestamp,
+    interceptor: &'static str,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// `None` after the final verdict.
+    done: Option<oneshot::Sender<Verdict>>,
+    reason: Option<Reason>,
+    message: String,
+    reported_at: Timestamp,
+    interval: SignedDuration,
+}
+
+impl Ticket {
+    /// A ticket, and where its final verdict arrives.
+    pub(super) fn new(turn: Turn, interceptor: &'static str) -> (Self, oneshot::Receiver<Verdict>) {
+        let (done, verdict) = oneshot::channel();
+        let ticket = Self {
+            since: turn
+                .activated_at()
+                .filter(|_| turn.is_resumed())
+                .unwrap_or_else(|| turn.now()),
+            turn,
+            interceptor,
+            state: Mutex::new(State {
+                done: Some(done),
+                ..State::default()
+            }),
+        };
+        (ticket, verdict)
+    }
+
+    /// Whether the cache still shows the turn. Until it shows the completion, the ticket stands for it.
+    pub(super) fn is_valid(&self, stores: &Stores) -> bool {
+        let cached = stores.requests.get(self.turn.namespace(), self.turn.pod_uid());
+        cached.is_some_and(|cached| {
+            cached.metadata.uid == self.turn.request().metadata.uid && is_turn_of(&cached, self.interceptor)
+        })
+    }
+
+    /// Whether it has no final verdict.
+    pub(super) fn is_open(&self) -> bool {
+        lock(&self.state).done.is_some()
+    }
+
+    pub(super) fn report(&self, verdict: Verdict) {
+        let mut state = lock(&self.state);
+        let Verdict::Wait(reason, message) = verdict else {
+            if let Some(done) = state.done.take() {
+                done.send(verdict).ok();
+            }
+            return;
+        };
+        let now = self.turn.now();
+        let is_due = now.duration_since(state.reported_at) >= state.interval;
+        if reason != state.reason || (is_due && message != state.message) {
+            match reason {
+                Some(reason) => self.turn.blocked(reason, &message),
+                None => self.turn.progress(&message),
+            }
+            state.interval = (state.interval * 2).clamp(FIRST_MESSAGE_INTERVAL, MAX_MESSAGE_INTERVAL);
+            (state.reason, state.message, state.reported_at) = (reason, message, now);
+        }
+    }
+}

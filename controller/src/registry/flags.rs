@@ -1,0 +1,19 @@
+//! What the flags of all controllers use.
+
+pub use drydock_machinery::duration::GoDuration;
+
+/// The value of a flag is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("--{flag}: {message}")]
+pub struct InvalidFlag {
+    flag: &'static str,
+    message: String,
+}
+
+impl InvalidFlag {
+    /// `flag` is without its dashes.
+    pub fn new(flag: &'static str, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { flag, message }
+    }
+}

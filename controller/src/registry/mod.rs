@@ -1,0 +1,193 @@
+//! How a controller joins the process: its flags implement [`Register`], and it adds its watches, queues, workers and routes
+//! to the [`Registry`].
+
+mod flags;
+mod secure_port;
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use drydock_machinery::names::AllowedNames;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::Extensions;
+use kube::Client;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+pub use self::flags::{GoDuration, InvalidFlag};
+pub use self::secure_port::SecurePort;
+use crate::cache::context::Context;
+use crate::cache::stores::{Cached, Informers};
+use crate::runtime::api::Clients;
+use crate::runtime::informer::{Informer, ObjectKey};
+use crate::runtime::lease_fence::LeaseFence;
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::{self, Outcome, WorkQueue};
+
+/// The flags of a controller.
+pub trait Register: clap::Args {
+    /// Checks the flags, before anything starts.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidFlag`].
+    fn validate(&self) -> Result<(), InvalidFlag> {
+        Ok(())
+    }
+
+    /// Adds the controller to the process. One that is off adds no watch.
+    fn register(self, registry: &mut Registry);
+}
+
+/// A loop that runs until it is cancelled, not yet started.
+pub type Task = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send>;
+
+/// What the process offers to controllers, and what they have added to it.
+#[derive(Debug)]
+pub struct Registry {
+    /// What all controllers share.
+    pub context: Arc<Context>,
+    /// The kinds that are always watched.
+    pub informers: Informers,
+    /// The reserved names that interceptors may have.
+    pub allowed_names: AllowedNames,
+    /// The namespace of the service account, when the process runs under one.
+    pub own_namespace: Option<String>,
+    /// Clients that write without the Lease.
+    pub unfenced: Clients,
+    /// Open while this replica leads.
+    pub fence: Arc<LeaseFence>,
+    /// What is served over HTTPS.
+    pub secure_port: SecurePort,
+    pub(crate) parts: Parts,
+}
+
+/// What was registered.
+#[derive(Default)]
+pub(crate) struct Parts {
+    watches: HashMap<TypeId, Box<dyn AnyInformer>>,
+    shared: Extensions,
+    leading: Vec<Task>,
+    background: Vec<Task>,
+    pub(crate) lease_annotations: Vec<(String, String)>,
+}
+
+impl std::fmt::Debug for Parts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Parts")
+    }
+}
+
+trait AnyInformer: Any + Send {
+    fn start(self: Box<Self>, client: Client, cancel: CancellationToken) -> BoxFuture<'static, ()>;
+}
+
+impl<K: Cached> AnyInformer for Informer<K> {
+    fn start(self: Box<Self>, client: Client, cancel: CancellationToken) -> BoxFuture<'static, ()> {
+        self.run(client, cancel).boxed()
+    }
+}
+
+impl Registry {
+    /// The watch of a kind of the host, shared by all that ask for this type. It is optional, since an upgraded controller may
+    /// run under older roles: the process works without it, and `Store::unavailable` says why it is missing.
+    pub fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
+        let informer = self.parts.watches.entry(TypeId::of::<K>()).or_insert_with(|| {
+            let (informer, store) = Informer::new(K::trim);
+            lock(&self.context.stores.registered).push(Arc::new(store));
+            Box::new(informer)
+        });
+        let informer: &mut dyn Any = &mut **informer;
+        informer
+            .downcast_mut()
+            .unwrap_or_else(|| unreachable!("informers are keyed by their type"))
+    }
+
+    /// The one value of a type that controllers share.
+    pub fn shared<T: Default + Send + Sync + 'static>(&mut self) -> Arc<T> {
+        Arc::clone(self.parts.shared.get_or_insert_default())
+    }
+
+    /// Publishes a setting of the leader on its Lease, for other programs.
+    pub fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
+        self.parts.lease_annotations.push((key.into(), value.into()));
+    }
+
+    /// A queue that is named so in metrics. `is_gone` says of a key whether its object is gone.
+    pub fn queue<K>(
+        &self,
+        name: &'static str,
+        is_gone: impl Fn(&K) -> bool + Send + Sync + 'static,
+    ) -> Arc<WorkQueue<K>>
+    where
+        K: Ord + Hash + Clone + Send + Sync + 'static,
+    {
+        let Context { clock, metrics, .. } = &*self.context;
+        let queue = Arc::new(WorkQueue::new(Arc::clone(clock), metrics.queue(name)).forgetting(is_gone));
+        let shown = Arc::clone(&queue);
+        metrics.add_unfinished_work(name, move || shown.processing());
+        queue
+    }
+
+    /// A queue of eviction requests.
+    #[must_use]
+    pub fn request_queue(&self, name: &'static str) -> Arc<WorkQueue<ObjectKey>> {
+        let requests = self.context.stores.requests.clone();
+        self.queue(name, move |key: &ObjectKey| {
+            requests.get(&key.0, &key.1).is_none()
+        })
+    }
+
+    /// Reconciles `count` keys of a queue at a time, in the leader.
+    pub fn workers<C, K, R>(
+        &mut self,
+        count: usize,
+        queue: Arc<WorkQueue<K>>,
+        controller: C,
+        reconcile: fn(Arc<C>, K) -> R,
+    ) where
+        C: Send + Sync + 'static,
+        K: Ord + Hash + Clone + Send + Sync + 'static,
+        R: Future<Output = Outcome> + Send + 'static,
+    {
+        let controller = Arc::new(controller);
+        let reconcile = move |key| reconcile(Arc::clone(&controller), key);
+        self.while_leading(move |cancel| work_queue::run(queue, count, cancel, reconcile));
+    }
+
+    /// Runs a loop in the leader, after the initial lists.
+    pub fn while_leading<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
+    where
+        R: Future<Output = ()> + Send + 'static,
+    {
+        self.parts.leading.push(Box::new(|cancel| run(cancel).boxed()));
+    }
+
+    /// Runs a loop in every replica. The process exits if it ends before it is cancelled.
+    pub fn in_background<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
+    where
+        R: Future<Output = ()> + Send + 'static,
+    {
+        self.parts.background.push(Box::new(|cancel| run(cancel).boxed()));
+    }
+
+    /// Starts the watches and background loops. Returns what is to be served, and what the leader is to run.
+    pub(crate) fn start(
+        self,
+        watches: &Clients,
+        cancel: &CancellationToken,
+        tasks: &mut JoinSet<()>,
+    ) -> (SecurePort, Vec<Task>) {
+        self.informers.spawn(watches, cancel, tasks);
+        for informer in self.parts.watches.into_values() {
+            tasks.spawn(informer.start(watches.host.clone(), cancel.clone()));
+        }
+        for task in self.parts.background {
+            tasks.spawn(task(cancel.clone()));
+        }
+        (self.secure_port, self.parts.leading)
+    }
+}

@@ -1,0 +1,75 @@
+//! What controllers serve on the secure port.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+
+use crate::runtime::access::Access;
+use crate::runtime::api::Clients;
+use crate::runtime::listener::Peer;
+use crate::runtime::watch_health::READY_GRACE;
+
+type Handler =
+    Box<dyn Fn(Request<Incoming>, Peer) -> BoxFuture<'static, Response<Full<Bytes>>> + Send + Sync>;
+
+/// The routes and settings of the secure port.
+pub struct SecurePort {
+    /// Clients for handlers. They need no Lease.
+    pub clients: Clients,
+    /// Checks bearer tokens. Each handler authenticates its own callers.
+    pub access: Arc<Access>,
+    /// The CA of client certificates; `None` asks clients for none.
+    pub client_authority: Option<PathBuf>,
+    /// How long a watch may fail before the process is not ready, and its Service leaves it out.
+    pub ready_grace: Duration,
+    routes: BTreeMap<&'static str, Handler>,
+}
+
+impl std::fmt::Debug for SecurePort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.routes.keys()).finish()
+    }
+}
+
+impl SecurePort {
+    /// A port without routes.
+    #[must_use]
+    pub fn new(clients: Clients, access: Access) -> Self {
+        Self {
+            clients,
+            access: Arc::new(access),
+            client_authority: None,
+            ready_grace: READY_GRACE,
+            routes: BTreeMap::new(),
+        }
+    }
+
+    /// Serves a path, in every replica.
+    pub fn serve<S, R>(
+        &mut self,
+        path: &'static str,
+        service: S,
+        respond: fn(Arc<S>, Request<Incoming>, Peer) -> R,
+    ) where
+        S: Send + Sync + 'static,
+        R: Future<Output = Response<Full<Bytes>>> + Send + 'static,
+    {
+        let service = Arc::new(service);
+        let handler = move |request, peer| respond(Arc::clone(&service), request, peer).boxed();
+        self.routes.insert(path, Box::new(handler));
+    }
+
+    /// What serves a path.
+    #[must_use]
+    pub fn route(&self, path: &str) -> Option<&Handler> {
+        self.routes.get(path)
+    }
+}

@@ -1,0 +1,126 @@
+//! The clients of both servers.
+//!
+//! | clients | for | connections |
+//! | --- | --- | --- |
+//! | calls | what controllers read and write | HTTP/2, one to each server, which costs both sides less; HTTP/1.1 where a server does not offer it |
+//! | watches | the informers | as calls, on a connection of their own |
+//! | unfenced | what needs no Lease: the Lease itself and Events | HTTP/1.1: a call that times out takes its connection with it, and renewals do not wait behind other calls |
+//! | served | what requests to the secure port need: reviews, and the bridge's calls | HTTP/1.1, kept up by the threads of that port |
+//!
+//! HTTP/2 pings and TCP keepalives detect a peer that lost power. While the direct route to drydock-apiserver fails, all
+//! clients use the aggregator: see `fallback`.
+
+mod fallback;
+
+use std::path::Path;
+use std::time::Duration;
+
+use drydock_connect::{Options, Protocol, Target};
+use kube::Client;
+
+use self::fallback::Route;
+use crate::runtime::api::Clients;
+use crate::runtime::transport::TransportLayer;
+
+/// For how long nothing may come over a shared connection with calls in flight before a ping is sent, and how long the
+/// answer may take. Together less than the deadline of a call, so that the next one does not wait on a dead connection.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// The deadline of DNS, TCP and TLS together on the direct route. It leaves a call time for the aggregator.
+const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for the bridge, whose calls have one second.
+const SERVED_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The user agent names this program as the manager of the fields it writes.
+const CLIENT: Options = Options::new(concat!("drydock-controller/", env!("CARGO_PKG_VERSION")));
+
+/// Why there are no clients.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A kubeconfig cannot be used.
+    #[error("cannot use the kubeconfig {path}")]
+    Kubeconfig {
+        /// The file.
+        path: String,
+        /// Why.
+        source: drydock_connect::Error,
+    },
+    /// There is no kubeconfig and no usable service account.
+    #[error(transparent)]
+    InCluster(drydock_connect::Error),
+}
+
+/// The clients.
+#[derive(Debug)]
+pub struct Connections {
+    /// For the calls of controllers. Writes pass the fence of the Lease.
+    pub calls: Clients,
+    /// For watches.
+    pub watches: Clients,
+    /// For what needs no Lease.
+    pub unfenced: Clients,
+    /// For what answers requests to the secure port.
+    pub served: Clients,
+}
+
+impl Connections {
+    /// Clients from the kubeconfigs of the cluster (`None`: the pod's service account) and of the direct route.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`].
+    pub async fn new(
+        host: Option<&Path>,
+        direct: Option<&Path>,
+        transport: &TransportLayer,
+    ) -> Result<Self, Error> {
+        let host = match host {
+            Some(path) => target(path).await?,
+            None => Target::load(None).await.map_err(Error::InCluster)?,
+        };
+        let drydock = match direct {
+            Some(path) => Some(target(path).await?),
+            None => None,
+        };
+        Ok(Self::of(&host, drydock.as_ref(), transport))
+    }
+
+    fn of(host: &Target, direct: Option<&Target>, transport: &TransportLayer) -> Self {
+        let route = Route::new(transport.metrics.clone());
+        let clients = |client: &dyn Fn(&Target, Options) -> Client, connect_timeout| {
+            let host = client(host, CLIENT);
+            let options = Options {
+                connect_timeout,
+                ..CLIENT
+            };
+            let drydock = match direct {
+                Some(direct) => route.client(client(direct, options), host.clone()),
+                None => host.clone(),
+            };
+            Clients { host, drydock }
+        };
+        let shared = |target: &Target, options| sharing(target, options, transport);
+        Self {
+            calls: clients(&shared, DIRECT_CONNECT_TIMEOUT),
+            watches: clients(&shared, DIRECT_CONNECT_TIMEOUT),
+            unfenced: clients(&Target::client, DIRECT_CONNECT_TIMEOUT),
+            served: clients(&Target::client, SERVED_CONNECT_TIMEOUT),
+        }
+    }
+}
+
+async fn target(path: &Path) -> Result<Target, Error> {
+    Target::load(Some(path))
+        .await
+        .map_err(|source| Error::Kubeconfig {
+            path: path.display().to_string(),
+            source,
+        })
+}
+
+/// A client whose calls share a connection, and pass `transport`.
+fn sharing(target: &Target, mut options: Options, transport: &TransportLayer) -> Client {
+    options.protocol = Protocol::Http2 { ping: PING_INTERVAL };
+    target.builder(options).with_layer(transport).build()
+}
+
+#[cfg(test)]
+mod tests;
