@@ -1,386 +1,313 @@
-//! Calls to the Kubernetes API: a few resources, JSON in and out, every call with a deadline.
+//! Calls to the Kubernetes API through [`kube::Api`], with the plugin's errors.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use http::{Method, Request};
-use kube::Client;
-use kube::client::Body;
+use drydock_machinery::clock::Clock;
+use drydock_machinery::codec::FieldValidation;
+use drydock_machinery::patch::merge;
+use jiff::Timestamp;
+use kube::api::{
+    ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
+};
+use kube::{Api, Client, ResourceExt as _};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::error::Error;
+use crate::same_cluster::SameCluster;
+use crate::transport::Transport;
 
 /// The field manager of every write.
-pub const FIELD_MANAGER: &str = "kubectl-drydock";
+const FIELD_MANAGER: &str = "kubectl-drydock";
 /// How many objects a page of a list has.
-const PAGE: &str = "500";
-/// How often a request is repeated that a busy server has refused.
-const MAX_REPEATS: usize = 5;
-/// The longest pause before that.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const PAGE: u32 = 500;
 /// The path of Drydock's API.
-const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
+pub(crate) const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
 
-/// A resource that the plugin reads or writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Resource {
-    /// `nodemaintenances`.
-    NodeMaintenances,
-    /// `evictionrequests`.
-    EvictionRequests,
-    /// `evictioninterceptors`.
-    EvictionInterceptors,
-    /// `pods`.
-    Pods,
-    /// `nodes`.
-    Nodes,
-    /// `namespaces`.
-    Namespaces,
-    /// `poddisruptionbudgets`.
-    Budgets,
-    /// `persistentvolumeclaims`.
-    Claims,
-    /// `persistentvolumes`.
-    Volumes,
+/// A kind of Kubernetes or of Drydock.
+pub(crate) trait Kind: kube::Resource<DynamicType = ()> + DeserializeOwned {}
+
+impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> Kind for K {}
+
+/// Whether writes take effect.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum DryRun {
+    /// Changes are applied.
+    #[default]
+    #[value(alias = "false")]
+    None,
+    /// Nothing is sent.
+    #[value(alias = "true")]
+    Client,
+    /// The server validates them and stores nothing.
+    Server,
 }
 
-impl Resource {
-    const fn group_and_plural(self) -> (&'static str, &'static str) {
+impl DryRun {
+    /// What kubectl appends to a line.
+    pub(crate) const fn suffix(self) -> &'static str {
         match self {
-            Self::NodeMaintenances => (DRYDOCK, "nodemaintenances"),
-            Self::EvictionRequests => (DRYDOCK, "evictionrequests"),
-            Self::EvictionInterceptors => (DRYDOCK, "evictioninterceptors"),
-            Self::Pods => ("/api/v1", "pods"),
-            Self::Nodes => ("/api/v1", "nodes"),
-            Self::Namespaces => ("/api/v1", "namespaces"),
-            Self::Budgets => ("/apis/policy/v1", "poddisruptionbudgets"),
-            Self::Claims => ("/api/v1", "persistentvolumeclaims"),
-            Self::Volumes => ("/api/v1", "persistentvolumes"),
+            Self::None => "",
+            Self::Client => " (dry run)",
+            Self::Server => " (server dry run)",
         }
-    }
-
-    /// The path of the collection, or of one object. Names come from people: they are escaped.
-    fn path(self, namespace: Option<&str>, name: Option<&str>) -> String {
-        let (group, plural) = self.group_and_plural();
-        let escaped = |text: &str| -> String {
-            // In a path, a space is not a plus.
-            form_urlencoded::byte_serialize(text.as_bytes())
-                .collect::<String>()
-                .replace('+', "%20")
-        };
-        let mut path = group.to_owned();
-        if let Some(namespace) = namespace {
-            path = format!("{path}/namespaces/{}", escaped(namespace));
-        }
-        path = format!("{path}/{plural}");
-        if let Some(name) = name {
-            path = format!("{path}/{}", escaped(name));
-        }
-        path
     }
 }
 
 /// A cluster, the user, and the namespace of pods that are named without one.
 pub struct Session {
     client: Client,
-    namespace: String,
-    deadline: Duration,
+    transport: Arc<Transport>,
+    same_cluster: SameCluster,
+    /// How many objects a page of a list has; 0 for all.
+    pub(crate) chunk_size: u32,
+    /// Applies to every write.
+    pub(crate) dry_run: DryRun,
 }
 
 impl Session {
-    /// A session over a client.
-    #[must_use]
-    pub const fn new(client: Client, namespace: String, deadline: Duration) -> Self {
+    pub(crate) fn new(transport: Arc<Transport>, same_cluster: SameCluster) -> Self {
         Self {
-            client,
-            namespace,
-            deadline,
+            client: Arc::clone(&transport).client(),
+            transport,
+            same_cluster,
+            chunk_size: PAGE,
+            dry_run: DryRun::None,
         }
     }
 
+    pub(crate) fn client(&self) -> Client {
+        self.client.clone()
+    }
+
     /// The namespace of pods that are named.
-    #[must_use]
-    pub fn namespace(&self) -> &str {
-        &self.namespace
+    pub(crate) fn namespace(&self) -> &str {
+        self.client.default_namespace()
+    }
+
+    /// A suggested command that reaches the cluster of this session.
+    pub(crate) fn for_same_cluster(&self, command: &str) -> String {
+        self.same_cluster.command(command)
+    }
+
+    /// The time of the last response by the cluster's clock, or else the local time.
+    pub(crate) fn cluster_time(&self, clock: &dyn Clock) -> Timestamp {
+        self.transport.received().date.unwrap_or_else(|| clock.now())
+    }
+
+    /// How many different warnings the server has sent.
+    pub(crate) fn warnings(&self) -> usize {
+        self.transport.received().warnings.len()
+    }
+
+    /// Untyped, because output and interceptors need fields that this version does not know.
+    fn api<K: Kind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
+        let resource = ApiResource::erase::<K>(&());
+        match namespace {
+            Some(namespace) => Api::namespaced_with(self.client(), &escaped(namespace), &resource),
+            None => Api::all_with(self.client(), &resource),
+        }
+    }
+
+    /// Sends a strategic merge patch of the status of a cluster-scoped object.
+    pub(crate) async fn patch_status<K: Kind>(&self, name: &str, changes: &Value) -> Result<(), Error> {
+        let (api, patch) = (self.api::<K>(None), Patch::Strategic(changes));
+        let params = PatchParams::apply(FIELD_MANAGER);
+        checked::<K, _>(api.patch_status(&escaped(name), &params, &patch).await).map(drop)
+    }
+
+    /// Reads a path that is not a resource.
+    pub(crate) async fn get_path(&self, path: &str) -> Result<Value, Error> {
+        let request = http::Request::get(path).body(Vec::new());
+        let request = request.map_err(|error| Error::Usage(error.to_string()))?;
+        let response = self.client.request(request).await;
+        response.map_err(|error| Error::of_call(&error, path == DRYDOCK))
     }
 
     /// Reads an object.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`].
-    pub async fn get<T: DeserializeOwned>(
+    pub(crate) async fn get<K: Kind>(&self, namespace: Option<&str>, name: &str) -> Result<K, Error> {
+        self.get_as::<K, K>(namespace, name).await
+    }
+
+    /// Reads an object into another type.
+    pub(crate) async fn get_as<K: Kind, T: DeserializeOwned>(
         &self,
-        resource: Resource,
         namespace: Option<&str>,
         name: &str,
     ) -> Result<T, Error> {
         if name.is_empty() {
             return Err(Error::Usage("a name is empty".to_owned()));
         }
-        let path = resource.path(namespace, Some(name));
-        typed(self.call(Method::GET, &path, None).await?)
+        typed(checked::<K, _>(
+            self.api::<K>(namespace).get(&escaped(name)).await,
+        )?)
     }
 
     /// Reads an object; `None` when it does not exist.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`].
-    pub async fn find<T: DeserializeOwned>(
+    pub(crate) async fn find<K: Kind>(
         &self,
-        resource: Resource,
         namespace: Option<&str>,
         name: &str,
-    ) -> Result<Option<T>, Error> {
-        match self.get(resource, namespace, name).await {
-            Ok(object) => Ok(Some(object)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
-        }
+    ) -> Result<Option<K>, Error> {
+        optional(self.get(namespace, name).await)
     }
 
-    /// Reads all objects of a namespace or of all namespaces, page by page. `query` has selectors.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`].
-    pub async fn list<T: DeserializeOwned>(
+    /// Reads all objects of a namespace or of all namespaces.
+    pub(crate) async fn all<K: Kind>(&self, namespace: Option<&str>) -> Result<Vec<K>, Error> {
+        self.list(namespace, &ListParams::default()).await
+    }
+
+    /// Reads the objects that match selectors.
+    pub(crate) async fn list<K: Kind>(
         &self,
-        resource: Resource,
         namespace: Option<&str>,
-        query: &[(&str, &str)],
+        selectors: &ListParams,
+    ) -> Result<Vec<K>, Error> {
+        self.list_as::<K, K>(namespace, selectors).await
+    }
+
+    /// Reads the objects that match selectors into another type, page by page.
+    pub(crate) async fn list_as<K: Kind, T: DeserializeOwned>(
+        &self,
+        namespace: Option<&str>,
+        selectors: &ListParams,
     ) -> Result<Vec<T>, Error> {
-        let path = resource.path(namespace, None);
+        let api = self.api::<K>(namespace);
+        let mut params = selectors.clone().limit(self.chunk_size);
         let mut items = Vec::new();
-        let mut continue_token = String::new();
         loop {
-            let mut encoder = form_urlencoded::Serializer::new(String::new());
-            encoder.extend_pairs(query).append_pair("limit", PAGE);
-            if !continue_token.is_empty() {
-                encoder.append_pair("continue", &continue_token);
+            let page = checked::<K, _>(api.list(&params).await)?;
+            for item in page.items {
+                items.push(typed(item)?);
             }
-            let mut page = self
-                .call(Method::GET, &format!("{path}?{}", encoder.finish()), None)
-                .await?;
-            if let Some(Value::Array(found)) = page.get_mut("items").map(Value::take) {
-                for item in found {
-                    items.push(typed(item)?);
-                }
-            }
-            let next = page.pointer("/metadata/continue").and_then(Value::as_str);
-            next.unwrap_or_default().clone_into(&mut continue_token);
-            if continue_token.is_empty() {
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
                 return Ok(items);
             }
         }
     }
 
-    /// Creates an object.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`]; [`Error::Conflict`] when it exists already.
-    pub async fn create(
-        &self,
-        resource: Resource,
-        namespace: Option<&str>,
-        object: &Value,
-    ) -> Result<Value, Error> {
-        let path = format!("{}?fieldManager={FIELD_MANAGER}", resource.path(namespace, None));
-        self.call(Method::POST, &path, Some(("application/json", object)))
-            .await
+    /// Creates a cluster-scoped object; [`Error::Conflict`] when it exists already.
+    pub(crate) async fn create<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
+        self.post::<K>(object, self.dry_run == DryRun::Server).await
     }
 
-    /// Applies an object server-side. With a uid in its metadata it changes only that object and creates none. Fields
-    /// of other managers are taken over.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`].
-    pub async fn apply(
-        &self,
-        resource: Resource,
-        namespace: Option<&str>,
-        name: &str,
-        object: &Value,
-    ) -> Result<Value, Error> {
-        let path = resource.path(namespace, Some(name));
-        let path = format!("{path}?fieldManager={FIELD_MANAGER}&force=true");
-        // JSON is YAML.
-        self.call(
-            Method::PATCH,
-            &path,
-            Some(("application/apply-patch+yaml", object)),
-        )
-        .await
+    /// Creates it only if the server knows every field of its spec. kube cannot ask for strict validation of a POST.
+    pub(crate) async fn create_strictly<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
+        let stored = self.post::<K>(object, true).await?;
+        let mut fields = object
+            .get("spec")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten();
+        match fields.find(|(name, _)| stored.pointer(&format!("/spec/{name}")).is_none()) {
+            Some((name, _)) => Err(Error::Refused(format!(
+                "the server does not support spec.{name}: upgrade Drydock"
+            ))),
+            None => self.create::<K>(object).await,
+        }
     }
 
-    /// Sends a merge patch.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`].
-    pub async fn merge_patch(&self, resource: Resource, name: &str, changes: &Value) -> Result<Value, Error> {
-        let path = format!("{}?fieldManager={FIELD_MANAGER}", resource.path(None, Some(name)));
-        self.call(
-            Method::PATCH,
-            &path,
-            Some(("application/merge-patch+json", changes)),
-        )
-        .await
-    }
-
-    /// Deletes the object with this uid.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`].
-    pub async fn delete(
-        &self,
-        resource: Resource,
-        namespace: Option<&str>,
-        name: &str,
-        uid: &str,
-    ) -> Result<(), Error> {
-        let path = resource.path(namespace, Some(name));
-        let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": uid}});
-        self.call(Method::DELETE, &path, Some(("application/json", &options)))
-            .await?;
-        Ok(())
-    }
-
-    async fn call(&self, method: Method, path: &str, body: Option<(&str, &Value)>) -> Result<Value, Error> {
-        let bytes = match body {
-            Some((_, object)) => {
-                serde_json::to_vec(object).map_err(|error| Error::Decode(error.to_string()))?
-            }
-            None => Vec::new(),
+    async fn post<K: Kind>(&self, object: &Value, dry_run: bool) -> Result<Value, Error> {
+        if self.dry_run == DryRun::Client {
+            return Ok(object.clone());
+        }
+        let params = PostParams {
+            dry_run,
+            field_manager: Some(FIELD_MANAGER.to_owned()),
         };
-        let content_type = body.map(|(content_type, _)| content_type);
-        let exchange = async {
-            for _ in 0..MAX_REPEATS {
-                let (head, body) = self.send(&method, path, content_type, bytes.clone()).await?;
-                match retry_after(&head) {
-                    Some(pause) => tokio::time::sleep(pause).await,
-                    None => return Ok((head, body)),
-                }
-            }
-            self.send(&method, path, content_type, bytes.clone()).await
+        typed(checked::<K, _>(
+            self.api::<K>(None).create(&params, &typed(object)?).await,
+        )?)
+    }
+
+    /// Sends a merge patch for a cluster-scoped object.
+    pub(crate) async fn patch<K: Kind>(&self, name: &str, changes: &Value) -> Result<Value, Error> {
+        if self.dry_run == DryRun::Client {
+            return merged(&self.get_as::<K, _>(None, name).await?, changes);
+        }
+        let params = PatchParams {
+            dry_run: self.dry_run == DryRun::Server,
+            ..PatchParams::apply(FIELD_MANAGER).validation_strict()
         };
-        let (head, body) = tokio::time::timeout(self.deadline, exchange)
-            .await
-            .map_err(|_| Error::NoResponse(self.deadline.as_secs()))??;
-        print_warnings(&head);
-        if head.status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| Error::Decode(error.to_string()));
-        }
-        Err(rejection(head.status.as_u16(), &body, path))
+        typed(checked::<K, _>(
+            self.api::<K>(None)
+                .patch(&escaped(name), &params, &Patch::Merge(changes))
+                .await,
+        )?)
     }
 
-    async fn send(
-        &self,
-        method: &Method,
-        path: &str,
-        content_type: Option<&str>,
-        body: Vec<u8>,
-    ) -> Result<(http::response::Parts, Vec<u8>), Error> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(http::header::ACCEPT, "application/json");
-        if let Some(content_type) = content_type {
-            request = request.header(http::header::CONTENT_TYPE, content_type);
+    /// Deletes this object, and no other of the same name.
+    pub(crate) async fn delete<K: Kind>(&self, object: &K) -> Result<(), Error> {
+        if self.dry_run == DryRun::Client {
+            return Ok(());
         }
-        let request = request
-            .body(Body::from(body))
-            .map_err(|error| Error::Usage(error.to_string()))?;
-        let exchange = async {
-            let (head, body) = self.client.send(request).await?.into_parts();
-            Ok((head, body.collect_bytes().await?.to_vec()))
+        let params = DeleteParams {
+            dry_run: self.dry_run == DryRun::Server,
+            preconditions: Some(Preconditions {
+                uid: object.uid(),
+                resource_version: None,
+            }),
+            ..DeleteParams::default()
         };
-        exchange
-            .await
-            .map_err(|error: kube::Error| Error::Unreachable(chain(&error)))
+        let api = self.api::<K>(object.namespace().as_deref());
+        checked::<K, _>(api.delete(&object.name_any(), &params).await).map(drop)
     }
 }
 
-/// How long a server that is too busy asks to wait before the same request is sent again.
-fn retry_after(head: &http::response::Parts) -> Option<Duration> {
-    if head.status != http::StatusCode::TOO_MANY_REQUESTS {
-        return None;
-    }
-    let header = head.headers.get(http::header::RETRY_AFTER)?;
-    let seconds = header.to_str().ok()?.parse().ok()?;
-    Some(Duration::from_secs(seconds).min(LONGEST_PAUSE))
+/// Names come from people, and kube puts them into the path as they are.
+fn escaped(name: &str) -> String {
+    let encoded: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
+    // In a path, a space is not a plus.
+    encoded.replace('+', "%20")
 }
 
-/// Prints the warnings of a response, as kubectl does.
-#[expect(clippy::print_stderr, reason = "warnings go where kubectl prints them")]
-fn print_warnings(head: &http::response::Parts) {
-    for warning in head.headers.get_all(http::header::WARNING) {
-        if let Some(text) = warning.to_str().ok().and_then(warning_text) {
-            eprintln!("Warning: {text}");
-        }
-    }
+fn checked<K: Kind, T>(response: Result<T, kube::Error>) -> Result<T, Error> {
+    response.map_err(|error| Error::of_call(&error, K::url_path(&(), None).starts_with(DRYDOCK)))
 }
 
-/// The text in a warning header: `299 - "text"`.
-fn warning_text(header: &str) -> Option<String> {
-    let quoted = header.strip_prefix("299 ")?.split_once(" \"")?.1;
-    Some(
-        quoted
-            .strip_suffix('"')?
-            .replace("\\\"", "\"")
-            .replace("\\\\", "\\"),
-    )
-}
-
-/// The error in a response.
-fn rejection(code: u16, body: &[u8], path: &str) -> Error {
-    let status: Option<Value> = serde_json::from_slice(body).ok();
-    let text = |pointer: &str| status.as_ref()?.pointer(pointer)?.as_str();
-    let message =
-        text("/message").map_or_else(|| String::from_utf8_lossy(body).trim().to_owned(), str::to_owned);
-    let is_ours = path.starts_with(DRYDOCK);
-    // A missing object has a name; a missing API has none.
-    let names_an_object = text("/details/name").is_some_and(|name| !name.is_empty());
-    match code {
-        404 if is_ours && !names_an_object => Error::NotInstalled,
-        503 if is_ours => Error::NotAvailable(message),
-        404 => Error::NotFound(message),
-        401 => Error::Forbidden(format!("the cluster does not know this user: {message}")),
-        403 => Error::Forbidden(message),
-        409 => Error::Conflict(message),
-        422 | 400 => Error::Refused(message),
-        _ => Error::Response { code, message },
+/// `None` when the object does not exist.
+pub(crate) fn optional<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(None),
+        result => result.map(Some),
     }
 }
 
-/// An error with all its sources, each once.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(source) = next {
-        let more = source.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        next = source.source();
-    }
-    text
+/// The result of a merge patch.
+pub(crate) fn merged(object: &Value, changes: &Value) -> Result<Value, Error> {
+    let patched = merge::apply(object, changes.to_string().as_bytes(), FieldValidation::Ignore);
+    Ok(patched.map_err(|error| Error::Decode(error.to_string()))?.value)
 }
 
-fn typed<T: DeserializeOwned>(object: Value) -> Result<T, Error> {
-    serde_json::from_value(object).map_err(|error| Error::Decode(error.to_string()))
+/// The same JSON in another type.
+pub(crate) fn typed<T: DeserializeOwned>(object: impl Serialize) -> Result<T, Error> {
+    serde_json::to_value(object)
+        .and_then(serde_json::from_value)
+        .map_err(|error| Error::Decode(error.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+    use std::time::Duration;
+
+    use drydock_client::nodemaintenance::NodeMaintenance;
+    use http::Request;
+    use k8s_openapi::api::core::v1::{Node, Pod};
+    use kube::client::Body;
+    use serde_json::json;
 
     use super::*;
     use crate::error::ExitStatus;
+
+    fn over(client: Client) -> Session {
+        Session::new(
+            Transport::new(client, Duration::from_secs(30), false),
+            SameCluster::default(),
+        )
+    }
 
     /// A session whose server gives these responses in turn, and the requests it has seen.
     fn session(responses: Vec<(u16, String)>) -> (Session, Arc<Mutex<Vec<String>>>) {
@@ -398,33 +325,48 @@ mod tests {
             async move { response }
         });
         let client = Client::new(service, "default");
-        (
-            Session::new(client, "shop".to_owned(), Duration::from_secs(5)),
-            seen,
-        )
+        (over(client), seen)
     }
 
-    async fn failure(code: u16, body: &str, resource: Resource) -> Error {
+    async fn failure(code: u16, body: &str, is_ours: bool) -> Error {
         let (session, _) = session(vec![(code, body.to_owned())]);
-        session.get::<Value>(resource, None, "a").await.unwrap_err()
+        if is_ours {
+            session.get::<NodeMaintenance>(None, "a").await.unwrap_err()
+        } else {
+            session.get::<Node>(None, "a").await.unwrap_err()
+        }
     }
 
     #[tokio::test]
     async fn errors_tell_a_missing_object_from_a_missing_api() {
-        let named = r#"{"message":"nodemaintenances \"a\" not found","details":{"name":"a"}}"#;
-        let ours = Resource::NodeMaintenances;
-        for (code, body, resource, expected) in [
-            (404, named, ours, ExitStatus::NotFound),
-            (404, "404 page not found", ours, ExitStatus::NotInstalled),
-            (503, "service unavailable", ours, ExitStatus::NotInstalled),
-            (404, named, Resource::Nodes, ExitStatus::NotFound),
-            (403, r#"{"message":"no"}"#, ours, ExitStatus::Forbidden),
-            (401, r#"{"message":"Unauthorized"}"#, ours, ExitStatus::Forbidden),
-            (409, r#"{"message":"exists"}"#, ours, ExitStatus::Refused),
-            (422, r#"{"message":"invalid"}"#, ours, ExitStatus::Refused),
-            (500, "boom", ours, ExitStatus::Failure),
+        let named = r#"{"code":404,"message":"nodemaintenances \"a\" not found","details":{"name":"a"}}"#;
+        for (code, body, is_ours, expected) in [
+            (404, named, true, ExitStatus::NotFound),
+            (404, "404 page not found", true, ExitStatus::NotInstalled),
+            (503, "service unavailable", true, ExitStatus::NotInstalled),
+            (404, named, false, ExitStatus::NotFound),
+            (403, r#"{"code":403,"message":"no"}"#, true, ExitStatus::Forbidden),
+            (
+                401,
+                r#"{"code":401,"message":"Unauthorized"}"#,
+                true,
+                ExitStatus::Forbidden,
+            ),
+            (
+                409,
+                r#"{"code":409,"message":"exists"}"#,
+                true,
+                ExitStatus::Refused,
+            ),
+            (
+                422,
+                r#"{"code":422,"message":"invalid"}"#,
+                true,
+                ExitStatus::Refused,
+            ),
+            (500, "boom", true, ExitStatus::Failure),
         ] {
-            let error = failure(code, body, resource).await;
+            let error = failure(code, body, is_ours).await;
             assert_eq!(error.exit_status(), expected, "{code} {body}: {error}");
         }
     }
@@ -437,15 +379,19 @@ mod tests {
                 format!(r#"{{"metadata":{{"continue":"{token}"}},"items":[{items}]}}"#),
             )
         };
-        let (session, seen) = session(vec![page("1,2", "next one"), page("3", "")]);
-        let query = [("fieldSelector", "spec.nodeName=a")];
-        let items: Vec<u32> = session.list(Resource::Pods, None, &query).await.unwrap();
+        let (session, seen) = session(vec![
+            page(r#"{"n":1},{"n":2}"#, "next one"),
+            page(r#"{"n":3}"#, ""),
+        ]);
+        let query = ListParams::default().fields("spec.nodeName=a");
+        let items = session.list_as::<Pod, Value>(None, &query).await.unwrap();
+        let items: Vec<_> = items.iter().map(|item| item["n"].clone()).collect();
         assert_eq!(items, [1, 2, 3]);
         assert_eq!(
             *seen.lock().unwrap(),
             [
-                "GET /api/v1/pods?fieldSelector=spec.nodeName%3Da&limit=500",
-                "GET /api/v1/pods?fieldSelector=spec.nodeName%3Da&limit=500&continue=next+one",
+                "GET /api/v1/pods?&fieldSelector=spec.nodeName%3Da&limit=500",
+                "GET /api/v1/pods?&fieldSelector=spec.nodeName%3Da&limit=500&continue=next+one",
             ]
         );
     }
@@ -456,11 +402,8 @@ mod tests {
             Err::<http::Response<Body>, std::io::Error>(std::io::ErrorKind::ConnectionRefused.into())
         });
         let client = Client::new(service, "default");
-        let session = Session::new(client, String::new(), Duration::from_secs(5));
-        let error = session
-            .get::<Value>(Resource::Nodes, None, "a")
-            .await
-            .unwrap_err();
+        let session = over(client);
+        let error = session.get::<Node>(None, "a").await.unwrap_err();
         assert_eq!(error.exit_status(), ExitStatus::Unreachable, "{error}");
     }
 
@@ -478,25 +421,64 @@ mod tests {
             async move { response }
         });
         let client = Client::new(service, "default");
-        let session = Session::new(client, String::new(), Duration::from_secs(30));
-        let object: Value = session.get(Resource::Nodes, None, "a").await.unwrap();
+        let session = over(client);
+        let object = session.get_path("/version").await.unwrap();
         assert_eq!((object, *calls.lock().unwrap()), (json!({}), 3));
     }
 
-    #[test]
-    fn names_are_escaped_in_paths() {
+    #[tokio::test]
+    async fn a_name_cannot_change_the_path() {
+        let (session, seen) = session(vec![(200, "{}".to_owned())]);
+        session.get::<Pod>(Some("a/b"), "c d?").await.unwrap();
         assert_eq!(
-            Resource::Pods.path(Some("a/b"), Some("c d")),
-            "/api/v1/namespaces/a%2Fb/pods/c%20d"
+            *seen.lock().unwrap(),
+            ["GET /api/v1/namespaces/a%2Fb/pods/c%20d%3F"]
         );
     }
 
-    #[test]
-    fn warnings_are_unquoted() {
-        assert_eq!(
-            warning_text(r#"299 - "selects \"all\" nodes""#).as_deref(),
-            Some(r#"selects "all" nodes"#)
+    #[tokio::test]
+    async fn an_option_that_the_server_would_drop_creates_nothing() {
+        let (session, seen) = session(vec![(201, r#"{"spec":{"stage":"Drain"}}"#.to_owned())]);
+        let object = json!({"spec": {"stage": "Drain", "podSelector": {}}});
+        let error = session
+            .create_strictly::<NodeMaintenance>(&object)
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("spec.podSelector"), "{error}");
+        assert!(
+            seen.lock()
+                .unwrap()
+                .iter()
+                .all(|call| call.contains("dryRun=All"))
         );
-        assert_eq!(warning_text("199 - \"x\""), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_has_a_deadline() {
+        let service = tower::service_fn(|_: Request<Body>| {
+            std::future::pending::<Result<http::Response<Body>, std::io::Error>>()
+        });
+        let error = over(Client::new(service, "default"))
+            .all::<Node>(None)
+            .await
+            .unwrap_err();
+        assert!(matches!(error, Error::NoResponse(30)), "{error}");
+    }
+
+    #[tokio::test]
+    async fn the_time_is_that_of_the_cluster() {
+        let service = tower::service_fn(|_: Request<Body>| async {
+            http::Response::builder()
+                .header("Date", "Thu, 01 Jan 1970 00:01:00 GMT")
+                .body(Body::from(b"{}".to_vec()))
+        });
+        let session = over(Client::new(service, "default"));
+        session.get_path("/version").await.unwrap();
+        assert_eq!(
+            session
+                .cluster_time(&drydock_machinery::clock::SystemClock)
+                .as_second(),
+            60
+        );
     }
 }

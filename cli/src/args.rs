@@ -1,17 +1,28 @@
 //! The command line.
 
-use std::path::PathBuf;
+mod options;
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::error::ErrorKind;
+use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use drydock_client::nodemaintenance::NodeSelector;
+use drydock_machinery::duration::parse as parse_duration;
 
+pub(crate) use self::options::COMPATIBLE_TTL_SECONDS;
+pub use self::options::{DrainOptions, KubectlFlags};
+use crate::api::DryRun;
 use crate::connection::ConnectionFlags;
-use crate::times::parse_duration;
+use crate::error::Error;
+use crate::selectors;
+use crate::switch::Switch as _;
 
-/// Drains nodes, shows progress, and explains what holds a pod.
+/// Drains nodes, shows progress, and explains what blocks an eviction.
 ///
-/// A drain is a NodeMaintenance: the controller cordons its nodes and asks their pods to leave in the order of a plan.
-/// It goes on when this program ends; status shows it, complete and cancel end it.
+/// A drain is a NodeMaintenance: the controller cordons its nodes and evicts their pods in the order of a plan.
+/// It continues after this program exits; status shows it, complete and cancel end it.
 #[derive(Debug, Parser)]
 #[command(
     name = "kubectl-drydock",
@@ -20,8 +31,9 @@ use crate::times::parse_duration;
     disable_help_subcommand = true,
     max_term_width = 100,
     after_help = "Exit codes: 0 success, 1 error, 2 wrong command line, 3 not found, 4 forbidden, 5 Drydock is not \
-                  installed, 6 timed out, 7 refused by the server, 8 preflight found a blocker, 9 what was waited for \
-                  will not happen, 10 cluster unreachable."
+                  installed, 6 timed out, 7 rejected by the server, 8 preflight found a blocker, 9 what was waited for \
+                  will not happen, 10 cluster unreachable, 11 doctor found a failure, 12 doctor could not check everything. \
+                  cordon, uncordon and drain --kubectl-compatible exit with 1 on any failure."
 )]
 pub struct Program {
     /// The command.
@@ -32,10 +44,42 @@ pub struct Program {
     pub connection: ConnectionFlags,
 }
 
+impl Program {
+    /// Parses a command line, and checks the combinations that depend on the values of flags.
+    pub(crate) fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        let mut program = Self::try_parse_from(arguments)?;
+        if let Command::Drain(flags) = &mut program.command
+            && flags.timeout.is_some()
+            && flags.wait.is_none()
+        {
+            flags.options.kubectl_compatible.get_or_insert(true);
+        }
+        match program.command.conflict() {
+            Some(conflict) => Err(Self::command().error(ErrorKind::ArgumentConflict, conflict)),
+            None => Ok(program),
+        }
+    }
+}
+
+/// Whether a command line that does not parse was written for kubectl.
+pub(crate) fn resembles_kubectl(arguments: &[OsString]) -> bool {
+    let words = arguments
+        .iter()
+        .filter_map(|word| word.to_str()?.split('=').next());
+    let has = |wanted: &str| words.clone().any(|word| word == wanted);
+    let kubectl = KubectlFlags::augment_args(clap::Command::new("drain"));
+    let mut flags = kubectl
+        .get_arguments()
+        .filter_map(clap::Arg::get_long)
+        .chain(["kubectl-compatible"]);
+    let has_flag = flags.any(|flag| has(&format!("--{flag}"))) || (has("--timeout") && !has("--wait"));
+    has("cordon") || has("uncordon") || (has("drain") && has_flag)
+}
+
 /// A command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Take nodes out of service: cordon them and ask their pods to leave.
+    /// Take nodes out of service: cordon them and evict their pods.
     #[command(after_help = "Examples:
   # Drain a node, and watch until it is empty
   kubectl drydock drain node-a --reason 'replace a disk' --wait
@@ -43,10 +87,28 @@ pub enum Command {
   # Drain every node of a pool, for at most an hour
   kubectl drydock drain -l pool=old --wait --timeout 1h
 
-  # Let the pods leave in the order of a plan, and print the object
-  kubectl drydock drain node-a --plan plan.yaml -o yaml")]
+  # Evict the pods in the order of a plan, and print the object
+  kubectl drydock drain node-a --plan plan.yaml -o yaml
+
+  # In place of kubectl drain; kubectl uncordon ends it
+  kubectl drydock drain node-a --ignore-daemonsets --delete-emptydir-data")]
     Drain(DrainFlags),
-    /// Show drains: all of them, or one with its nodes and what holds it.
+    /// Mark nodes as unschedulable, as kubectl cordon does.
+    #[command(after_help = "Examples:
+  kubectl drydock cordon node-a --reason 'a disk reports errors'")]
+    Cordon {
+        /// Which nodes.
+        #[command(flatten)]
+        flags: CordonFlags,
+        /// A human-readable reason, shown in events and by status.
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        reason: String,
+    },
+    /// Complete the maintenances of nodes and mark them as schedulable.
+    #[command(after_help = "Examples:
+  kubectl drydock uncordon -l pool=old")]
+    Uncordon(CordonFlags),
+    /// Show drains: all of them, or one with its nodes and blockers.
     #[command(after_help = "Examples:
   # All maintenances
   kubectl drydock status
@@ -54,7 +116,7 @@ pub enum Command {
   # One maintenance, until it is drained
   kubectl drydock status drain-node-a --watch")]
     Status(StatusFlags),
-    /// Explain why pods are still there: whose turn it is, what blocks, who asked, and what you can do.
+    /// Explain why pods are still there: the active interceptor, blockers, requesters, and what you can do.
     #[command(after_help = "Examples:
   # A pod
   kubectl drydock explain database-0 -n shop
@@ -69,32 +131,39 @@ pub enum Command {
     /// Return the nodes of a maintenance to service, and keep the maintenance as a record.
     #[command(after_help = "Examples:
   # End the drain of node-a
-  kubectl drydock complete drain-node-a --wait")]
+  kubectl drydock complete drain-node-a --wait
+
+  # By node, or by selector
+  kubectl drydock complete node-a
+  kubectl drydock complete -l pool=old")]
     Complete(EndFlags),
     /// End a maintenance and delete it: requests are withdrawn and the nodes return to service.
     #[command(after_help = "Examples:
   # Stop the drain of node-a
   kubectl drydock cancel drain-node-a --wait")]
     Cancel(EndFlags),
-    /// Give up the record of a maintenance that has vanished, and return its node to service.
+    /// Return a node to service when its maintenance has vanished or, with --force, when Drydock is down.
     #[command(after_help = "Examples:
   # The maintenance of node-a was deleted by force, and the node is still cordoned
-  kubectl drydock release node-a")]
+  kubectl drydock release node-a
+
+  # Drydock's server is unavailable, and the node is needed
+  kubectl drydock release node-a --force")]
     Release(ReleaseFlags),
-    /// Ask that a pod be evicted.
+    /// Request the eviction of pods.
     #[command(after_help = "Examples:
-  # Ask, and wait until the pod is gone
+  # Request the eviction, and wait until the pod is gone
   kubectl drydock evict database-0 -n shop --wait --timeout 10m
 
   # Withdraw
   kubectl drydock evict database-0 -n shop --withdraw")]
     Evict(EvictFlags),
-    /// Show the interceptors of a pod, in the order of their turns.
+    /// Show the interceptors of a pod, in the order in which they run.
     #[command(after_help = "Examples:
   # Who acts before a pod is evicted, and what registers them
   kubectl drydock interceptors database-0 -n shop")]
     Interceptors(PodFlags),
-    /// Check what would block or hurt a drain, without draining.
+    /// Check what would block a drain or cause downtime, without draining.
     #[command(after_help = "Examples:
   # Check a node; the exit code is 8 when something would block
   kubectl drydock preflight node-a
@@ -105,6 +174,64 @@ pub enum Command {
   # Until nothing blocks any more
   kubectl drydock preflight node-a --watch")]
     Preflight(PreflightFlags),
+    /// Check Drydock's installation, and name the fix for each problem. Works while Drydock is down.
+    #[command(after_help = "Examples:
+  # The exit code is 0 when Drydock is healthy
+  kubectl drydock doctor
+
+  # For scripts
+  kubectl drydock doctor -o json")]
+    Doctor(DoctorFlags),
+    /// Serve a live, read-only web page of nodes, maintenances and blockers on 127.0.0.1.
+    #[command(after_help = "Examples:
+  # Print the URL, and serve until Ctrl-C
+  kubectl drydock ui
+
+  # Watch the eviction requests of one namespace only
+  kubectl drydock ui -n shop")]
+    Ui {
+        /// The port to listen on; 0 picks a free one.
+        #[arg(long, default_value_t = 0)]
+        port: u16,
+    },
+}
+
+impl Command {
+    /// Whether it stands in for a command of kubectl, whose only failure code is 1.
+    pub(crate) fn is_compatible(&self) -> bool {
+        match self {
+            Self::Drain(flags) => flags.options.is_compatible(),
+            other => matches!(other, Self::Cordon { .. } | Self::Uncordon(_)),
+        }
+    }
+
+    fn conflict(&self) -> Option<&'static str> {
+        let (output, watches) = match self {
+            Self::Drain(flags) if self.is_compatible() => {
+                return (flags.wait == Some(false))
+                    .then_some("--wait=false cannot be used with the flags of kubectl drain");
+            }
+            Self::Drain(flags) => {
+                return (flags.timeout.is_some() && flags.wait.is_none())
+                    .then_some("--timeout requires --wait");
+            }
+            Self::Evict(flags) => {
+                return (flags.withdraw && flags.wait.wait)
+                    .then_some("--withdraw cannot be used with --wait");
+            }
+            Self::Status(flags) if flags.watch => (flags.output, true),
+            Self::Explain(flags) => (flags.output, flags.watch),
+            Self::Interceptors(flags) => (flags.output, flags.watch),
+            Self::Preflight(flags) => (flags.nodes.output, flags.watch),
+            Self::Doctor(flags) => (flags.output, false),
+            _ => return None,
+        };
+        match output? {
+            _ if watches => Some("--watch cannot be used with --output"),
+            Format::Name => Some("this command prints no objects: use -o json or -o yaml"),
+            _ => None,
+        }
+    }
 }
 
 /// The format of the output.
@@ -116,6 +243,8 @@ pub enum Format {
     Yaml,
     /// Text with more columns.
     Wide,
+    /// The names of the objects.
+    Name,
 }
 
 /// Which nodes.
@@ -131,18 +260,66 @@ pub struct NodesFlags {
     /// A label selector of nodes.
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
-    /// Print json, yaml, or more columns.
+    /// The output format.
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
+}
+
+impl NodesFlags {
+    /// The named nodes, each once.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        self.nodes
+            .iter()
+            .map(|word| node_name(word))
+            .filter(|name| seen.insert(*name))
+            .collect()
+    }
+
+    /// The selector of a maintenance of these nodes.
+    pub(crate) fn node_selector(&self) -> Result<NodeSelector, Error> {
+        match &self.selector {
+            Some(text) => selectors::nodes_by_labels(text),
+            None => Ok(selectors::nodes_by_name(self.names())),
+        }
+    }
+}
+
+/// `node/NAME` and `NAME`.
+pub(crate) fn node_name(word: &str) -> &str {
+    ["node/", "nodes/", "no/"]
+        .iter()
+        .find_map(|prefix| word.strip_prefix(prefix))
+        .unwrap_or(word)
+}
+
+/// `--dry-run`.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct DryRunFlag {
+    /// Only print what would be changed.
+    #[arg(long = "dry-run", value_enum, default_value = "none", num_args = 0..=1, require_equals = true,
+        default_missing_value = "client")]
+    pub mode: DryRun,
+}
+
+/// `cordon` and `uncordon`.
+#[derive(Debug, Clone, Args)]
+pub struct CordonFlags {
+    /// Which nodes.
+    #[command(flatten)]
+    pub nodes: NodesFlags,
+    /// `--dry-run`.
+    #[command(flatten)]
+    pub dry_run: DryRunFlag,
 }
 
 /// Waiting.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct WaitFlags {
     /// Wait until it is done.
-    #[arg(long)]
+    #[arg(long, switch())]
     pub wait: bool,
-    /// The longest to wait, such as 90s or 1h; 0 waits for ever. What was asked for goes on.
+    /// How long to wait, such as 90s or 1h; 0 waits forever. The operation continues after a timeout.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "wait")]
     pub timeout: Duration,
 }
@@ -153,19 +330,25 @@ pub struct DrainFlags {
     /// Which nodes.
     #[command(flatten)]
     pub nodes: NodesFlags,
-    /// The name of the maintenance; made from the nodes when absent.
+    /// The name of the maintenance; derived from the nodes by default.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// A file with the drain plan: a list of {podType, podPriority, podSelector}, or an object with a drainPlan; - is
-    /// standard input.
-    #[arg(long, value_name = "FILE")]
-    pub plan: Option<PathBuf>,
-    /// Why, for people: shown in events and messages.
+    /// A human-readable reason, shown in events and messages.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub reason: String,
-    /// Waiting.
+    /// Wait until the nodes are drained.
+    #[arg(long, optional_switch())]
+    pub wait: Option<bool>,
+    /// How long to wait, such as 90s or 1h; 0 waits forever. Without --wait it implies --kubectl-compatible, where it
+    /// applies to each node and stops its drain; otherwise the drain continues.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, overrides_with = "timeout")]
+    pub timeout: Option<Duration>,
+    /// `--dry-run`.
     #[command(flatten)]
-    pub wait: WaitFlags,
+    pub dry_run: DryRunFlag,
+    /// The options of the drain.
+    #[command(flatten)]
+    pub options: DrainOptions,
 }
 
 /// `status`.
@@ -174,11 +357,11 @@ pub struct StatusFlags {
     /// The maintenance.
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
-    /// Go on until it is drained; all maintenances: until Ctrl-C.
-    #[arg(short, long)]
+    /// Watch until the maintenance is drained; without a name, until Ctrl-C.
+    #[arg(short, long, switch())]
     pub watch: bool,
-    /// Print json, yaml, or more columns.
-    #[arg(short, long, value_enum, value_name = "FORMAT", conflicts_with = "watch")]
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
 }
 
@@ -191,20 +374,30 @@ pub struct ExplainFlags {
     /// How many pods are explained, those that are blocked first; 0 for all.
     #[arg(long, default_value_t = 20, value_name = "COUNT")]
     pub limit: usize,
-    /// Go on: print again when it changes.
-    #[arg(short, long)]
+    /// Watch for changes.
+    #[arg(short, long, switch())]
     pub watch: bool,
-    /// Print json or yaml.
-    #[arg(short, long, value_enum, value_name = "FORMAT", conflicts_with = "watch")]
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
 }
 
 /// `complete` and `cancel`.
 #[derive(Debug, Clone, Args)]
 pub struct EndFlags {
-    /// The maintenances.
-    #[arg(value_name = "NAME", required = true)]
+    /// Maintenances, or nodes whose maintenances end.
+    #[arg(
+        value_name = "NAME|NODE",
+        required_unless_present = "selector",
+        conflicts_with = "selector"
+    )]
     pub names: Vec<String>,
+    /// A label selector of nodes.
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    pub selector: Option<String>,
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    pub output: Option<Format>,
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitFlags,
@@ -216,6 +409,17 @@ pub struct ReleaseFlags {
     /// The nodes.
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
+    /// Bypass Drydock's server. The node's current maintenances will not cordon it again.
+    #[arg(long, switch())]
+    pub force: bool,
+}
+
+/// `doctor`.
+#[derive(Debug, Clone, Args)]
+pub struct DoctorFlags {
+    /// Print json, yaml, or unwrapped lines.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    pub output: Option<Format>,
 }
 
 /// `evict`.
@@ -224,13 +428,13 @@ pub struct EvictFlags {
     /// The pods.
     #[arg(value_name = "POD", required = true)]
     pub pods: Vec<String>,
-    /// Withdraw instead: the eviction is canceled when nobody else asks for it.
-    #[arg(long, conflicts_with = "wait")]
+    /// Withdraw instead: the eviction is canceled unless it has other requesters.
+    #[arg(long, switch())]
     pub withdraw: bool,
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// Print json or yaml.
+    /// The output format.
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
 }
@@ -241,9 +445,12 @@ pub struct PreflightFlags {
     /// Which nodes.
     #[command(flatten)]
     pub nodes: NodesFlags,
-    /// Go on until nothing blocks: print again when it changes.
-    #[arg(short, long, conflicts_with = "output")]
+    /// Watch until nothing blocks the drain.
+    #[arg(short, long, switch())]
     pub watch: bool,
+    /// The options of the drain.
+    #[command(flatten)]
+    pub options: DrainOptions,
 }
 
 /// `interceptors`.
@@ -252,11 +459,11 @@ pub struct PodFlags {
     /// The pod.
     #[arg(value_name = "POD")]
     pub pod: String,
-    /// Go on: print again when it changes.
-    #[arg(short, long)]
+    /// Watch for changes.
+    #[arg(short, long, switch())]
     pub watch: bool,
-    /// Print json, yaml, or more columns.
-    #[arg(short, long, value_enum, value_name = "FORMAT", conflicts_with = "watch")]
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
 }
 
@@ -301,14 +508,45 @@ mod tests {
         }
     }
 
+    fn words(line: &str) -> Vec<OsString> {
+        line.split(' ').map(OsString::from).collect()
+    }
+
+    #[test]
+    fn only_flags_of_kubectl_drain_imply_its_behaviour() {
+        for (line, is_compatible) in [
+            ("drain a", false),
+            ("drain --wait a --timeout 5m", false),
+            ("drain -l a=b --dry-run=server", false),
+            ("drain --dry-run a --only-pods a=b", false),
+            ("release --force a", false),
+            ("drain a --timeout=0", true),
+            ("drain --force a --wait", true),
+            ("drain a --ignore-daemonsets=false", true),
+            ("drain a --chunk-size 500", true),
+            ("uncordon a", true),
+        ] {
+            let words = words(&format!("d {line}"));
+            assert_eq!(
+                Program::read(&words).unwrap().command.is_compatible(),
+                is_compatible,
+                "{line}"
+            );
+            assert_eq!(resembles_kubectl(&words), is_compatible, "{line}");
+        }
+    }
+
     #[test]
     fn flags_that_belong_together_are_checked() {
-        let parse = |line: &str| Program::try_parse_from(line.split(' ')).map(|_| ());
+        let parse = |line: &str| Program::read(&words(line));
         for good in [
             "kubectl-drydock drain a b --wait --timeout 5m",
             "kubectl-drydock drain -l pool=old -o yaml",
             "kubectl-drydock -n shop explain pod/web-1 --as ann --as-group ops",
             "kubectl-drydock status -w",
+            "kubectl-drydock status -wn shop",
+            "kubectl-drydock status --watch=false -o name",
+            "kubectl-drydock --insecure-skip-tls-verify cancel -l a=b --wait=true -v=6",
             "kubectl-drydock preflight -l pool=old --watch",
             "kubectl-drydock interceptors web-1 -w",
         ] {
@@ -317,7 +555,9 @@ mod tests {
         for bad in [
             "kubectl-drydock drain",
             "kubectl-drydock drain a -l pool=old",
-            "kubectl-drydock drain a --timeout 5m",
+            "kubectl-drydock complete a --timeout 5m",
+            "kubectl-drydock drain a --force --wait=false",
+            "kubectl-drydock explain a -o name",
             "kubectl-drydock status -w -o json",
             "kubectl-drydock preflight node-a -w -o json",
             "kubectl-drydock interceptors web-1 -w -o json",

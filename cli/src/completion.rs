@@ -4,12 +4,15 @@
 use std::time::Duration;
 
 use clap::{Command, CommandFactory as _, Parser as _};
+use drydock_client::nodemaintenance::NodeMaintenance;
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use kube::api::ListParams;
 use serde_json::Value;
 
-use crate::api::{Resource, Session};
+use crate::api::Session;
 use crate::args::Program;
 use crate::error::Error;
-use crate::terminal::print;
+use crate::output::print;
 
 /// The first word of a command line that asks for completion.
 pub(crate) const COMMAND: &str = "__complete";
@@ -19,6 +22,15 @@ const NO_FILES: &str = ":4";
 const FILES: &str = ":0";
 /// The longest that a completion may take.
 const DEADLINE: Duration = Duration::from_secs(3);
+
+/// A resource whose names are completed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Resource {
+    Namespaces,
+    NodeMaintenances,
+    Nodes,
+    Pods,
+}
 
 /// What the last word may be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +105,7 @@ fn flag_of<'a>(program: &'a Command, command: Option<&'a Command>, word: &str) -
         .get_arguments()
         .chain(command.into_iter().flat_map(Command::get_arguments));
     let mut named = all.filter(|flag| is_named(flag, word));
-    named.find(|flag| flag.get_action().takes_values())
+    named.find(|flag| flag.get_action().takes_values() && !flag.is_require_equals_set())
 }
 
 fn is_named(flag: &clap::Arg, word: &str) -> bool {
@@ -122,20 +134,22 @@ fn flags(program: &Command, command: Option<&Command>) -> Vec<(String, String)> 
         .into_iter()
         .flat_map(Command::get_arguments)
         .chain(program.get_arguments());
-    all.filter_map(|flag| {
-        let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
-        Some((
-            format!("--{}", flag.get_long()?),
-            help.lines().next().unwrap_or_default().to_owned(),
-        ))
-    })
-    .collect()
+    all.filter(|flag| !flag.is_hide_set())
+        .filter_map(|flag| {
+            let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+            Some((
+                format!("--{}", flag.get_long()?),
+                help.lines().next().unwrap_or_default().to_owned(),
+            ))
+        })
+        .collect()
 }
 
 fn arguments(command: &str) -> Wanted {
     Wanted::Names(match command {
-        "drain" | "preflight" | "release" => vec![Resource::Nodes],
-        "status" | "complete" | "cancel" => vec![Resource::NodeMaintenances],
+        "drain" | "cordon" | "uncordon" | "preflight" | "release" => vec![Resource::Nodes],
+        "status" => vec![Resource::NodeMaintenances],
+        "complete" | "cancel" => vec![Resource::NodeMaintenances, Resource::Nodes],
         "explain" => vec![Resource::NodeMaintenances, Resource::Nodes, Resource::Pods],
         "evict" | "interceptors" => vec![Resource::Pods],
         _ => Vec::new(),
@@ -147,8 +161,13 @@ async fn names(before: &[String], resources: &[Resource]) -> Result<Vec<(String,
     let session = session(before).await?;
     let mut names = Vec::new();
     for resource in resources {
-        let namespace = (*resource == Resource::Pods).then(|| session.namespace());
-        let found: Vec<Value> = session.list(*resource, namespace, &[]).await?;
+        let all = &ListParams::default();
+        let found: Vec<Value> = match resource {
+            Resource::Namespaces => session.list_as::<Namespace, _>(None, all).await?,
+            Resource::NodeMaintenances => session.list_as::<NodeMaintenance, _>(None, all).await?,
+            Resource::Nodes => session.list_as::<Node, _>(None, all).await?,
+            Resource::Pods => session.list_as::<Pod, _>(Some(session.namespace()), all).await?,
+        };
         names.extend(found.iter().filter_map(|object| {
             let name = object.pointer("/metadata/name")?.as_str()?;
             Some((name.to_owned(), String::new()))
@@ -217,9 +236,9 @@ mod tests {
         assert!(!words("").contains(&"__complete".to_owned()));
         assert!(words("drain --").contains(&"--reason".to_owned()));
         assert!(words("drain --").contains(&"--context".to_owned()));
-        assert_eq!(words("drain node-a -o "), ["json", "yaml", "wide"]);
+        assert_eq!(words("drain node-a -o "), ["json", "yaml", "wide", "name"]);
         assert_eq!(wanted("drain "), Wanted::Names(vec![Resource::Nodes]));
-        assert_eq!(wanted("drain a "), Wanted::Names(vec![Resource::Nodes]));
+        assert_eq!(wanted("drain a --wait "), Wanted::Names(vec![Resource::Nodes]));
         assert_eq!(wanted("-n "), Wanted::Names(vec![Resource::Namespaces]));
         assert_eq!(wanted("drain --plan "), Wanted::File);
         assert_eq!(wanted("evict -n shop "), Wanted::Names(vec![Resource::Pods]));

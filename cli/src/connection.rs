@@ -4,22 +4,31 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use kube::config::{AuthInfo, Cluster, KubeConfigOptions, Kubeconfig};
-use kube::{Client, Config};
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use drydock_connect::{Context, Options, Overrides, Protocol, Target};
+use drydock_machinery::duration::parse as parse_duration;
 
 use crate::api::Session;
 use crate::error::Error;
-use crate::times::parse_duration;
+use crate::same_cluster::SameCluster;
+use crate::switch::Switch as _;
+use crate::transport::Transport;
 
 /// How long one call may take when `--request-timeout` does not say it.
 const DEFAULT_CALL_DEADLINE: Duration = Duration::from_secs(30);
+const CLIENT: Options = Options {
+    protocol: Protocol::Http2 {
+        ping: Duration::from_secs(15),
+    },
+    ..Options::new(concat!("kubectl-drydock/", env!("CARGO_PKG_VERSION")))
+};
 
 /// kubectl's flags that choose cluster, user and namespace. They mean here what they mean there.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionFlags {
     /// Path to the kubeconfig file to use.
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub kubeconfig: Option<PathBuf>,
     /// The name of the kubeconfig context to use.
     #[arg(long, global = true, value_name = "NAME")]
@@ -43,7 +52,7 @@ pub struct ConnectionFlags {
     #[arg(long = "as-uid", global = true, value_name = "UID")]
     pub impersonate_uid: Option<String>,
     /// How long a single call may take, such as 10s or 1m; 0 is the default of 30s.
-    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_request_timeout)]
     pub request_timeout: Option<Duration>,
     /// The address of the API server.
     #[arg(short, long, global = true, value_name = "URL")]
@@ -51,7 +60,7 @@ pub struct ConnectionFlags {
     /// A bearer token for the API server.
     #[arg(long, global = true, value_name = "TOKEN", hide_short_help = true)]
     pub token: Option<String>,
-    /// Path to the certificate of the authority that signed the server's certificate.
+    /// Path to the CA certificate that verifies the server.
     #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
     pub certificate_authority: Option<String>,
     /// Path to a client certificate for TLS.
@@ -64,8 +73,56 @@ pub struct ConnectionFlags {
     #[arg(long, global = true, value_name = "NAME", hide_short_help = true)]
     pub tls_server_name: Option<String>,
     /// Do not check the server's certificate. Insecure.
-    #[arg(long, global = true, hide_short_help = true)]
+    #[arg(long, global = true, hide_short_help = true, switch())]
     pub insecure_skip_tls_verify: bool,
+    /// An extra of the impersonated user; can be repeated.
+    #[arg(long, global = true, value_name = "KEY=VALUE", hide_short_help = true, value_parser = parse_extra)]
+    as_user_extra: Vec<(String, String)>,
+    /// The user name for basic authentication.
+    #[arg(long, global = true, value_name = "NAME", hide_short_help = true)]
+    username: Option<String>,
+    /// The password for basic authentication.
+    #[arg(long, global = true, hide_short_help = true, allow_hyphen_values = true)]
+    password: Option<String>,
+    /// Overrides proxy-url of the kubeconfig.
+    #[arg(long, global = true, value_name = "URL", hide_short_help = true)]
+    proxy_url: Option<String>,
+    /// From 6 on, log each call to the API.
+    #[arg(
+        short = 'v',
+        long = "v",
+        global = true,
+        value_name = "LEVEL",
+        hide_short_help = true
+    )]
+    verbosity: Option<i32>,
+    /// Exit with 1 when the server has sent a warning.
+    #[arg(long, global = true, hide_short_help = true, switch())]
+    pub warnings_as_errors: bool,
+    /// Accepted without effect.
+    #[command(flatten)]
+    pub ignored: IgnoredFlags,
+}
+
+/// Global flags that concern only the kubectl binary. The plugin never asks for compression.
+#[derive(Debug, Clone, Default, Args)]
+pub struct IgnoredFlags {
+    #[arg(long, global = true, hide = true)]
+    cache_dir: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    kuberc: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    log_flush_frequency: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    profile: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    profile_output: Option<String>,
+    #[arg(long, global = true, hide = true)]
+    vmodule: Option<String>,
+    #[arg(long, global = true, hide = true, switch())]
+    disable_compression: bool,
+    #[arg(long, global = true, hide = true, switch())]
+    match_server_version: bool,
 }
 
 impl ConnectionFlags {
@@ -75,198 +132,135 @@ impl ConnectionFlags {
     ///
     /// [`Error::Kubeconfig`].
     pub async fn connect(&self) -> Result<Session, Error> {
-        let mut config = match self.read_kubeconfig()? {
-            Some(kubeconfig) => {
-                let options = KubeConfigOptions {
-                    context: self.context.clone(),
-                    cluster: self.cluster.clone(),
-                    user: self.user.clone(),
-                };
-                let kubeconfig = self.overridden(kubeconfig, &options);
-                Config::from_custom_kubeconfig(kubeconfig, &options)
-                    .await
-                    .map_err(|error| Error::Kubeconfig(error.to_string()))?
-            }
-            // As kubectl does in a pod without a kubeconfig.
-            None => Config::incluster().map_err(|error| {
-                Error::Kubeconfig(format!(
-                    "there is none, and this is not a pod of a cluster: {error}"
-                ))
-            })?,
-        };
-        // A person wants to know now that a server is away. The session repeats what was refused for load.
-        config.default_retry = false;
-        let namespace = self
-            .namespace
-            .clone()
-            .unwrap_or_else(|| config.default_namespace.clone());
-        let client = Client::try_from(config).map_err(|error| Error::Kubeconfig(error.to_string()))?;
+        let client = Target::like_kubectl(self.kubeconfig.as_deref(), self.clone().overrides())
+            .await
+            .map_err(|error| Error::Kubeconfig(error.to_string()))?
+            .client(CLIENT);
         let deadline = self.request_timeout.filter(|timeout| !timeout.is_zero());
-        Ok(Session::new(
+        let transport = Transport::new(
             client,
-            namespace,
             deadline.unwrap_or(DEFAULT_CALL_DEADLINE),
-        ))
+            self.verbosity >= Some(6),
+        );
+        Ok(Session::new(transport, self.same_cluster()))
     }
 
-    /// The kubeconfig of the flag, else of `KUBECONFIG`, else of the home folder, else one of the flags alone.
-    fn read_kubeconfig(&self) -> Result<Option<Kubeconfig>, Error> {
-        let read = match &self.kubeconfig {
-            Some(path) => Kubeconfig::read_from(path),
-            None => Kubeconfig::read(),
+    pub(crate) fn same_cluster(&self) -> SameCluster {
+        SameCluster {
+            kubeconfig: self
+                .kubeconfig
+                .clone()
+                .filter(|path| !path.as_os_str().is_empty()),
+            context: self.context.clone().filter(|name| !name.is_empty()),
+        }
+    }
+
+    fn overrides(self) -> Overrides {
+        let mut flags = Overrides {
+            current_context: self.context,
+            context: Context {
+                cluster: self.cluster,
+                user: self.user,
+                namespace: self.namespace,
+            },
+            ..Overrides::default()
         };
-        match read {
-            Ok(kubeconfig) => Ok(Some(kubeconfig)),
-            Err(_) if self.kubeconfig.is_none() && self.server.is_some() => Ok(Some(Kubeconfig::default())),
-            Err(kube::config::KubeconfigError::ReadConfig(..) | kube::config::KubeconfigError::FindPath)
-                if self.kubeconfig.is_none() && std::env::var_os("KUBECONFIG").is_none() =>
-            {
-                Ok(None)
-            }
-            Err(error) => Err(Error::Kubeconfig(error.to_string())),
+        let Overrides { cluster, user, .. } = &mut flags;
+        cluster.server = self.server;
+        cluster.proxy_url = self.proxy_url;
+        cluster.tls_server_name = self.tls_server_name;
+        cluster.certificate_authority = self.certificate_authority;
+        cluster.insecure_skip_tls_verify = self.insecure_skip_tls_verify.then_some(true);
+        user.token = self.token;
+        user.username = self.username;
+        user.password = self.password;
+        user.client_certificate = self.client_certificate;
+        user.client_key = self.client_key;
+        user.r#as = self.impersonate;
+        user.as_uid = self.impersonate_uid;
+        user.as_groups = Some(self.impersonate_groups);
+        for (key, value) in self.as_user_extra {
+            let extras = user.as_user_extra.get_or_insert_default();
+            extras.entry(key).or_default().push(value);
         }
-    }
-
-    /// The kubeconfig with the values of flags in the chosen cluster and user.
-    fn overridden(&self, mut kubeconfig: Kubeconfig, options: &KubeConfigOptions) -> Kubeconfig {
-        const NAME: &str = "flags";
-        if kubeconfig.contexts.is_empty() && self.server.is_some() {
-            // Without contexts, the flags alone describe cluster and user.
-            let named = serde_json::json!({
-                "clusters": [{"name": NAME, "cluster": {}}],
-                "users": [{"name": NAME, "user": {}}],
-                "contexts": [{"name": NAME, "context": {"cluster": NAME, "user": NAME}}],
-                "current-context": NAME,
-            });
-            if let Ok(from_flags) = serde_json::from_value(named) {
-                kubeconfig = from_flags;
-            }
-        }
-        let context = options
-            .context
-            .clone()
-            .or_else(|| kubeconfig.current_context.clone());
-        let context = kubeconfig
-            .contexts
-            .iter()
-            .find(|named| Some(&named.name) == context.as_ref())
-            .and_then(|named| named.context.clone());
-        let cluster = options
-            .cluster
-            .clone()
-            .or_else(|| Some(context.as_ref()?.cluster.clone()));
-        let user = options.user.clone().or_else(|| context.as_ref()?.user.clone());
-        for named in &mut kubeconfig.clusters {
-            if Some(&named.name) == cluster.as_ref() {
-                self.override_cluster(named.cluster.get_or_insert_default());
-            }
-        }
-        for named in &mut kubeconfig.auth_infos {
-            if Some(&named.name) == user.as_ref() {
-                self.override_user(named.auth_info.get_or_insert_default());
-            }
-        }
-        kubeconfig
-    }
-
-    fn override_cluster(&self, cluster: &mut Cluster) {
-        replace(&mut cluster.server, self.server.as_ref());
-        replace(&mut cluster.tls_server_name, self.tls_server_name.as_ref());
-        if self.certificate_authority.is_some() {
-            cluster.certificate_authority_data = None;
-            cluster
-                .certificate_authority
-                .clone_from(&self.certificate_authority);
-        }
-        if self.insecure_skip_tls_verify {
-            cluster.insecure_skip_tls_verify = Some(true);
-        }
-    }
-
-    fn override_user(&self, user: &mut AuthInfo) {
-        replace(&mut user.impersonate, self.impersonate.as_ref());
-        replace(&mut user.impersonate_uid, self.impersonate_uid.as_ref());
-        if !self.impersonate_groups.is_empty() {
-            user.impersonate_groups = Some(self.impersonate_groups.clone());
-        }
-        if let Some(token) = &self.token {
-            user.token = Some(token.clone().into());
-            user.token_file = None;
-        }
-        if self.client_certificate.is_some() {
-            user.client_certificate_data = None;
-            user.client_certificate.clone_from(&self.client_certificate);
-        }
-        if self.client_key.is_some() {
-            user.client_key_data = None;
-            user.client_key.clone_from(&self.client_key);
-        }
+        flags
     }
 }
 
-fn replace(field: &mut Option<String>, flag: Option<&String>) {
-    if let Some(value) = flag {
-        *field = Some(value.clone());
+/// A duration, or a number of seconds, as for kubectl.
+fn parse_request_timeout(text: &str) -> Result<Duration, String> {
+    match text.parse() {
+        Ok(seconds) => Ok(Duration::from_secs(seconds)),
+        Err(_) if text.is_empty() => Ok(Duration::ZERO),
+        Err(_) => parse_duration(text).map_err(|error| error.to_string()),
     }
+}
+
+fn parse_extra(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn kubeconfig() -> Kubeconfig {
-        let text = "
-clusters:
-- {name: one, cluster: {server: 'https://one:1', certificate-authority-data: AAAA}}
-- {name: two, cluster: {server: 'https://two:2'}}
-users:
-- {name: ann, user: {token: a}}
-- {name: bob, user: {token: b}}
-contexts:
-- {name: first, context: {cluster: one, user: ann, namespace: shop}}
-current-context: first
-";
-        Kubeconfig::from_yaml(text).unwrap()
-    }
-
-    #[test]
-    fn flags_change_only_the_chosen_cluster_and_user() {
-        let flags = ConnectionFlags {
-            server: Some("https://other:3".to_owned()),
-            impersonate: Some("carol".to_owned()),
-            impersonate_groups: vec!["ops".to_owned()],
-            certificate_authority: Some("/ca".to_owned()),
-            user: Some("bob".to_owned()),
-            ..ConnectionFlags::default()
-        };
-        let options = KubeConfigOptions {
-            user: flags.user.clone(),
-            ..KubeConfigOptions::default()
-        };
-        let changed = flags.overridden(kubeconfig(), &options);
-        let cluster = |at: usize| changed.clusters[at].cluster.clone().unwrap();
-        assert_eq!(cluster(0).server.as_deref(), Some("https://other:3"));
-        assert_eq!(cluster(0).certificate_authority.as_deref(), Some("/ca"));
-        assert_eq!(cluster(0).certificate_authority_data, None);
-        assert_eq!(cluster(1).server.as_deref(), Some("https://two:2"));
-        let user = |at: usize| changed.auth_infos[at].auth_info.clone().unwrap();
-        assert_eq!(user(0).impersonate, None);
-        assert_eq!(user(1).impersonate.as_deref(), Some("carol"));
-        assert_eq!(user(1).impersonate_groups, Some(vec!["ops".to_owned()]));
-    }
-
-    #[test]
-    fn a_server_alone_is_enough() {
-        let flags = ConnectionFlags {
-            server: Some("https://one:1".to_owned()),
-            token: Some("t".to_owned()),
-            ..ConnectionFlags::default()
-        };
-        let changed = flags.overridden(Kubeconfig::default(), &KubeConfigOptions::default());
-        assert_eq!(
-            changed.clusters[0].cluster.clone().unwrap().server.as_deref(),
-            Some("https://one:1")
+    async fn connect(cluster: &str, user: &str) -> Result<Session, Error> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!(
+            "clusters: [{{name: c, cluster: {{server: 'https://cluster.invalid', {cluster}}}}}]
+users: [{{name: u, user: {user}}}]
+contexts: [{{name: c, context: {{cluster: c, user: u}}}}]
+current-context: c"
         );
-        assert!(changed.auth_infos[0].auth_info.clone().unwrap().token.is_some());
+        std::fs::write(file.path(), text).unwrap();
+        let flags = ConnectionFlags {
+            kubeconfig: Some(file.path().to_owned()),
+            ..ConnectionFlags::default()
+        };
+        flags.connect().await
+    }
+
+    #[tokio::test]
+    async fn the_password_of_a_proxy_is_not_printed() {
+        let error = connect("proxy-url: 'ftp://ann:FAKE-TOKEN@proxy.invalid'", "{}")
+            .await
+            .err()
+            .unwrap()
+            .to_string();
+        assert!(
+            error.contains("proxy-url") && !error.contains("FAKE-TOKEN"),
+            "{error}"
+        );
+    }
+
+    #[tokio::test]
+    async fn the_output_and_arguments_of_a_credential_plugin_are_not_printed() {
+        for script in ["echo FAKE-TOKEN; exit 1", "echo '{status: {token: FAKE-TOKEN'"] {
+            let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script]}});
+            let error = connect("insecure-skip-tls-verify: true", &user.to_string())
+                .await
+                .err()
+                .unwrap()
+                .to_string();
+            assert!(
+                error.contains("credential plugin") && !error.contains("FAKE-TOKEN"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn suggested_commands_keep_the_context() {
+        let flags = ConnectionFlags {
+            context: Some("my prod".to_owned()),
+            ..ConnectionFlags::default()
+        };
+        assert_eq!(
+            flags
+                .same_cluster()
+                .command("helm get manifest d | kubectl apply -f -"),
+            "helm --kube-context='my prod' get manifest d | kubectl --context='my prod' apply -f -"
+        );
     }
 }

@@ -2,7 +2,11 @@
 
 use std::fmt;
 
-/// The exit codes. `docs/kubectl-drydock.md` documents them; a test compares the two.
+use kube::core::Status;
+
+use crate::terminal::printable;
+
+/// The exit codes. `docs/reference/plugin.md` documents them; a test compares the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ExitStatus {
@@ -28,13 +32,17 @@ pub enum ExitStatus {
     Ended = 9,
     /// The cluster cannot be reached, or the kubeconfig cannot be used.
     Unreachable = 10,
+    /// A check of `doctor` failed.
+    Unhealthy = 11,
+    /// No check of `doctor` failed, and some could not be made.
+    NotChecked = 12,
     /// Interrupted with Ctrl-C.
     Interrupted = 130,
 }
 
 impl ExitStatus {
     /// All codes in order, with what they mean in a few words.
-    pub const ALL: [(Self, &'static str); 12] = [
+    pub const ALL: [(Self, &'static str); 14] = [
         (Self::Success, "success"),
         (Self::Failure, "an error without a code of its own"),
         (Self::Usage, "the command line is wrong"),
@@ -42,10 +50,12 @@ impl ExitStatus {
         (Self::Forbidden, "the user may not do this"),
         (Self::NotInstalled, "Drydock is not installed or not available"),
         (Self::TimedOut, "--timeout has passed"),
-        (Self::Refused, "the server has refused the write"),
+        (Self::Refused, "the server has rejected the write"),
         (Self::Blocked, "preflight found something that blocks a drain"),
         (Self::Ended, "what was waited for will not happen"),
         (Self::Unreachable, "the cluster cannot be reached"),
+        (Self::Unhealthy, "doctor found a failure"),
+        (Self::NotChecked, "doctor could not check everything"),
         (Self::Interrupted, "interrupted with Ctrl-C"),
     ];
 
@@ -55,6 +65,10 @@ impl ExitStatus {
         self as u8
     }
 }
+
+/// What still works without Drydock's server.
+const RECOVERY: &str = "Find the cause: kubectl drydock doctor\n\
+    Return a node to service without Drydock's server: kubectl drydock release NODE --force";
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -69,17 +83,17 @@ pub enum Error {
     #[error("the cluster cannot be reached: {0}")]
     Unreachable(String),
     /// No response within `--request-timeout`.
-    #[error("no response from the cluster within {0} s (--request-timeout)")]
+    #[error("no response from the cluster within {0} s (--request-timeout)\n{RECOVERY}")]
     NoResponse(u64),
     /// The cluster does not serve Drydock's kinds.
     #[error(
         "Drydock is not installed in this cluster: it does not serve coordination.k8s.io/v1alpha3. See deploy/README.md, \
-         or choose another cluster with --context"
+         or choose another cluster with --context\n{RECOVERY}"
     )]
     NotInstalled,
     /// Drydock's API is registered, and its server does not respond.
     #[error(
-        "Drydock is installed, and its server is not available: {0}\nSee: kubectl get apiservice v1alpha3.coordination.k8s.io; kubectl get pods -n drydock-system"
+        "Drydock is installed, and its server is not available: {0}\nSee: kubectl get apiservice v1alpha3.coordination.k8s.io\n{RECOVERY}"
     )]
     NotAvailable(String),
     /// An object does not exist.
@@ -103,6 +117,21 @@ pub enum Error {
     /// `preflight` found something that blocks a drain, and has printed it.
     #[error("something blocks a drain")]
     Blocked,
+    /// A check of `doctor` failed, which it has printed.
+    #[error("Drydock is not healthy")]
+    Unhealthy,
+    /// `doctor` could not make some checks, which it has printed.
+    #[error("not everything was checked")]
+    NotChecked,
+    /// Several causes, as kubectl joins them.
+    #[error("[{}]", .0.join(", "))]
+    Several(Vec<String>),
+    /// Some nodes were not drained, which was printed.
+    #[error("not all nodes were drained")]
+    NotDrained,
+    /// `--warnings-as-errors`, and the server has sent some.
+    #[error("warnings received: {0}")]
+    Warnings(usize),
     /// Another error response.
     #[error("{message} ({code})")]
     Response {
@@ -140,13 +169,19 @@ impl Error {
             Self::NotInstalled | Self::NotAvailable(_) => ExitStatus::NotInstalled,
             Self::NotFound(_) => ExitStatus::NotFound,
             Self::Forbidden(_) => ExitStatus::Forbidden,
-            Self::Refused(_) | Self::Conflict(_) => ExitStatus::Refused,
+            Self::Refused(_) | Self::Several(_) | Self::Conflict(_) => ExitStatus::Refused,
             Self::TimedOut(_) => ExitStatus::TimedOut,
             Self::Ended(_) => ExitStatus::Ended,
             Self::Blocked => ExitStatus::Blocked,
+            Self::Unhealthy => ExitStatus::Unhealthy,
+            Self::NotChecked => ExitStatus::NotChecked,
             Self::Interrupted => ExitStatus::Interrupted,
             Self::OutputClosed => ExitStatus::Success,
-            Self::Response { .. } | Self::Decode(_) | Self::Io { .. } => ExitStatus::Failure,
+            Self::NotDrained
+            | Self::Warnings(_)
+            | Self::Response { .. }
+            | Self::Decode(_)
+            | Self::Io { .. } => ExitStatus::Failure,
         }
     }
 
@@ -162,6 +197,37 @@ impl Error {
         matches!(self, Self::Forbidden(_))
     }
 
+    /// The error of a call. `is_ours` tells whether it went to Drydock's API.
+    pub(crate) fn of_call(error: &kube::Error, is_ours: bool) -> Self {
+        if let kube::Error::Service(cause) = error
+            && let Some(Self::NoResponse(seconds)) = cause.downcast_ref()
+        {
+            return Self::NoResponse(*seconds);
+        }
+        match error {
+            kube::Error::Api(status) => Self::of_status(status, is_ours),
+            kube::Error::SerdeError(error) => Self::Decode(error.to_string()),
+            kube::Error::BuildRequest(error) => Self::Usage(error.to_string()),
+            error => Self::Unreachable(drydock_connect::with_causes(error)),
+        }
+    }
+
+    fn of_status(status: &Status, is_ours: bool) -> Self {
+        let message = printable(&status.message);
+        // A missing object has a name; a missing API has none.
+        let names_an_object = status.details.iter().any(|details| !details.name.is_empty());
+        match status.code {
+            404 if is_ours && !names_an_object => Self::NotInstalled,
+            503 if is_ours => Self::NotAvailable(message),
+            404 => Self::NotFound(message),
+            401 => Self::Forbidden(format!("the cluster does not know this user: {message}")),
+            403 => Self::Forbidden(message),
+            409 => Self::Conflict(message),
+            422 | 400 => Self::Refused(message),
+            code => Self::Response { code, message },
+        }
+    }
+
     /// An error of input or output.
     pub(crate) fn io(what: impl fmt::Display, source: std::io::Error) -> Self {
         if source.kind() == std::io::ErrorKind::BrokenPipe {
@@ -170,6 +236,17 @@ impl Error {
         Self::Io {
             what: what.to_string(),
             source,
+        }
+    }
+}
+
+impl From<drydock_client::Error> for Error {
+    fn from(error: drydock_client::Error) -> Self {
+        match error {
+            drydock_client::Error::Rejected(status) => Self::of_status(&status, true),
+            drydock_client::Error::Client(error) => Self::of_call(&error, true),
+            drydock_client::Error::Timeout => Self::Unreachable(error.to_string()),
+            error => Self::Refused(error.to_string()),
         }
     }
 }
@@ -188,7 +265,7 @@ mod tests {
 
     #[test]
     fn documentation_lists_every_exit_code() {
-        let page = include_str!("../../docs/kubectl-drydock.md");
+        let page = include_str!("../../docs/reference/plugin.md");
         for (status, meaning) in ExitStatus::ALL {
             let row = format!("| {} | {meaning} |", status.code());
             assert!(page.contains(&row), "{row}");

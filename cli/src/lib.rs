@@ -5,7 +5,7 @@
 //! ```text
 //! args ──▶ commands ──▶ api ──▶ the cluster
 //!              │
-//!              └──▶ explain, preflight, progress, interceptors (pure: objects in, text or data out)
+//!              └──▶ doctor, explain, preflight, progress (pure: objects in, text or data out)
 //! ```
 //!
 //! The plugin is an ordinary client: it speaks to the cluster through its public APIs alone, and what it can do can be
@@ -13,34 +13,38 @@
 
 pub mod api;
 pub mod args;
-pub mod budgets;
 mod commands;
 mod completion;
+mod components;
 pub mod connection;
+pub mod controller;
+mod doctor;
 pub mod error;
 pub mod explain;
 #[cfg(test)]
 mod golden;
-pub mod interceptors;
+mod kubectl_filter;
 mod output;
-pub mod pods;
-pub mod preflight;
+mod plan;
+mod preflight;
 pub mod progress;
+mod same_cluster;
+mod selectors;
+mod switch;
 mod table;
 pub mod terminal;
-pub mod times;
+mod transport;
+mod ui;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
-
-use clap::Parser as _;
 
 use crate::args::Program;
 use crate::error::{Error, ExitStatus};
 
 /// Runs the command line, prints what there is to print, and returns the exit code of [`ExitStatus`].
 #[must_use]
-pub fn run(arguments: Vec<OsString>) -> ExitCode {
+pub fn run(arguments: &[OsString]) -> ExitCode {
     if let Some((_, [command, words @ ..])) = arguments.split_first()
         && command == completion::COMMAND
     {
@@ -49,9 +53,9 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             .iter()
             .map(|word| word.to_string_lossy().into_owned())
             .collect();
-        return exit_code(execute(completion::run(&words)));
+        return exit_code(execute(Box::pin(completion::run(&words))), false);
     }
-    let program = match Program::try_parse_from(arguments) {
+    let program = match Program::read(arguments) {
         Ok(program) => program,
         Err(error) => {
             // Help and version are no errors; their output may have lost its reader.
@@ -60,6 +64,8 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             return ExitCode::from(
                 if is_help {
                     ExitStatus::Success
+                } else if args::resembles_kubectl(arguments) {
+                    ExitStatus::Failure
                 } else {
                     ExitStatus::Usage
                 }
@@ -67,19 +73,27 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             );
         }
     };
-    exit_code(execute(commands::run(program)))
+    let result = execute(Box::pin(commands::run(&program)));
+    if let (Err(Error::Interrupted), Some(continues)) = (&result, commands::what_continues(&program)) {
+        terminal::note(&format!("\n{continues}"));
+    }
+    exit_code(result, program.command.is_compatible())
 }
 
-fn exit_code(result: Result<(), Error>) -> ExitCode {
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            if !matches!(error, Error::OutputClosed | Error::Blocked) {
-                terminal::note(&format!("error: {}", terminal::printable(&error.to_string())));
-            }
-            ExitCode::from(error.exit_status().code())
-        }
+fn exit_code(result: Result<(), Error>, is_compatible: bool) -> ExitCode {
+    let Err(error) = result else {
+        return ExitCode::SUCCESS;
+    };
+    if !matches!(
+        error,
+        Error::OutputClosed | Error::Blocked | Error::Unhealthy | Error::NotChecked | Error::NotDrained
+    ) {
+        terminal::note(&format!("error: {error}"));
     }
+    if is_compatible && !matches!(error, Error::Interrupted) {
+        return ExitCode::FAILURE;
+    }
+    ExitCode::from(error.exit_status().code())
 }
 
 fn execute(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
@@ -89,14 +103,5 @@ fn execute(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error
         .enable_all()
         .build()
         .map_err(|error| Error::io("the runtime", error))?;
-    runtime.block_on(async {
-        tokio::select! {
-            biased;
-            result = command => result,
-            interrupted = tokio::signal::ctrl_c() => {
-                interrupted.map_err(|error| Error::io("signals", error))?;
-                Err(Error::Interrupted)
-            }
-        }
-    })
+    runtime.block_on(command)
 }

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    drydock_cli::run(std::env::args_os().collect())
+    drydock_cli::run(&std::env::args_os().collect::<Vec<_>>())
 }

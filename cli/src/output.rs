@@ -1,11 +1,24 @@
-//! Objects as JSON or YAML.
+//! Standard output: text, and objects as JSON, YAML or names.
+
+use std::io::Write as _;
 
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::Format;
 use crate::error::Error;
-use crate::terminal::print;
+
+/// Writes text to standard output.
+///
+/// # Errors
+///
+/// [`Error::OutputClosed`] when nobody reads it, [`Error::Io`] otherwise.
+pub(crate) fn print(text: &str) -> Result<(), Error> {
+    let mut out = std::io::stdout().lock();
+    out.write_all(text.as_bytes())
+        .and_then(|()| out.flush())
+        .map_err(|error| Error::io("standard output", error))
+}
 
 /// Prints data in a format; returns false for formats that are text.
 ///
@@ -15,6 +28,7 @@ use crate::terminal::print;
 pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<bool, Error> {
     let text = match format {
         None | Some(Format::Wide) => return Ok(false),
+        Some(Format::Name) => names(&serde_json::json!(data)),
         Some(Format::Json) => serde_json::to_string_pretty(data)
             .map(|text| text + "\n")
             .map_err(|error| Error::Decode(error.to_string()))?,
@@ -26,6 +40,32 @@ pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<
     };
     print(&text)?;
     Ok(true)
+}
+
+/// A line `KIND.GROUP/NAME` for an object, or for each of a `List`.
+fn names(object: &Value) -> String {
+    if let Some(Value::Array(items)) = object.get("items") {
+        return items.iter().map(names).collect();
+    }
+    let text = |pointer| {
+        object
+            .pointer(pointer)
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+    };
+    let (kind, name) = (text("/kind").to_lowercase(), text("/metadata/name"));
+    match text("/apiVersion").split_once('/') {
+        Some((group, _)) => format!("{kind}.{group}/{name}\n"),
+        None => format!("{kind}/{name}\n"),
+    }
+}
+
+/// The first names of a list, and how many follow.
+pub(crate) fn abridged(names: &[String]) -> String {
+    match names.split_at_checked(10) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
 }
 
 /// Objects as a `List`; one object stays itself.

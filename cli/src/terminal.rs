@@ -1,8 +1,8 @@
 //! What standard output is: a terminal of some size, with or without colour, or a file or pipe.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 
-use crate::error::Error;
+pub use drydock_drain::shell::quoted;
 
 /// The width of output that is no terminal, for lines that are cut.
 const DEFAULT_WIDTH: usize = 120;
@@ -96,25 +96,15 @@ impl Terminal {
     }
 }
 
-/// Writes text to standard output.
-///
-/// # Errors
-///
-/// [`Error::OutputClosed`] when nobody reads it, [`Error::Io`] otherwise.
-pub fn print(text: &str) -> Result<(), Error> {
-    let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes())
-        .and_then(|()| out.flush())
-        .map_err(|error| Error::io("standard output", error))
-}
-
-/// Writes a line to standard error, for people.
+/// Writes lines to standard error, for people. Text from the cluster must be [`printable`] already.
 #[expect(
     clippy::print_stderr,
     reason = "this is the one place that does it for commands"
 )]
 pub fn note(text: &str) {
-    eprintln!("{text}");
+    for line in text.split('\n') {
+        eprintln!("{}", printable(line));
+    }
 }
 
 /// Cuts a line to a number of columns; a cut line ends with `~`. Text from the cluster may contain control characters:
@@ -141,13 +131,24 @@ pub fn shown_lines(line: &str, columns: usize) -> usize {
     width.div_ceil(columns.max(1)).max(1)
 }
 
-/// The text with `?` for each control character except line breaks.
+/// Cuts a name in the middle: those of one node pool differ at their end.
+#[must_use]
+pub fn cut_middle(name: &str, columns: usize) -> String {
+    let length = name.chars().count();
+    let (head, tail) = (columns.div_ceil(2), columns / 2);
+    if length <= columns {
+        return printable(name);
+    }
+    cut(name, head) + &printable(&name.chars().skip(length - tail).collect::<String>())
+}
+
+/// The text on one line, with `?` for each character that controls the terminal or the direction of writing.
 #[must_use]
 pub fn printable(text: &str) -> String {
     text.chars()
         .map(|character| match character {
-            '\n' => '\n',
-            '\t' => ' ',
+            '\n' | '\t' | '\u{2028}' | '\u{2029}' => ' ',
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '?',
             character if character.is_control() => '?',
             character => character,
         })
@@ -159,28 +160,26 @@ pub fn printable(text: &str) -> String {
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     let columns = columns.max(10);
     let mut lines = Vec::new();
-    for paragraph in printable(text).lines() {
-        let mut line = String::new();
-        for word in paragraph.split_whitespace() {
-            let mut word = word;
-            let length = |text: &str| text.chars().count();
-            if !line.is_empty() && length(&line) + 1 + length(word) > columns {
-                lines.push(std::mem::take(&mut line));
-            }
-            while length(word) > columns {
-                let at = word.char_indices().nth(columns).map_or(word.len(), |(at, _)| at);
-                let (head, tail) = word.split_at(at);
-                lines.push(head.to_owned());
-                word = tail;
-            }
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
+    let mut line = String::new();
+    for word in printable(text).split_whitespace() {
+        let mut word = word;
+        let length = |text: &str| text.chars().count();
+        if !line.is_empty() && length(&line) + 1 + length(word) > columns {
+            lines.push(std::mem::take(&mut line));
+        }
+        while length(word) > columns {
+            let at = word.char_indices().nth(columns).map_or(word.len(), |(at, _)| at);
+            let (head, tail) = word.split_at(at);
+            lines.push(head.to_owned());
+            word = tail;
         }
         if !line.is_empty() {
-            lines.push(line);
+            line.push(' ');
         }
+        line.push_str(word);
+    }
+    if !line.is_empty() {
+        lines.push(line);
     }
     lines
 }
@@ -206,6 +205,8 @@ mod tests {
 
     #[test]
     fn lines_are_cut_and_cleaned() {
+        assert_eq!(printable("a\nb\u{202e}c\u{2066}d\u{85}"), "a b?c?d?");
+        assert_eq!(cut_middle("pool-of-nodes-x7k", 8), "poo~-x7k");
         assert_eq!(cut("abcdef", 6), "abcdef");
         assert_eq!(cut("abcdefg", 6), "abcde~");
         assert_eq!(cut("äöüäöüä", 6), "äöüäö~");
@@ -223,7 +224,7 @@ mod tests {
     fn texts_are_wrapped_at_spaces() {
         assert_eq!(
             wrap("the budget allows\nno disruption at all", 12),
-            ["the budget", "allows", "no", "disruption", "at all"]
+            ["the budget", "allows no", "disruption", "at all"]
         );
         assert_eq!(wrap("abcdefghijklmno p", 10), ["abcdefghij", "klmno p"]);
         assert!(wrap("", 10).is_empty());

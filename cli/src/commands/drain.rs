@@ -1,237 +1,250 @@
 //! `drain`: creates a NodeMaintenance, or goes on with the one that is there.
 
-use std::io::Read as _;
-use std::path::Path;
-use std::time::Duration;
-
+use drydock_client::nodemaintenance::{
+    DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
+};
 use drydock_machinery::clock::Clock;
-use drydock_machinery::codec::yaml;
-use drydock_machinery::selector::Selector;
-use drydock_machinery::selector::label::{Operator, Requirement};
-use drydock_proto::kinds::nodemaintenance::{NodeMaintenance, Stage};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use super::end::set_stage;
 use super::follow::{Goal, follow};
-use super::read;
-use crate::api::{Resource, Session};
+use super::maintenance::{self, has_ended, hashed_name, is_active, name_for};
+use super::{installation, preflight, read};
+use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{DrainFlags, NodesFlags};
 use crate::error::Error;
-use crate::output::print_as;
-use crate::terminal::{note, print};
-
-/// The largest plan file, in bytes.
-const MAX_PLAN_BYTES: u64 = 1024 * 1024;
-/// How long a completed maintenance of the same name may take to go.
-const REPLACE_DEADLINE: Duration = Duration::from_mins(1);
-/// How often that is looked at.
-const REPLACE_INTERVAL: Duration = Duration::from_millis(200);
+use crate::output::{abridged, print, print_as};
+use crate::progress::Snapshot;
+use crate::terminal::{Terminal, note, wrap};
 
 pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
-    let selector = node_selector(session, &flags.nodes).await?;
-    let plan = flags.plan.as_deref().map(read_plan).transpose()?;
-    let name = match &flags.name {
-        Some(name) => name.clone(),
-        None => default_name(&flags.nodes),
+    let given = NodeMaintenanceSpec {
+        node_selector: Some(flags.nodes.node_selector()?),
+        reason: flags.reason.clone(),
+        ..flags.options.given()?
     };
-    let mut spec = json!({"stage": Stage::Drain, "nodeSelector": selector});
-    if let Some(members) = spec.as_object_mut() {
-        if let Some(plan) = &plan {
-            members.insert("drainPlan".to_owned(), plan.clone());
-        }
-        if !flags.reason.is_empty() {
-            members.insert("reason".to_owned(), json!(flags.reason));
-        }
+    let (name, object, done) = start(session, flags, &given, clock).await?;
+    let is_text = !print_as(flags.nodes.output, &object)?;
+    if is_text {
+        print(&format!(
+            "nodemaintenance/{name} {done}{}\n",
+            session.dry_run.suffix()
+        ))?;
     }
-    let object = json!({
-        "apiVersion": "coordination.k8s.io/v1alpha3",
-        "kind": "NodeMaintenance",
-        "metadata": {"name": name},
-        "spec": spec,
-    });
-    let found: Option<Value> = session.find(Resource::NodeMaintenances, None, &name).await?;
-    let (object, done) = match found {
-        None => (
-            session.create(Resource::NodeMaintenances, None, &object).await?,
-            "created",
-        ),
-        Some(found) => continue_with(session, found, &object).await?,
-    };
-    if !print_as(flags.nodes.output, &object)? {
-        print(&format!("nodemaintenance/{name} {done}\n"))?;
-        if !flags.wait.wait {
-            note(&format!(
-                "It goes on by itself. Follow it: kubectl drydock status {name} --watch"
-            ));
-        }
+    if session.dry_run != DryRun::None {
+        return Ok(());
     }
-    if flags.wait.wait {
-        follow(session, &name, Goal::Drained, flags.wait.timeout, clock).await?;
+    let started: NodeMaintenance = typed(object)?;
+    let mut result = Ok(());
+    if flags.wait == Some(true) {
+        let timeout = flags.timeout.unwrap_or_default();
+        result = follow(session, &name, Goal::Drained, timeout, flags.nodes.output, clock).await;
+    } else if is_text {
+        note(&outlook(session, &started, clock).await);
     }
-    Ok(())
+    if matches!(result, Ok(()) | Err(Error::TimedOut(_))) {
+        let uncordon = if started.spec.complete_on_uncordon == Some(true) {
+            "does the same"
+        } else {
+            "is reverted"
+        };
+        let complete = session.for_same_cluster(&format!("kubectl drydock complete {name}"));
+        note(&format!(
+            "To return the nodes to service (kubectl uncordon {uncordon}):\n  {complete}"
+        ));
+    }
+    result
 }
 
-/// Goes on with a maintenance of the same name: it must be about the same nodes. One that is completed is replaced.
-async fn continue_with(
+/// Returns the name of the maintenance, the object, and what was done to it.
+async fn start(
     session: &Session,
-    found: Value,
-    wanted: &Value,
-) -> Result<(Value, &'static str), Error> {
-    let typed: NodeMaintenance =
-        serde_json::from_value(found.clone()).map_err(|error| Error::Decode(error.to_string()))?;
-    let name = typed.metadata.name.clone().unwrap_or_default();
-    if typed.spec.stage == Stage::Complete || typed.metadata.deletion_timestamp.is_some() {
-        replace(session, &typed).await?;
-        let created = session.create(Resource::NodeMaintenances, None, wanted).await?;
-        return Ok((created, "created, in place of a completed one"));
-    }
-    if found.pointer("/spec/nodeSelector") != wanted.pointer("/spec/nodeSelector") {
-        return Err(Error::Refused(format!(
-            "the maintenance {name} exists and selects other nodes: choose another name with --name"
-        )));
-    }
-    if wanted.pointer("/spec/drainPlan").is_some() {
-        return Err(Error::Refused(format!(
-            "the maintenance {name} exists, and its plan cannot change: go on without --plan, or choose another name \
-             with --name"
-        )));
-    }
-    if typed.spec.stage == Stage::Drain {
-        return Ok((found, "is draining already"));
-    }
-    let object = set_stage(session, &typed, &Stage::Drain).await?;
-    Ok((object, "goes on to drain"))
-}
-
-/// Deletes a completed maintenance and waits until it is gone.
-async fn replace(session: &Session, old: &NodeMaintenance) -> Result<(), Error> {
-    let name = old.metadata.name.as_deref().unwrap_or_default();
-    let uid = old.metadata.uid.as_deref().unwrap_or_default();
-    if old.metadata.deletion_timestamp.is_none() {
-        session
-            .delete(Resource::NodeMaintenances, None, name, uid)
-            .await?;
-    }
-    let gone = async {
-        while session
-            .find::<Value>(Resource::NodeMaintenances, None, name)
-            .await?
-            .is_some()
-        {
-            tokio::time::sleep(REPLACE_INTERVAL).await;
-        }
-        Ok(())
+    flags: &DrainFlags,
+    given: &NodeMaintenanceSpec,
+    clock: &dyn Clock,
+) -> Result<(String, Value, &'static str), Error> {
+    let nodes = match read::nodes(session, &flags.nodes).await {
+        Err(error) if flags.nodes.selector.is_none() => return Err(error),
+        nodes => nodes,
     };
-    tokio::time::timeout(REPLACE_DEADLINE, gone).await.map_err(|_| {
-        Error::TimedOut(format!(
-            "the completed maintenance {name} is being deleted and not gone yet"
+    let name = match of_same_selector(session, flags, given).await {
+        Some(name) => name,
+        None => name(flags),
+    };
+    let object: Option<Value> = optional(session.get_as::<NodeMaintenance, _>(None, &name).await)?;
+    let found: Option<NodeMaintenance> = typed(&object)?;
+    let Some(found) = found.as_ref().filter(|found| !has_ended(found)) else {
+        let spec = flags.options.with_defaults(given.clone());
+        summarize(session, nodes, &name, &spec, clock).await;
+        let mut done = "created";
+        if let Some(old) = &found {
+            maintenance::remove(session, old).await?;
+            done = "created, in place of a completed one";
+        }
+        let object = maintenance::create(session, &name, &spec).await?;
+        return Ok((name, object, done));
+    };
+    let changes = changes(&found.spec, given, flags.name.is_some()).map_err(|why| {
+        Error::Refused(format!(
+            "the maintenance {name} exists and {why}: choose another name with --name"
         ))
-    })?
-}
-
-/// The selector that the flags describe. Named nodes must exist.
-async fn node_selector(session: &Session, flags: &NodesFlags) -> Result<Value, Error> {
-    if let Some(text) = &flags.selector {
-        let selector = Selector::parse(text).map_err(|error| Error::Usage(format!("--selector: {error}")))?;
-        if selector.is_everything() {
-            return Err(Error::Usage(
-                "--selector is empty: it would select every node".to_owned(),
-            ));
+    })?;
+    let spec: NodeMaintenanceSpec = typed(merged(&json!(found.spec), &changes)?)?;
+    if spec == found.spec {
+        return Ok((name, object.unwrap_or_default(), "is draining already"));
+    }
+    summarize(session, nodes, &name, &spec, clock).await;
+    let done = if found.spec.stage == Stage::Drain {
+        "is draining already, and was updated"
+    } else {
+        let timeout = flags.options.with_defaults(spec).volume_detach_timeout_seconds;
+        // A write of its own, since an older server rejects the field.
+        match maintenance::change(session, found, json!({"volumeDetachTimeoutSeconds": timeout})).await {
+            Ok(_) | Err(Error::Refused(_)) => "goes on to drain",
+            Err(error) => return Err(error),
         }
-        let expressions: Vec<Value> = selector.requirements().iter().map(expression).collect();
-        return Ok(json!({"nodeSelectorTerms": [{"matchExpressions": expressions}]}));
-    }
-    let mut names: Vec<&str> = flags.nodes.iter().map(|name| bare(name)).collect();
-    names.sort_unstable();
-    names.dedup();
-    for name in &names {
-        read::node(session, name).await?;
-    }
-    Ok(by_name(&names))
-}
-
-/// A selector of nodes by name: one term each, since a requirement on the name has one value.
-fn by_name(names: &[&str]) -> Value {
-    let terms: Vec<Value> = names
-        .iter()
-        .map(|name| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}))
-        .collect();
-    json!({"nodeSelectorTerms": terms})
-}
-
-/// A requirement of a label selector, as node selectors write it.
-fn expression(requirement: &Requirement) -> Value {
-    let operator = match requirement.operator() {
-        Operator::Equals | Operator::DoubleEquals | Operator::In => "In",
-        Operator::NotEquals | Operator::NotIn => "NotIn",
-        Operator::Exists => "Exists",
-        Operator::DoesNotExist => "DoesNotExist",
-        Operator::GreaterThan => "Gt",
-        Operator::LessThan => "Lt",
     };
-    let mut expression = json!({"key": requirement.key(), "operator": operator});
-    if !requirement.values().is_empty()
-        && let Some(members) = expression.as_object_mut()
-    {
-        members.insert("values".to_owned(), json!(requirement.values()));
-    }
-    expression
+    Ok((name, maintenance::change(session, found, changes).await?, done))
 }
 
-/// `node/NAME` and `NAME`.
-pub(super) fn bare(name: &str) -> &str {
-    ["node/", "nodes/", "no/"]
-        .iter()
-        .find_map(|prefix| name.strip_prefix(prefix))
-        .unwrap_or(name)
+/// The merge patch of a repeated drain, or why it is another drain.
+fn changes(
+    found: &NodeMaintenanceSpec,
+    given: &NodeMaintenanceSpec,
+    is_named: bool,
+) -> Result<Value, &'static str> {
+    if found.node_selector != given.node_selector {
+        return Err("selects other nodes");
+    }
+    if !given.drain_plan.is_empty() && own_entries(found) != own_entries(given) {
+        return Err("its plan cannot change");
+    }
+    // A drain of some pods must not pass for a drain of the node, unless it is asked for by name.
+    let daemon_sets = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();
+    if (found.pod_selector != given.pod_selector && (given.pod_selector.is_some() || !is_named))
+        || (daemon_sets(found) != daemon_sets(given) && (given.daemon_set_pods.is_some() || !is_named))
+    {
+        return Err("selects other pods (--only-pods, --daemonset-pods)");
+    }
+    Ok(json!(NodeMaintenanceSpec {
+        drain_plan: Vec::new(),
+        pod_selector: None,
+        daemon_set_pods: None,
+        ..given.clone()
+    }))
+}
+
+/// The plan in the server's order, without the entries that the server adds.
+fn own_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
+    let mut entries: Vec<_> = spec.drain_plan.iter().collect();
+    entries.retain(|one| one.pod_selector.is_some() || !DEFAULT_PLAN_PRIORITIES.contains(&one.pod_priority));
+    entries.sort_by_key(|one| (one.pod_type.rank(), one.pod_priority, one.pod_selector.is_none()));
+    entries
+}
+
+/// Prints what will be lost or down, and which nodes are still held. What cannot be read does not stop the drain.
+async fn summarize(
+    session: &Session,
+    nodes: Result<Vec<Node>, Error>,
+    name: &str,
+    spec: &NodeMaintenanceSpec,
+    clock: &dyn Clock,
+) {
+    let losses = async {
+        let names: Vec<String> = nodes?.iter().map(Node::name_any).collect();
+        if names.is_empty() {
+            return Ok(vec![format!(
+                "Warning: the selector matches no node. Until it is canceled, {name} drains every node that matches later."
+            )]);
+        }
+        preflight::losses(session, &names, spec, clock).await
+    };
+    let mut lines = Box::pin(losses).await.unwrap_or_else(|error| {
+        vec![format!(
+            "Warning: the effects of the drain were not checked: {error}"
+        )]
+    });
+    let held = session
+        .list::<Node>(None, &ListParams::default().labels(HELD_LABEL))
+        .await;
+    let by_others = |node: &Node| {
+        let mut holders = read::holders(node);
+        holders.retain(|holder| holder != name);
+        (!holders.is_empty()).then(|| format!("{} ({})", node.name_any(), holders.join(", ")))
+    };
+    let held: Vec<String> = held.iter().flatten().filter_map(by_others).collect();
+    if !held.is_empty() {
+        lines.push(format!(
+            "Warning: other maintenances still keep nodes cordoned until they are completed: {}",
+            abridged(&held)
+        ));
+    }
+    let columns = if Terminal::detect().is_live {
+        Terminal::size().0
+    } else {
+        usize::MAX
+    };
+    for line in lines.iter().flat_map(|line| wrap(line, columns)) {
+        note(&line);
+    }
+}
+
+/// What happens next, for who does not wait.
+async fn outlook(session: &Session, maintenance: &NodeMaintenance, clock: &dyn Clock) -> String {
+    let controller = installation::controller(session, clock).await;
+    let snapshot = Snapshot::from_status(maintenance).with_controller(
+        maintenance,
+        &controller,
+        session.cluster_time(clock),
+    );
+    let mut lines = snapshot.hints(usize::MAX);
+    let status = session.for_same_cluster(&format!(
+        "kubectl drydock status {} --watch",
+        snapshot.maintenance
+    ));
+    lines.push(format!(
+        "Pods may still be running. To wait until the nodes are drained:\n  {status}"
+    ));
+    lines.join("\n")
+}
+
+/// The name of the maintenance.
+pub(super) fn name(flags: &DrainFlags) -> String {
+    flags.name.clone().unwrap_or_else(|| default_name(&flags.nodes))
+}
+
+/// The running drain that another spelling of the selector has started.
+async fn of_same_selector(
+    session: &Session,
+    flags: &DrainFlags,
+    given: &NodeMaintenanceSpec,
+) -> Option<String> {
+    if flags.name.is_some() || flags.nodes.selector.is_none() {
+        return None;
+    }
+    let is_generated = |name: &String| {
+        name.strip_prefix("drain-")
+            .is_some_and(|hash| hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok())
+    };
+    let mut all = session.all::<NodeMaintenance>(None).await.ok()?;
+    all.retain(|one| is_active(one) && changes(&one.spec, given, false).is_ok());
+    let own = name(flags);
+    all.iter()
+        .map(NodeMaintenance::name_any)
+        .filter(is_generated)
+        .max_by_key(|name| *name == own)
 }
 
 /// A name that the same nodes always lead to, so that a repeated drain goes on with the first one.
 fn default_name(flags: &NodesFlags) -> String {
-    let mut names: Vec<&str> = flags.nodes.iter().map(|name| bare(name)).collect();
+    let mut names = flags.names();
     names.sort_unstable();
-    names.dedup();
     match (names.as_slice(), &flags.selector) {
-        // The longest name of an object is 253 bytes.
-        ([only], None) if only.len() <= 240 => format!("drain-{only}"),
-        (names, selector) => {
-            let text = selector.clone().unwrap_or_else(|| names.join(","));
-            format!("drain-{:08x}", fingerprint(&text))
-        }
-    }
-}
-
-/// FNV-1a: short, and the same on every machine.
-fn fingerprint(text: &str) -> u32 {
-    text.bytes().fold(0x811c_9dc5, |hash, byte| {
-        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-    })
-}
-
-/// The drain plan in a file: a list, or an object that has one.
-fn read_plan(path: &Path) -> Result<Value, Error> {
-    let what = format!("the plan {}", path.display());
-    let mut bytes = Vec::new();
-    let read = if path == Path::new("-") {
-        std::io::stdin().take(MAX_PLAN_BYTES + 1).read_to_end(&mut bytes)
-    } else {
-        std::fs::File::open(path).and_then(|file| file.take(MAX_PLAN_BYTES + 1).read_to_end(&mut bytes))
-    };
-    read.map_err(|error| Error::io(&what, error))?;
-    if bytes.len() as u64 > MAX_PLAN_BYTES {
-        return Err(Error::Usage(format!("{what} is larger than 1 MiB")));
-    }
-    parse_plan(&bytes).map_err(|why| Error::Usage(format!("{what} {why}")))
-}
-
-fn parse_plan(bytes: &[u8]) -> Result<Value, String> {
-    let decoded = yaml::decode(bytes).map_err(|error| format!("is not YAML: {error}"))?;
-    let plan = ["/spec/drainPlan", "/drainPlan", ""]
-        .iter()
-        .find_map(|pointer| decoded.value.pointer(pointer).filter(|value| value.is_array()));
-    match plan {
-        Some(plan) => Ok(plan.clone()),
-        None => Err("has no list of entries and no drainPlan".to_owned()),
+        (_, Some(selector)) => hashed_name("drain", selector),
+        ([only], None) => name_for("drain", only),
+        (names, None) => hashed_name("drain", &names.join(",")),
     }
 }
 
@@ -258,41 +271,38 @@ mod tests {
             default_name(&nodes(&[], Some("pool=old")))
         );
         assert_eq!(two.len(), "drain-01234567".len());
-    }
-
-    #[test]
-    fn selectors_become_node_selectors() {
-        let selector = Selector::parse("pool=old,zone in (a,b),!gpu,disk,size>3,tier!=x").unwrap();
-        let expressions: Vec<Value> = selector.requirements().iter().map(expression).collect();
         assert_eq!(
-            json!(expressions),
-            json!([
-                {"key": "disk", "operator": "Exists"},
-                {"key": "gpu", "operator": "DoesNotExist"},
-                {"key": "pool", "operator": "In", "values": ["old"]},
-                {"key": "size", "operator": "Gt", "values": ["3"]},
-                {"key": "tier", "operator": "NotIn", "values": ["x"]},
-                {"key": "zone", "operator": "In", "values": ["a", "b"]},
-            ])
-        );
-        assert_eq!(
-            by_name(&["a", "b"])["nodeSelectorTerms"][1]["matchFields"][0]["values"],
-            json!(["b"])
+            default_name(&nodes(&[], Some("rack=1"))),
+            "drain-79cb3504",
+            "scripts know these names"
         );
     }
 
     #[test]
-    fn plans_are_lists_or_objects_with_one() {
-        let entry = json!([{"podType": "Default", "podPriority": 5}]);
-        for text in [
-            "- {podType: Default, podPriority: 5}",
-            "drainPlan: [{podType: Default, podPriority: 5}]",
-            r#"{"kind": "NodeMaintenance", "spec": {"drainPlan": [{"podType": "Default", "podPriority": 5}]}}"#,
+    fn a_repeated_drain_may_change_neither_its_order_nor_its_pods() {
+        let entry = |priority: i32| json!({"podType": "Default", "podPriority": priority});
+        let stored = json!({"drainPlan": [entry(1), entry(2), entry(i32::MAX)]});
+        let some = json!({"podSelector": {"matchLabels": {"app": "web"}}});
+        let ignoring = json!({"daemonSetPods": "Ignore"});
+        let plain = json!({});
+        for (found, given, is_named, is_same) in [
+            (&stored, &json!({"drainPlan": [entry(2), entry(1)]}), false, true),
+            (&stored, &json!({"drainPlan": [entry(2)]}), false, false),
+            (&stored, &plain, false, true),
+            (&some, &some, false, true),
+            (&some, &plain, false, false),
+            (&some, &plain, true, true),
+            (&plain, &some, true, false),
+            (&ignoring, &plain, false, false),
+            (&plain, &ignoring, true, false),
+            (&plain, &json!({"daemonSetPods": "Drain"}), false, true),
         ] {
-            assert_eq!(parse_plan(text.as_bytes()), Ok(entry.clone()), "{text}");
-        }
-        for text in ["", "kind: Pod", "{"] {
-            assert!(parse_plan(text.as_bytes()).is_err(), "{text}");
+            let changes = changes(&typed(found).unwrap(), &typed(given).unwrap(), is_named);
+            assert_eq!(
+                changes.ok(),
+                is_same.then(|| json!(NodeMaintenanceSpec::default())),
+                "{found} {given}"
+            );
         }
     }
 }

@@ -1,78 +1,193 @@
 //! `complete` and `cancel`: end maintenances.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_machinery::clock::Clock;
-use drydock_proto::kinds::nodemaintenance::{NodeMaintenance, Stage};
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+use serde_json::json;
 
 use super::follow::{Goal, follow};
-use crate::api::{Resource, Session};
-use crate::args::EndFlags;
+use super::maintenance::{self, is_active};
+use super::read;
+use crate::api::Session;
+use crate::args::{EndFlags, node_name};
 use crate::error::Error;
-use crate::terminal::print;
+use crate::output::{abridged, list, print, print_as};
+use crate::selectors;
+use crate::terminal::{note, printable};
 
-/// Moves maintenances to the stage Complete.
-pub(super) async fn complete(session: &Session, flags: &EndFlags, clock: &dyn Clock) -> Result<(), Error> {
-    for name in &flags.names {
-        let maintenance = get(session, name).await?;
-        let done = if maintenance.spec.stage == Stage::Complete {
-            "is completed already"
+/// Moves maintenances to the stage Complete or, for [`Goal::Gone`], deletes them, which completes them too.
+pub(super) async fn run(
+    session: &Session,
+    flags: &EndFlags,
+    goal: Goal,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    let (found, missing) = match &flags.selector {
+        Some(selector) => (selected(session, selector).await?, None),
+        None => named(session, &flags.names).await,
+    };
+    let (mut objects, mut lines) = (Vec::new(), Vec::new());
+    for one in &found {
+        let (object, done) = if goal == Goal::Gone {
+            session.delete(one).await?;
+            (json!(one), "canceled")
+        } else if one.spec.stage == Stage::Complete {
+            (json!(one), "is completed already")
         } else {
-            set_stage(session, &maintenance, &Stage::Complete).await?;
-            "completed"
+            (
+                maintenance::change(session, one, json!({"stage": Stage::Complete})).await?,
+                "completed",
+            )
         };
-        print(&format!("nodemaintenance/{} {done}\n", bare(name)))?;
+        objects.push(object);
+        lines.push(format!("nodemaintenance/{} {done}\n", one.name_any()));
     }
-    wait(session, flags, Goal::Completed, clock).await
-}
-
-/// Deletes maintenances. The controller completes them before they go.
-pub(super) async fn cancel(session: &Session, flags: &EndFlags, clock: &dyn Clock) -> Result<(), Error> {
-    for name in &flags.names {
-        let maintenance = get(session, name).await?;
-        let uid = maintenance.metadata.uid.as_deref().unwrap_or_default();
-        session
-            .delete(Resource::NodeMaintenances, None, bare(name), uid)
+    if !found.is_empty() && !print_as(flags.output, &list(objects))? {
+        print(&lines.concat())?;
+    }
+    if let Some(error) = missing {
+        return Err(error);
+    }
+    for one in &found {
+        maintenance::note_forbidden_cancellations(session, one).await;
+        if flags.wait.wait {
+            follow(
+                session,
+                &one.name_any(),
+                goal,
+                flags.wait.timeout,
+                flags.output,
+                clock,
+            )
             .await?;
-        print(&format!("nodemaintenance/{} canceled\n", bare(name)))?;
-    }
-    wait(session, flags, Goal::Gone, clock).await
-}
-
-async fn wait(session: &Session, flags: &EndFlags, goal: Goal, clock: &dyn Clock) -> Result<(), Error> {
-    if flags.wait.wait {
-        for name in &flags.names {
-            follow(session, bare(name), goal, flags.wait.timeout, clock).await?;
         }
+    }
+    // Ending a maintenance needs no permission to read nodes.
+    for (why, nodes) in still_cordoned(session, &found).await.unwrap_or_default() {
+        note(&printable(&format!(
+            "Not uncordoned: {} ({why})",
+            abridged(&Vec::from_iter(nodes))
+        )));
     }
     Ok(())
 }
 
-async fn get(session: &Session, name: &str) -> Result<NodeMaintenance, Error> {
-    session.get(Resource::NodeMaintenances, None, bare(name)).await
+/// The maintenances that the words name, directly or by their nodes, up to the first error.
+async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Option<Error>) {
+    let (mut found, mut nodes) = (Vec::<NodeMaintenance>::new(), Vec::new());
+    let all = async {
+        for word in words {
+            if node_name(word) != word {
+                nodes.push(read::node(session, node_name(word)).await?);
+                continue;
+            }
+            match session.get(None, bare(word)).await {
+                Err(error) if error.is_not_found() && bare(word) == word => {
+                    nodes.push(read::node(session, word).await.map_err(|_| error)?);
+                }
+                one => found.push(one?),
+            }
+        }
+        if !nodes.is_empty() {
+            found.extend(of_nodes(session, &nodes).await?);
+        }
+        Ok(())
+    };
+    let error = all.await.err();
+    let mut seen = BTreeSet::new();
+    found.retain(|one| seen.insert(one.uid()));
+    (found, error)
+}
+
+/// The active maintenances with this very selector, even if it matches no node; else those of the matching nodes.
+async fn selected(session: &Session, text: &str) -> Result<Vec<NodeMaintenance>, Error> {
+    let selector = Some(selectors::nodes_by_labels(text)?);
+    let mut same = session.all::<NodeMaintenance>(None).await?;
+    same.retain(|one| is_active(one) && one.spec.node_selector == selector);
+    if !same.is_empty() {
+        return Ok(same);
+    }
+    of_nodes(
+        session,
+        &session.list(None, &ListParams::default().labels(text)).await?,
+    )
+    .await
+}
+
+/// The active maintenances of the nodes or, so that the command can be repeated, those that have ended.
+async fn of_nodes(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
+    let mut found = confined_to(session, nodes).await?;
+    if found.iter().any(is_active) {
+        found.retain(is_active);
+    }
+    if found.is_empty() {
+        return Err(Error::NotFound("no maintenance selects these nodes".to_owned()));
+    }
+    Ok(found)
+}
+
+/// The started maintenances of the nodes. One that also holds other nodes is an error: those may be powered off.
+pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
+    let given: BTreeSet<String> = nodes.iter().map(Node::name_any).collect();
+    let mut found = Vec::new();
+    for one in session.all::<NodeMaintenance>(None).await? {
+        if one.spec.stage == Stage::Idle || !read::selects_any(&one, nodes) {
+            continue;
+        }
+        let others = Vec::from_iter(&read::node_names_of(session, &one).await? - &given);
+        if others.is_empty() {
+            found.push(one);
+        } else if is_active(&one) {
+            let name = one.name_any();
+            return Err(Error::Refused(format!(
+                "the maintenance {name} also holds {}. To return all its nodes to service:\n  {}",
+                abridged(&others),
+                session.for_same_cluster(&format!("kubectl drydock complete {name}"))
+            )));
+        }
+    }
+    Ok(found)
+}
+
+/// The nodes that do not return to service, by cause.
+async fn still_cordoned(
+    session: &Session,
+    ended: &[NodeMaintenance],
+) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let names: BTreeSet<String> = ended.iter().map(NodeMaintenance::name_any).collect();
+    let statuses = ended.iter().flat_map(|one| &one.status);
+    let before: BTreeSet<&String> = statuses.flat_map(|status| &status.cordoned_before).collect();
+    let mut causes = BTreeMap::<_, BTreeSet<_>>::new();
+    for selector in ended.iter().flat_map(|one| &one.spec.node_selector) {
+        for node in read::selected_nodes(session, selector).await? {
+            let mut holders = read::holders(&node);
+            holders.retain(|holder| !names.contains(holder));
+            let why = if !holders.is_empty() {
+                format!("still held by {}", holders.join(", "))
+            } else if before.contains(&node.name_any()) && read::is_cordoned(&node) {
+                "cordoned before the maintenance; use kubectl uncordon".to_owned()
+            } else {
+                continue;
+            };
+            causes.entry(why).or_default().insert(node.name_any());
+        }
+    }
+    Ok(causes)
 }
 
 /// `nm/NAME` and `NAME`.
 pub(super) fn bare(name: &str) -> &str {
-    ["nm/", "nodemaintenance/", "nodemaintenances/"]
-        .iter()
-        .find_map(|prefix| name.strip_prefix(prefix))
-        .unwrap_or(name)
-}
-
-/// Applies the stage of a maintenance, and nothing else. The uid keeps an apply from creating one that is gone.
-pub(super) async fn set_stage(
-    session: &Session,
-    maintenance: &NodeMaintenance,
-    stage: &Stage,
-) -> Result<Value, Error> {
-    let name = maintenance.metadata.name.as_deref().unwrap_or_default();
-    let object = json!({
-        "apiVersion": "coordination.k8s.io/v1alpha3",
-        "kind": "NodeMaintenance",
-        "metadata": {"name": name, "uid": maintenance.metadata.uid},
-        "spec": {"stage": stage},
-    });
-    session
-        .apply(Resource::NodeMaintenances, None, name, &object)
-        .await
+    [
+        "nm/",
+        "nodemaintenance/",
+        "nodemaintenances/",
+        "nodemaintenance.coordination.k8s.io/",
+    ]
+    .iter()
+    .find_map(|prefix| name.strip_prefix(prefix))
+    .unwrap_or(name)
 }

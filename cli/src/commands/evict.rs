@@ -2,27 +2,29 @@
 
 use std::time::Duration;
 
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_client::requester::Requester;
+use drydock_drain::explain::{Explanation, State};
+use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
-use drydock_proto::kinds::evictionrequest::{CANCELED, EvictionRequest};
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::explain::{explain_one, one_line};
 use super::follow::{Frame, is_transient};
-use crate::api::{Resource, Session};
-use crate::args::EvictFlags;
+use super::installation;
+use super::interrupt::within;
+use crate::api::Session;
+use crate::args::{EvictFlags, Format};
 use crate::error::Error;
-use crate::explain::{Explanation, State, text};
-use crate::output::{list, print_as};
-use crate::pods;
-use crate::terminal::{Terminal, note, print};
+use crate::explain::render;
+use crate::output::{list, print, print_as};
+use crate::terminal::{Terminal, note};
 
 /// The name under which the plugin asks.
 pub(crate) const REQUESTER: &str = "kubectl.drydock";
 /// How often a request is looked at.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a canceled request may take to go.
-const REPLACE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A pod that was asked to leave.
 struct Asked {
@@ -32,16 +34,22 @@ struct Asked {
 
 pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock) -> Result<(), Error> {
     let namespace = session.namespace();
+    let requester = Requester::new(session.client(), REQUESTER);
     let mut asked = Vec::new();
     let mut objects = Vec::new();
     for name in &flags.pods {
         let name = bare(name);
-        let pod: Pod = session.get(Resource::Pods, Some(namespace), name).await?;
-        let uid = pods::uid(&pod).to_owned();
+        let pod: Pod = session.get(Some(namespace), name).await?;
+        let uid = pod_fields::uid(&pod).to_owned();
         objects.push(if flags.withdraw {
-            withdraw(session, name, &uid).await?
+            requester
+                .withdraw(&session.get(Some(namespace), &uid).await?)
+                .await?;
+            session
+                .get_as::<EvictionRequest, _>(Some(namespace), &uid)
+                .await?
         } else {
-            ask(session, name, &uid).await?
+            json!(requester.request(&pod).await?)
         });
         asked.push(Asked {
             name: name.to_owned(),
@@ -60,52 +68,19 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     if !flags.wait.wait {
         return Ok(());
     }
-    if flags.wait.timeout.is_zero() {
-        return wait(session, &asked, clock).await;
-    }
-    match tokio::time::timeout(flags.wait.timeout, wait(session, &asked, clock)).await {
-        Ok(result) => result,
-        Err(_) => Err(Error::TimedOut(format!(
+    let is_quiet = flags.output == Some(Format::Name);
+    match within(
+        flags.wait.timeout,
+        Box::pin(wait(session, &asked, is_quiet, clock)),
+    )
+    .await
+    {
+        Some(result) => result,
+        None => Err(Error::TimedOut(format!(
             "pods are left after {} s; their evictions go on. See: kubectl drydock explain POD -n {namespace}",
             flags.wait.timeout.as_secs()
         ))),
     }
-}
-
-/// Applies the request with the requester. One that was canceled is final, and is replaced.
-async fn ask(session: &Session, pod: &str, uid: &str) -> Result<Value, Error> {
-    let namespace = Some(session.namespace());
-    let found: Option<EvictionRequest> = session.find(Resource::EvictionRequests, namespace, uid).await?;
-    if let Some(canceled) = found.filter(is_canceled) {
-        let own = canceled.metadata.uid.as_deref().unwrap_or_default();
-        session
-            .delete(Resource::EvictionRequests, namespace, uid, own)
-            .await?;
-        let gone = async {
-            while session
-                .find::<Value>(Resource::EvictionRequests, namespace, uid)
-                .await?
-                .is_some()
-            {
-                tokio::time::sleep(INTERVAL / 10).await;
-            }
-            Ok(())
-        };
-        tokio::time::timeout(REPLACE_DEADLINE, gone).await.map_err(|_| {
-            Error::TimedOut(format!(
-                "the canceled evictionrequest/{uid} is being deleted and not gone yet"
-            ))
-        })??;
-    }
-    let request = request(pod, uid, true);
-    session
-        .apply(Resource::EvictionRequests, namespace, uid, &request)
-        .await
-}
-
-fn is_canceled(request: &EvictionRequest) -> bool {
-    let mut conditions = request.status.iter().flat_map(|status| &status.conditions);
-    conditions.any(|condition| condition.type_ == CANCELED && condition.status == "True")
 }
 
 /// `pod/NAME` and `NAME`.
@@ -116,38 +91,8 @@ pub(super) fn bare(name: &str) -> &str {
         .unwrap_or(name)
 }
 
-/// The request of a pod with this requester, or, to withdraw, with none of this field manager.
-fn request(pod: &str, uid: &str, is_wanted: bool) -> Value {
-    let mut spec = json!({"target": {"pod": {"name": pod, "uid": uid}}});
-    if is_wanted && let Some(members) = spec.as_object_mut() {
-        members.insert("requesters".to_owned(), json!([{"name": REQUESTER}]));
-    }
-    json!({
-        "apiVersion": "coordination.k8s.io/v1alpha3",
-        "kind": "EvictionRequest",
-        "metadata": {"name": uid},
-        "spec": spec,
-    })
-}
-
-/// Applies the request without the requester. The uid keeps an apply from creating a request that is gone.
-async fn withdraw(session: &Session, pod: &str, uid: &str) -> Result<Value, Error> {
-    let namespace = Some(session.namespace());
-    let found: Value = session.get(Resource::EvictionRequests, namespace, uid).await?;
-    let mut object = request(pod, uid, false);
-    if let (Some(metadata), Some(own)) = (
-        object.get_mut("metadata").and_then(Value::as_object_mut),
-        found.pointer("/metadata/uid"),
-    ) {
-        metadata.insert("uid".to_owned(), own.clone());
-    }
-    session
-        .apply(Resource::EvictionRequests, namespace, uid, &object)
-        .await
-}
-
 /// Waits until all pods are gone.
-async fn wait(session: &Session, asked: &[Asked], clock: &dyn Clock) -> Result<(), Error> {
+async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Clock) -> Result<(), Error> {
     let terminal = Terminal::detect();
     let mut frame = Frame::default();
     let mut before: Vec<String> = Vec::new();
@@ -163,12 +108,12 @@ async fn wait(session: &Session, asked: &[Asked], clock: &dyn Clock) -> Result<(
             Err(error) => return Err(error),
         };
         let now = clock.now();
-        if terminal.is_live {
+        if terminal.is_live && !is_quiet {
             let (columns, rows) = Terminal::size();
             let lines: Vec<String> = explanations
                 .iter()
                 .flat_map(|one| {
-                    let text = text::render(one, now, columns, terminal.colour);
+                    let text = render(one, now, columns, terminal.colour);
                     text.lines().map(str::to_owned).collect::<Vec<_>>()
                 })
                 .take(rows.saturating_sub(1).max(3))
@@ -176,7 +121,7 @@ async fn wait(session: &Session, asked: &[Asked], clock: &dyn Clock) -> Result<(
             frame.draw(&lines)?;
         } else {
             let lines: Vec<String> = explanations.iter().map(one_line).collect();
-            for line in lines.iter().filter(|line| !before.contains(line)) {
+            for line in lines.iter().filter(|line| !is_quiet && !before.contains(line)) {
                 print(&format!("{} {line}\n", now.strftime("%H:%M:%S")))?;
             }
             before = lines;
@@ -203,9 +148,20 @@ async fn explain_all(
     asked: &[Asked],
     clock: &dyn Clock,
 ) -> Result<Vec<Explanation>, Error> {
+    let controller = installation::controller(session, clock).await;
     let mut explanations = Vec::new();
     for one in asked {
-        explanations.extend(explain_one(session, session.namespace(), &one.name, &one.uid, clock).await?);
+        explanations.extend(
+            explain_one(
+                session,
+                session.namespace(),
+                &one.name,
+                &one.uid,
+                &controller,
+                clock,
+            )
+            .await?,
+        );
     }
     Ok(explanations)
 }
@@ -215,15 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_names_the_pod_and_the_requester() {
-        let wanted = request("db-0", "u-1", true);
-        assert_eq!(wanted["metadata"]["name"], "u-1");
-        assert_eq!(
-            wanted["spec"]["target"]["pod"],
-            json!({"name": "db-0", "uid": "u-1"})
-        );
-        assert_eq!(wanted["spec"]["requesters"], json!([{"name": REQUESTER}]));
-        assert_eq!(request("db-0", "u-1", false)["spec"].get("requesters"), None);
+    fn the_requester_has_a_valid_name() {
         let allowed = drydock_machinery::names::AllowedNames::default();
         let path = drydock_machinery::field_error::FieldPath::new("name");
         assert!(

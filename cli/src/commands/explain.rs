@@ -2,41 +2,52 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_drain::explain::{Blocked, Explanation, Facts, State, Surroundings, explain, explain_blocker};
+use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
-use drydock_proto::kinds::evictionrequest::EvictionRequest;
-use drydock_proto::kinds::nodemaintenance::NodeMaintenance;
+use drydock_machinery::node_release::{Mark, release};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt;
+use serde::Serialize;
 
+use super::installation;
+use super::partial::Partial;
 use super::read::{budgets_of, is_active_on, pods_on, selected_nodes};
 use super::repeat::{Is, repeat};
-use crate::api::{Resource, Session};
+use crate::api::Session;
 use crate::args::ExplainFlags;
+use crate::controller::Liveness;
 use crate::error::Error;
-use crate::explain::{Explanation, Facts, explain, text};
-use crate::output::print_as;
-use crate::pods;
-use crate::progress::Held;
-use crate::terminal::{Terminal, cut, note, print, printable};
+use crate::output::{print, print_as};
+use crate::progress::Snapshot;
+use crate::terminal::{Terminal, cut, note};
 
 /// Up to this many pods, their requests are read one by one; above it, all requests of their namespaces.
 const FEW_PODS: usize = 50;
 
 /// What a name stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Subject {
-    Pod(String),
+pub(super) enum Subject {
+    /// Namespace and name.
+    Pod(String, String),
     Node(String),
     Maintenance(String),
     Request(String),
 }
 
 /// What is explained.
-struct Explained {
-    explanations: Vec<Explanation>,
+#[derive(Default, Serialize)]
+pub(super) struct Explained {
+    pub(super) explanations: Vec<Explanation>,
     /// The pods that are left out.
     hidden: usize,
     /// What holds the drain besides pods.
-    others: Vec<Held>,
+    pub(super) others: Vec<Explanation>,
+    /// Printable lines about nodes whose maintenance has vanished.
+    vanished: Vec<String>,
     /// What to say when there is no pod.
     nothing: String,
 }
@@ -46,12 +57,12 @@ pub(super) async fn run(session: &Session, flags: &ExplainFlags, clock: &dyn Clo
     let limit = if flags.limit == 0 { usize::MAX } else { flags.limit };
     if flags.watch {
         return repeat(async || {
-            let explained = explain_subject(session, &subject, limit, clock).await?;
+            let explained = Box::pin(explain_subject(session, &subject, limit, Vec::new(), clock)).await?;
             Ok((render(&explained, clock), Is::GoingOn))
         })
         .await;
     }
-    let explained = explain_subject(session, &subject, limit, clock).await?;
+    let explained = Box::pin(explain_subject(session, &subject, limit, Vec::new(), clock)).await?;
     if print_as(flags.output, &explained.explanations)? {
         return Ok(());
     }
@@ -64,11 +75,10 @@ fn render(explained: &Explained, clock: &dyn Clock) -> String {
     let mut parts: Vec<String> = explained
         .explanations
         .iter()
-        .map(|explanation| text::render(explanation, clock.now(), columns, colour))
+        .chain(&explained.others)
+        .map(|explanation| crate::explain::render(explanation, clock.now(), columns, colour))
         .collect();
-    for held in &explained.others {
-        parts.push(printable(&format!("{}: {}\n", held.reason, held.message)));
-    }
+    parts.extend(explained.vanished.iter().cloned());
     if parts.is_empty() {
         parts.push(format!("{}\n", explained.nothing));
     }
@@ -80,39 +90,53 @@ fn render(explained: &Explained, clock: &dyn Clock) -> String {
 
 /// What the name stands for: as it says itself, or the one kind of which there is such an object.
 async fn resolve(session: &Session, what: &str) -> Result<Subject, Error> {
+    let namespace = session.namespace();
     if let Some((kind, name)) = what.split_once('/') {
         let name = name.to_owned();
         return match kind {
-            "pod" | "pods" | "po" => Ok(Subject::Pod(name)),
+            "pod" | "pods" | "po" => Ok(Subject::Pod(namespace.to_owned(), name)),
             "node" | "nodes" | "no" => Ok(Subject::Node(name)),
             "nm" | "nodemaintenance" | "nodemaintenances" => Ok(Subject::Maintenance(name)),
             "er" | "evictionrequest" | "evictionrequests" => Ok(Subject::Request(name)),
+            _ if !kind.is_empty()
+                && (session.find::<Pod>(Some(kind), &name).await?.is_some()
+                    || last_request(session, kind, &name).await?.is_some()) =>
+            {
+                Ok(Subject::Pod(kind.to_owned(), name))
+            }
             _ => Err(Error::Usage(format!(
-                "{kind} cannot be explained: use pod/, node/, nm/ or er/"
+                "{what} cannot be explained: it is no NAMESPACE/POD, and starts with none of pod/, node/, nm/ and er/"
             ))),
         };
     }
-    let namespace = Some(session.namespace());
-    let mut found = Vec::new();
-    for (resource, namespace, subject) in [
+    let pod = Subject::Pod(namespace.to_owned(), what.to_owned());
+    let (mut found, mut forbidden) = (Vec::new(), None);
+    for (read, subject) in [
         (
-            Resource::NodeMaintenances,
-            None,
+            session.get::<NodeMaintenance>(None, what).await.map(drop),
             Subject::Maintenance(what.to_owned()),
         ),
-        (Resource::Nodes, None, Subject::Node(what.to_owned())),
-        (Resource::Pods, namespace, Subject::Pod(what.to_owned())),
         (
-            Resource::EvictionRequests,
-            namespace,
+            session.get::<Node>(None, what).await.map(drop),
+            Subject::Node(what.to_owned()),
+        ),
+        (
+            session.get::<Pod>(Some(namespace), what).await.map(drop),
+            pod.clone(),
+        ),
+        (
+            session
+                .get::<EvictionRequest>(Some(namespace), what)
+                .await
+                .map(drop),
             Subject::Request(what.to_owned()),
         ),
     ] {
-        match session.find::<serde_json::Value>(resource, namespace, what).await {
-            Ok(Some(_)) => found.push(subject),
-            Ok(None) => {}
+        match read {
+            Ok(()) => found.push(subject),
+            Err(error) if error.is_forbidden() && subject == pod => forbidden = Some(error),
             // Who may not read nodes can still explain a pod.
-            Err(error) if error.is_forbidden() => {}
+            Err(error) if error.is_forbidden() || error.is_not_found() => {}
             Err(error) => return Err(error),
         }
     }
@@ -121,155 +145,281 @@ async fn resolve(session: &Session, what: &str) -> Result<Subject, Error> {
             "{what} is the name of more than one object: use pod/{what}, node/{what}, nm/{what} or er/{what}"
         )));
     }
-    found.pop().ok_or_else(|| {
-        Error::NotFound(format!(
-            "there is no pod {what} in namespace {}, and no node or maintenance {what}",
-            session.namespace()
-        ))
-    })
+    match (found.pop(), forbidden) {
+        (Some(subject), _) => Ok(subject),
+        (None, Some(error)) => Err(error),
+        (None, None) => last_request(session, namespace, what)
+            .await?
+            .map(|_| pod)
+            .ok_or_else(|| {
+                Error::NotFound(format!(
+                    "there is no pod {what} in namespace {namespace}, and no node or maintenance {what}"
+                ))
+            }),
+    }
 }
 
-async fn explain_subject(
+/// The newest request for a pod of this name.
+async fn last_request(
     session: &Session,
-    subject: &Subject,
-    limit: usize,
-    clock: &dyn Clock,
-) -> Result<Explained, Error> {
-    match subject {
-        Subject::Pod(name) => {
-            let pod: Pod = session
-                .get(Resource::Pods, Some(session.namespace()), name)
-                .await?;
-            explain_pods(session, vec![pod], None, limit, clock).await
-        }
-        Subject::Request(name) => explain_request(session, name, clock).await,
-        Subject::Node(name) => {
-            let node: Node = session.get(Resource::Nodes, None, name).await?;
-            let pods = pods_on(session, std::slice::from_ref(name)).await?;
-            let mut explained = explain_pods(session, pods, Some(vec![node]), limit, clock).await?;
-            explained.nothing = format!("No pod has to leave node {name}.");
-            Ok(explained)
-        }
-        Subject::Maintenance(name) => {
-            let maintenance: NodeMaintenance = session.get(Resource::NodeMaintenances, None, name).await?;
-            let nodes = match &maintenance.spec.node_selector {
-                Some(selector) => selected_nodes(session, selector).await?,
-                None => Vec::new(),
-            };
-            let names: Vec<String> = nodes
-                .iter()
-                .filter_map(|node| node.metadata.name.clone())
-                .collect();
-            let mut pods: Vec<Pod> = pods_on(session, &names).await?;
-            pods.retain(|pod| names.iter().any(|name| name == pods::node(pod)));
-            let mut explained = explain_pods(session, pods, Some(nodes), limit, clock).await?;
-            let status = maintenance.status.unwrap_or_default();
-            explained.others = status
-                .blockers
-                .iter()
-                .filter(|blocker| blocker.pod.is_empty())
-                .map(Held::from)
-                .collect();
-            explained.nothing = format!(
-                "No pod has to leave the nodes of {name} (stage {}).",
-                maintenance.spec.stage
-            );
-            Ok(explained)
-        }
-    }
+    namespace: &str,
+    pod: &str,
+) -> Result<Option<EvictionRequest>, Error> {
+    let all: Vec<EvictionRequest> = Partial::new(session)
+        .within("requests", &[namespace].into())
+        .await?;
+    let of_pod = all
+        .into_iter()
+        .filter(|one| one.spec.target.pod.iter().any(|target| target.name == pod));
+    Ok(of_pod.max_by_key(ResourceExt::creation_timestamp))
 }
 
-/// A request by its name, also when its pod is gone.
-async fn explain_request(session: &Session, name: &str, clock: &dyn Clock) -> Result<Explained, Error> {
-    let namespace = Some(session.namespace());
-    let request: EvictionRequest = session.get(Resource::EvictionRequests, namespace, name).await?;
-    let target = request.spec.target.pod.clone().unwrap_or_default();
-    let pod: Option<Pod> = session.find(Resource::Pods, namespace, &target.name).await?;
-    if let Some(pod) = pod.filter(|pod| pods::uid(pod) == target.uid) {
-        return explain_pods(session, vec![pod], None, 1, clock).await;
-    }
+/// The history of a pod that is gone.
+fn gone(request: &EvictionRequest, now: Timestamp) -> Explained {
     let facts = Facts {
         pod: None,
-        request: Some(&request),
+        request: Some(request),
         node: None,
         budgets: &[],
         maintenances: &[],
-        now: clock.now(),
+        surroundings: &Surroundings::default(),
+        controller_down: None,
+        now,
     };
-    Ok(Explained {
+    Explained {
         explanations: vec![explain(&facts)],
-        hidden: 0,
-        others: Vec::new(),
-        nothing: String::new(),
+        ..Explained::default()
+    }
+}
+
+/// `cached_nodes` are all nodes of the cluster. Without any, they are listed if the advice needs them.
+pub(super) async fn explain_subject(
+    session: &Session,
+    subject: &Subject,
+    limit: usize,
+    cached_nodes: Vec<Node>,
+    clock: &dyn Clock,
+) -> Result<Explained, Error> {
+    let (pods, nodes): (Vec<Pod>, Vec<Node>) = match subject {
+        Subject::Pod(namespace, name) => match session.get(Some(namespace), name).await {
+            Err(error) if error.is_not_found() => {
+                let request = last_request(session, namespace, name).await?.ok_or(error)?;
+                return Ok(gone(&request, clock.now()));
+            }
+            pod => (vec![pod?], Vec::new()),
+        },
+        Subject::Request(name) => {
+            let request: EvictionRequest = session.get(Some(session.namespace()), name).await?;
+            let target = request.spec.target.pod.clone().unwrap_or_default();
+            match session.find(Some(session.namespace()), &target.name).await? {
+                Some(pod) if pod_fields::uid(&pod) == target.uid => (vec![pod], Vec::new()),
+                _ => return Ok(gone(&request, clock.now())),
+            }
+        }
+        Subject::Node(name) => (Vec::new(), vec![session.get(None, name).await?]),
+        Subject::Maintenance(name) => {
+            let maintenance: NodeMaintenance = session.get(None, name).await?;
+            match &maintenance.spec.node_selector {
+                Some(selector) => (Vec::new(), selected_nodes(session, selector).await?),
+                None => (Vec::new(), Vec::new()),
+            }
+        }
+    };
+    let all = match session.all::<NodeMaintenance>(None).await {
+        Err(error) if error.is_forbidden() => {
+            note("maintenances are not shown: you may not list them");
+            None
+        }
+        result => Some(result?),
+    };
+    let vanished = nodes
+        .iter()
+        .filter_map(|node| vanished(session, node, all.as_ref()?))
+        .collect();
+    let all = all.unwrap_or_default();
+    let controller = installation::controller(session, clock).await;
+    let now = clock.now();
+    let mut explained = explain_pods(
+        session,
+        (pods, nodes),
+        &all,
+        &controller,
+        limit,
+        cached_nodes,
+        now,
+    )
+    .await?;
+    explained.vanished = vanished;
+    for maintenance in &all {
+        let snapshot = Snapshot::from_status(maintenance).with_controller(maintenance, &controller, now);
+        let is_subject = *subject == Subject::Maintenance(snapshot.maintenance);
+        if is_subject {
+            explained.nothing = format!(
+                "No pod has to be evicted from the nodes of {} (stage {}).",
+                maintenance.name_any(),
+                snapshot.stage
+            );
+        }
+        for held in snapshot.blockers {
+            if held.pod.is_empty() && (is_subject || *subject == Subject::Node(held.node.clone())) {
+                let blocked = Blocked {
+                    reason: held.reason,
+                    since: held.since,
+                    message: held.message,
+                };
+                explained.others.push(for_same_cluster(
+                    session,
+                    explain_blocker(maintenance, &held.node, blocked, now),
+                ));
+            }
+        }
+    }
+    if let Subject::Node(name) = subject {
+        explained.nothing = format!("No pod has to be evicted from node {name}.");
+    }
+    Ok(explained)
+}
+
+/// What to do about a node that carries the record of maintenances that no longer exist.
+fn vanished(session: &Session, node: &Node, all: &[NodeMaintenance]) -> Option<String> {
+    let (name, recorded) = (node.name_any(), release(node, Mark::Keep)?.maintenances);
+    let is_held = all
+        .iter()
+        .any(|one| recorded.contains(&one.name_any()) || is_active_on(one, node));
+    let command = session.for_same_cluster(&format!("kubectl drydock release {name}"));
+    (!is_held).then(|| {
+        format!(
+            "Node {name} is held by a maintenance that no longer exists. Return it to service:\n  {command}\n"
+        )
     })
 }
 
-/// Explains pods, those that are blocked first. With nodes, only those that have to leave.
+fn for_same_cluster(session: &Session, mut explanation: Explanation) -> Explanation {
+    for command in explanation.advice.iter_mut().flat_map(|one| &mut one.command) {
+        *command = session.for_same_cluster(command);
+    }
+    explanation
+}
+
+fn controller_down<'a>(
+    controller: &'a Liveness,
+    request: Option<&EvictionRequest>,
+    now: Timestamp,
+) -> Option<&'a str> {
+    let unseen = request.filter(|one| {
+        one.status
+            .iter()
+            .all(|status| *status == EvictionRequestStatus::default())
+    });
+    controller.problem(unseen.and_then(|one| Some(one.creation_timestamp()?.0)), now)
+}
+
+/// Explains the pods, or else those of the nodes that have to leave. Those that are blocked come first.
 async fn explain_pods(
     session: &Session,
-    mut pods: Vec<Pod>,
-    nodes: Option<Vec<Node>>,
+    (mut pods, mut nodes): (Vec<Pod>, Vec<Node>),
+    maintenances: &[NodeMaintenance],
+    controller: &Liveness,
     limit: usize,
-    clock: &dyn Clock,
+    cached_nodes: Vec<Node>,
+    now: Timestamp,
 ) -> Result<Explained, Error> {
-    let nodes = match nodes {
-        Some(nodes) => {
-            pods.retain(pods::has_to_leave);
-            nodes
-        }
-        None => nodes_of(session, &pods).await?,
-    };
-    let requests = requests_of(session, &pods).await?;
-    let budgets = budgets_of(session, &pods).await?;
-    let all = match session
-        .list::<NodeMaintenance>(Resource::NodeMaintenances, None, &[])
-        .await
-    {
-        Err(error) if error.is_forbidden() => {
-            note("maintenances are not shown: you may not list them");
-            Vec::new()
-        }
-        result => result?,
-    };
-    let now = clock.now();
-    let mut by_node: BTreeMap<&str, Vec<NodeMaintenance>> = BTreeMap::new();
+    let is_named = !pods.is_empty();
+    nodes.extend(nodes_of(session, &pods).await?);
+    let mut by_node = BTreeMap::new();
     for node in &nodes {
-        let selecting = all.iter().filter(|maintenance| is_active_on(maintenance, node));
-        let name = node.metadata.name.as_deref().unwrap_or_default();
-        by_node.insert(name, selecting.cloned().collect());
+        let selecting: Vec<_> = maintenances
+            .iter()
+            .filter(|one| is_active_on(one, node))
+            .collect();
+        by_node.insert(node.name_any(), (node, selecting));
     }
-    let mut explanations: Vec<Explanation> = pods
-        .iter()
-        .map(|pod| {
-            explain(&Facts {
-                pod: Some(pod),
-                request: requests.get(pods::uid(pod)),
-                node: nodes
-                    .iter()
-                    .find(|node| node.metadata.name.as_deref() == Some(pods::node(pod))),
-                budgets: &budgets,
-                maintenances: by_node.get(pods::node(pod)).map_or(&[], Vec::as_slice),
-                now,
-            })
-        })
-        .collect();
-    explanations.sort_by_key(|one| {
-        let since = one.blocked.as_ref().map(|blocked| blocked.since);
+    let names: Vec<String> = by_node.keys().cloned().collect();
+    let mut on_nodes: Vec<Pod> = match pods_on(session, &names).await {
+        Err(error) if is_named && error.is_forbidden() => Vec::new(),
+        read => read?,
+    };
+    on_nodes.retain(|pod| by_node.contains_key(pod_fields::node(pod)) && !pod_fields::is_terminal(pod));
+    if !is_named {
+        pods.clone_from(&on_nodes);
+    }
+    let (requests, budgets) = (
+        requests_of(session, &pods).await?,
+        budgets_of(session, &pods).await?,
+    );
+    let unread = Surroundings::default();
+    let each = pods.iter().map(|pod| {
+        let (request, node) = (
+            requests.get(pod_fields::uid(pod)),
+            by_node.get(pod_fields::node(pod)),
+        );
+        Facts {
+            pod: Some(pod),
+            request,
+            node: node.map(|(node, _)| *node),
+            budgets: &budgets,
+            maintenances: node.map_or(&[], |(_, selecting)| selecting),
+            surroundings: &unread,
+            controller_down: controller_down(controller, request, now),
+            now,
+        }
+    });
+    let mut shown: Vec<Facts<'_>> = each.filter(|facts| is_named || facts.concerns_drain()).collect();
+    shown.sort_by_cached_key(|facts| {
+        let one = explain(facts);
+        let since = one.blocked.map(|blocked| blocked.since);
         (
-            one.blocked.is_none(),
+            one.state == State::LeftAlone,
+            since.is_none(),
             since,
             one.request.is_none(),
-            one.namespace.clone(),
-            one.pod.clone(),
+            one.namespace,
+            one.pod,
         )
     });
-    let hidden = explanations.len().saturating_sub(limit);
-    explanations.truncate(limit);
+    let hidden = shown.len().saturating_sub(limit);
+    shown.truncate(limit);
+    let surroundings = &surroundings(session, &shown, on_nodes, cached_nodes).await?;
+    let explanations = shown
+        .into_iter()
+        .map(|facts| {
+            for_same_cluster(
+                session,
+                explain(&Facts {
+                    surroundings,
+                    ..facts
+                }),
+            )
+        })
+        .collect();
     Ok(Explained {
         explanations,
         hidden,
-        others: Vec::new(),
-        nothing: String::new(),
+        ..Explained::default()
+    })
+}
+
+/// Reads what the advice for the blocked pods needs.
+async fn surroundings(
+    session: &Session,
+    shown: &[Facts<'_>],
+    on_nodes: Vec<Pod>,
+    cached_nodes: Vec<Node>,
+) -> Result<Surroundings, Error> {
+    let blocked = shown.iter().filter(|facts| explain(facts).blocked.is_some());
+    let namespaces: BTreeSet<&str> = blocked
+        .filter_map(|facts| facts.pod.map(pod_fields::namespace))
+        .collect();
+    let mut read = Partial::new(session);
+    Ok(Surroundings {
+        neighbours: read.within("pods", &namespaces).await?,
+        on_nodes,
+        nodes: if namespaces.is_empty() || !cached_nodes.is_empty() {
+            cached_nodes
+        } else {
+            read.all("nodes").await?
+        },
+        workloads: read.workloads(&namespaces).await?,
     })
 }
 
@@ -277,12 +427,12 @@ async fn explain_pods(
 async fn nodes_of(session: &Session, pods: &[Pod]) -> Result<Vec<Node>, Error> {
     let names: BTreeSet<&str> = pods
         .iter()
-        .map(pods::node)
+        .map(pod_fields::node)
         .filter(|name| !name.is_empty())
         .collect();
     let mut nodes = Vec::new();
     for name in names {
-        match session.find(Resource::Nodes, None, name).await {
+        match session.find(None, name).await {
             Ok(found) => nodes.extend(found),
             Err(error) if error.is_forbidden() => {}
             Err(error) => return Err(error),
@@ -297,21 +447,15 @@ async fn requests_of(session: &Session, pods: &[Pod]) -> Result<BTreeMap<String,
     if pods.len() <= FEW_PODS {
         for pod in pods {
             let found = session
-                .find(
-                    Resource::EvictionRequests,
-                    Some(pods::namespace(pod)),
-                    pods::uid(pod),
-                )
+                .find(Some(pod_fields::namespace(pod)), pod_fields::uid(pod))
                 .await?;
-            requests.extend(found.map(|request| (pods::uid(pod).to_owned(), request)));
+            requests.extend(found.map(|request| (pod_fields::uid(pod).to_owned(), request)));
         }
         return Ok(requests);
     }
-    let namespaces: BTreeSet<&str> = pods.iter().map(pods::namespace).collect();
+    let namespaces: BTreeSet<&str> = pods.iter().map(pod_fields::namespace).collect();
     for namespace in namespaces {
-        let found: Vec<EvictionRequest> = session
-            .list(Resource::EvictionRequests, Some(namespace), &[])
-            .await?;
+        let found: Vec<EvictionRequest> = session.all(Some(namespace)).await?;
         let named = found
             .into_iter()
             .filter_map(|request| Some((request.metadata.name.clone()?, request)));
@@ -330,7 +474,7 @@ pub(super) fn one_line(explanation: &Explanation) -> String {
             .unwrap_or_else(|| format!("{:?}", explanation.state)),
     };
     let line = format!("{}/{}: {state}", explanation.namespace, explanation.pod);
-    cut(&line.replace('\n', " "), 1000)
+    cut(&line, 1000)
 }
 
 /// Explains one pod by what is stored now; `None` when neither pod nor request exists.
@@ -339,25 +483,29 @@ pub(super) async fn explain_one(
     namespace: &str,
     name: &str,
     uid: &str,
+    controller: &Liveness,
     clock: &dyn Clock,
 ) -> Result<Option<Explanation>, Error> {
-    let pod: Option<Pod> = session.find(Resource::Pods, Some(namespace), name).await?;
-    let pod = pod.filter(|pod| pods::uid(pod) == uid);
-    let request: Option<EvictionRequest> = session
-        .find(Resource::EvictionRequests, Some(namespace), uid)
-        .await?;
+    let pod: Option<Pod> = session.find(Some(namespace), name).await?;
+    let pod = pod.filter(|pod| pod_fields::uid(pod) == uid);
+    let request: Option<EvictionRequest> = session.find(Some(namespace), uid).await?;
     if pod.is_none() && request.is_none() {
         return Ok(None);
     }
     let known: Vec<Pod> = pod.iter().cloned().collect();
     let budgets = budgets_of(session, &known).await?;
     let nodes = nodes_of(session, &known).await?;
-    Ok(Some(explain(&Facts {
-        pod: pod.as_ref(),
-        request: request.as_ref(),
-        node: nodes.first(),
-        budgets: &budgets,
-        maintenances: &[],
-        now: clock.now(),
-    })))
+    Ok(Some(for_same_cluster(
+        session,
+        explain(&Facts {
+            pod: pod.as_ref(),
+            request: request.as_ref(),
+            node: nodes.first(),
+            budgets: &budgets,
+            maintenances: &[],
+            surroundings: &Surroundings::default(),
+            controller_down: controller_down(controller, request.as_ref(), clock.now()),
+            now: clock.now(),
+        }),
+    )))
 }

@@ -1,17 +1,24 @@
 //! Follows a drain until its goal: a live screen on a terminal, plain lines elsewhere.
 
+use std::cell::Cell;
 use std::time::Duration;
 
+use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_machinery::clock::Clock;
-use drydock_proto::kinds::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
+use super::installation;
+use super::intercepted::intercepted;
+use super::interrupt::within;
 use super::read::{FEW_NODES, pods_on, selected_nodes};
-use crate::api::{Resource, Session};
+use crate::api::Session;
+use crate::args::Format;
+use crate::controller::{CONTROLLER_DOWN, DOCTOR, Liveness};
 use crate::error::Error;
+use crate::output::print;
 use crate::progress::history::History;
 use crate::progress::{Snapshot, lines, screen};
-use crate::terminal::{Terminal, note, print, printable, shown_lines};
+use crate::terminal::{Terminal, note, printable, shown_lines};
 
 /// How often a drain is looked at.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -39,14 +46,24 @@ impl Goal {
     }
 
     /// Whether it is reached; an error when it can no longer be.
-    fn is_reached(self, maintenance: &NodeMaintenance, snapshot: &Snapshot) -> Result<bool, Error> {
+    pub(super) fn is_reached(
+        self,
+        maintenance: &NodeMaintenance,
+        snapshot: &Snapshot,
+    ) -> Result<bool, Error> {
         let finalizers = maintenance.metadata.finalizers.as_deref().unwrap_or_default();
         let is_complete = snapshot.stage == Stage::Complete;
         match self {
             Self::Completed => Ok(is_complete && !finalizers.iter().any(|name| name == COMPLETION_FINALIZER)),
-            Self::Drained if snapshot.is_drained && snapshot.stage == Stage::Drain => Ok(true),
+            Self::Drained if snapshot.is_drained && snapshot.stage == Stage::Drain && !snapshot.is_ending => {
+                Ok(true)
+            }
             Self::Drained if is_complete || snapshot.is_ending => Err(Error::Ended(format!(
                 "{} was completed before it was drained",
+                snapshot.maintenance
+            ))),
+            Self::Drained if snapshot.is_given_up(maintenance) => Err(Error::Ended(format!(
+                "{} will not be drained: nodes were released by force",
                 snapshot.maintenance
             ))),
             Self::Gone | Self::Drained => Ok(false),
@@ -87,6 +104,7 @@ pub(super) async fn follow(
     name: &str,
     goal: Goal,
     timeout: Duration,
+    format: Option<Format>,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     let follower = Follower {
@@ -95,18 +113,28 @@ pub(super) async fn follow(
         goal,
         clock,
         terminal: Terminal::detect(),
+        is_quiet: format == Some(Format::Name),
+        is_controller_down: Cell::new(false),
     };
-    if timeout.is_zero() {
-        return follower.run().await;
+    if let Some(result) = within(timeout, Box::pin(follower.run())).await {
+        return result;
     }
-    match tokio::time::timeout(timeout, follower.run()).await {
-        Ok(result) => result,
-        Err(_) => Err(Error::TimedOut(format!(
-            "{name} {} after {} s; it goes on. See: kubectl drydock explain nm/{name}",
-            goal.describe(),
-            timeout.as_secs()
-        ))),
-    }
+    let next = if follower.is_controller_down.get() {
+        format!(
+            "the controller is not acting on it. See: {}",
+            session.for_same_cluster(DOCTOR)
+        )
+    } else {
+        format!(
+            "it goes on. See: {}",
+            session.for_same_cluster(&format!("kubectl drydock explain nm/{name}"))
+        )
+    };
+    Err(Error::TimedOut(format!(
+        "{name} {} after {} s; {next}",
+        goal.describe(),
+        timeout.as_secs()
+    )))
 }
 
 struct Follower<'a> {
@@ -115,6 +143,9 @@ struct Follower<'a> {
     goal: Goal,
     clock: &'a dyn Clock,
     terminal: Terminal,
+    /// Whether standard output is for names alone.
+    is_quiet: bool,
+    is_controller_down: Cell<bool>,
 }
 
 impl Follower<'_> {
@@ -124,9 +155,10 @@ impl Follower<'_> {
         let mut before: Option<Snapshot> = None;
         let mut is_away = false;
         loop {
-            let (maintenance, snapshot) = match observe(self.session, self.name).await {
-                Ok(Some(observed)) => observed,
-                Ok(None) if self.goal == Goal::Gone => return Ok(()),
+            let (maintenance, snapshot) = match observe(self.session, self.name, self.clock).await {
+                Ok(Some((maintenance, snapshot))) => (maintenance, snapshot.without_ended_drain()),
+                // A completed maintenance may be deleted by its TTL.
+                Ok(None) if self.goal != Goal::Drained => return Ok(()),
                 Ok(None) if before.is_some() => {
                     return Err(Error::Ended(format!("{} was deleted", self.name)));
                 }
@@ -149,9 +181,15 @@ impl Follower<'_> {
                 Err(error) => return Err(error),
             };
             is_away = false;
+            self.is_controller_down.set(
+                snapshot
+                    .blockers
+                    .iter()
+                    .any(|held| held.reason == CONTROLLER_DOWN),
+            );
             let now = self.clock.now();
             history.add(&snapshot, now);
-            if self.terminal.is_live {
+            if self.terminal.is_live && !self.is_quiet {
                 let (columns, rows) = Terminal::size();
                 let size = (columns, rows.saturating_sub(1).max(3));
                 frame.draw(&screen::render(
@@ -161,7 +199,7 @@ impl Follower<'_> {
                     size,
                     self.terminal.colour,
                 ))?;
-            } else {
+            } else if !self.is_quiet {
                 for line in lines::changes(before.as_ref(), &snapshot) {
                     let time = now.strftime("%H:%M:%S");
                     print(&format!("{time} {}\n", printable(&line).replace('\n', " ")))?;
@@ -190,15 +228,31 @@ pub(super) fn is_transient(error: &Error) -> bool {
 pub(super) async fn observe(
     session: &Session,
     name: &str,
+    clock: &dyn Clock,
 ) -> Result<Option<(NodeMaintenance, Snapshot)>, Error> {
-    let Some(maintenance) = session.find(Resource::NodeMaintenances, None, name).await? else {
+    let Some(maintenance) = session.find(None, name).await? else {
         return Ok(None);
     };
     let maintenance: NodeMaintenance = maintenance;
-    if Snapshot::selected(&maintenance) > FEW_NODES {
-        let snapshot = Snapshot::from_status(&maintenance);
-        return Ok(Some((maintenance, snapshot)));
-    }
+    let controller = installation::controller(session, clock).await;
+    let reported = Snapshot::from_status(&maintenance);
+    let is_large = Snapshot::selected(&maintenance) > FEW_NODES;
+    // All pods of a large drain are read only to verify its end.
+    let is_at_end = reported.is_drained && reported.stage == Stage::Drain;
+    let snapshot = if is_large && !is_at_end {
+        reported
+    } else {
+        match read_nodes(session, &maintenance).await {
+            Err(Error::Forbidden(_)) if is_large && !matches!(controller, Liveness::Down(_)) => reported,
+            read => read?,
+        }
+    };
+    let mut snapshot = snapshot.with_controller(&maintenance, &controller, session.cluster_time(clock));
+    snapshot.intercepted = intercepted(session, &maintenance).await;
+    Ok(Some((maintenance, snapshot)))
+}
+
+async fn read_nodes(session: &Session, maintenance: &NodeMaintenance) -> Result<Snapshot, Error> {
     let nodes: Vec<Node> = match &maintenance.spec.node_selector {
         Some(selector) => selected_nodes(session, selector).await?,
         None => Vec::new(),
@@ -208,6 +262,5 @@ pub(super) async fn observe(
         .filter_map(|node| node.metadata.name.clone())
         .collect();
     let pods: Vec<Pod> = pods_on(session, &names).await?;
-    let snapshot = Snapshot::new(&maintenance, &nodes, &pods);
-    Ok(Some((maintenance, snapshot)))
+    Ok(Snapshot::new(maintenance, &nodes, &pods))
 }

@@ -1,29 +1,30 @@
 //! `interceptors`: who acts before a pod is evicted.
 
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::interceptors::Interceptor;
+use drydock_drain::pod_fields;
+use drydock_drain::preflight::{Facts, FoundPod, Heard, heard};
+use drydock_drain::times::ago;
 use drydock_machinery::clock::Clock;
-use drydock_proto::kinds::evictioninterceptor::EvictionInterceptor;
-use drydock_proto::kinds::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::evict::bare;
+use super::partial::Partial;
 use super::repeat::{Is, repeat};
-use crate::api::{Resource, Session};
+use crate::api::Session;
 use crate::args::{Format, PodFlags};
 use crate::error::Error;
-use crate::interceptors::{Heard, Interceptor, declared, heard};
-use crate::output::print_as;
-use crate::pods;
+use crate::output::{print, print_as};
 use crate::table::table;
-use crate::terminal::{note, print, printable};
-use crate::times::ago;
+use crate::terminal::{note, printable};
 
 /// What is found about a pod.
 struct Found {
     rows: Vec<(Interceptor, Heard)>,
-    /// Declarations that have no effect.
-    skipped: Vec<String>,
+    /// Faulty declarations, and what could not be read.
+    notes: Vec<String>,
 }
 
 pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<(), Error> {
@@ -31,8 +32,7 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
         return repeat(async || {
             let found = find(session, flags, clock).await?;
             let mut text = render(&found.rows, clock.now(), false);
-            let skipped = found.skipped.iter();
-            text.extend(skipped.map(|skipped| format!("skipped: {}\n", printable(skipped))));
+            text.extend(found.notes.iter().map(|line| printable(line) + "\n"));
             Ok((text, Is::GoingOn))
         })
         .await;
@@ -52,8 +52,8 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
     if !print_as(flags.output, &data)? {
         print(&render(&found.rows, now, flags.output == Some(Format::Wide)))?;
     }
-    for skipped in &found.skipped {
-        note(&format!("skipped: {}", printable(skipped)));
+    for line in &found.notes {
+        note(&printable(line));
     }
     Ok(())
 }
@@ -61,29 +61,58 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
 async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<Found, Error> {
     let namespace = session.namespace();
     let object: Value = session
-        .get(Resource::Pods, Some(namespace), bare(&flags.pod))
+        .get_as::<Pod, _>(Some(namespace), bare(&flags.pod))
         .await?;
     let pod: Pod =
         serde_json::from_value(object.clone()).map_err(|error| Error::Decode(error.to_string()))?;
-    let rules: Vec<EvictionInterceptor> = session.list(Resource::EvictionInterceptors, None, &[]).await?;
-    let its_namespace: Option<Namespace> = match session.find(Resource::Namespaces, None, namespace).await {
-        Err(error) if error.is_forbidden() => None,
-        result => result?,
+    let mut read = Partial::new(session);
+    let its_namespace = read.or_default("the namespace", session.find(None, namespace).await)?;
+    let mut facts = Facts {
+        rules: read.all("EvictionInterceptors").await?,
+        namespaces: its_namespace
+            .map(|one| (namespace.to_owned(), one))
+            .into_iter()
+            .collect(),
+        ..Facts::default()
     };
+    if pod_fields::workload(&pod).is_some() {
+        facts.workloads = read.workloads(&[namespace].into()).await?;
+        facts.surge = read.surge_mode().await;
+    }
     // Whether an interceptor has been heard of is known from all requests that one may read.
-    let requests: Vec<EvictionRequest> = match session.list(Resource::EvictionRequests, None, &[]).await {
-        Err(error) if error.is_forbidden() => {
-            session
-                .list(Resource::EvictionRequests, Some(namespace), &[])
-                .await?
-        }
+    let requests: Vec<EvictionRequest> = match session.all(None).await {
+        Err(error) if error.is_forbidden() => session.all(Some(namespace)).await?,
         result => result?,
     };
-    let found = declared(&pod, &object, &rules, its_namespace.as_ref());
     let own = requests.iter().find(|request| {
         request.metadata.namespace.as_deref() == Some(namespace)
-            && request.metadata.name.as_deref() == Some(pods::uid(&pod))
+            && request.metadata.name.as_deref() == Some(pod_fields::uid(&pod))
     });
+    let found = facts.interceptors(&FoundPod { pod, object });
+    let mut notes: Vec<String> = found
+        .warnings
+        .iter()
+        .map(|fault| format!("Warning: {fault}"))
+        .collect();
+    notes.extend(
+        found
+            .unreadable
+            .iter()
+            .chain(&found.unknown_rule)
+            .map(|fault| format!("Blocks the eviction: {fault}")),
+    );
+    notes.extend(
+        found
+            .excess
+            .map(|excess| format!("The request will be canceled, since {excess}")),
+    );
+    if own.is_none() {
+        notes.extend(
+            read.unread
+                .iter()
+                .map(|what| format!("The list may be incomplete: not read: {what}")),
+        );
+    }
     let interceptors = as_requested(found.interceptors, own);
     let now = clock.now();
     let rows = interceptors
@@ -93,10 +122,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
             (interceptor, heard)
         })
         .collect();
-    Ok(Found {
-        rows,
-        skipped: found.skipped,
-    })
+    Ok(Found { rows, notes })
 }
 
 /// The order that the request has stored; it does not change afterwards.
@@ -128,12 +154,12 @@ fn describe(heard: &Heard, now: Timestamp) -> String {
         Heard::Silent(since, requests) => {
             format!("silent for {} in {requests} requests", ago(Some(*since), now))
         }
-        Heard::NeverAsked => "never asked".to_owned(),
+        Heard::NeverAsked => "never activated".to_owned(),
     }
 }
 
 fn render(rows: &[(Interceptor, Heard)], now: Timestamp, is_wide: bool) -> String {
-    let mut header = vec!["TURN", "INTERCEPTOR", "PRIORITY", "HEARD"];
+    let mut header = vec!["ORDER", "INTERCEPTOR", "PRIORITY", "HEARTBEAT"];
     if is_wide {
         header.push("SOURCE");
     }

@@ -1,35 +1,173 @@
 //! The commands, one file each.
 
+mod compatible;
+mod cordon;
+mod doctor;
 mod drain;
 mod end;
 mod evict;
 mod explain;
 mod follow;
+mod installation;
+mod intercepted;
 mod interceptors;
+mod interrupt;
+mod maintenance;
+mod partial;
 mod preflight;
 mod read;
 mod release;
 mod repeat;
 mod status;
+mod ui;
 
 use drydock_machinery::clock::SystemClock;
 
+use self::follow::Goal;
+use self::interrupt::interruptible;
+use crate::api::Session;
 use crate::args::{Command, Program};
 use crate::error::Error;
+use crate::terminal::quoted;
 
 /// Runs a command to its end.
-pub(crate) async fn run(program: Program) -> Result<(), Error> {
-    let connection = &program.connection;
+pub(crate) async fn run(program: &Program) -> Result<(), Error> {
+    let command = &program.command;
+    let mut session = program.connection.connect().await?;
+    match command {
+        Command::Drain(flags) => {
+            session.dry_run = flags.dry_run.mode;
+            session.chunk_size = flags.options.kubectl.chunk_size.unwrap_or(session.chunk_size);
+        }
+        Command::Cordon { flags, .. } | Command::Uncordon(flags) => session.dry_run = flags.dry_run.mode,
+        _ => {}
+    }
+    let result = match command {
+        // It has work to do after Ctrl-C.
+        Command::Drain(flags) if command.is_compatible() => {
+            compatible::run(&session, flags, &SystemClock).await
+        }
+        _ => interruptible(Box::pin(dispatch(&session, program))).await,
+    };
+    match result {
+        Ok(()) if program.connection.warnings_as_errors && session.warnings() > 0 => {
+            Err(Error::Warnings(session.warnings()))
+        }
+        Err(Error::Forbidden(why)) => Err(Error::Forbidden(format!(
+            "{why}\nThis command needs {}.",
+            roles(command)
+        ))),
+        Err(Error::OutputClosed) if waits(command) => Err(Error::Io {
+            what: "the wait has ended early: standard output".to_owned(),
+            source: std::io::ErrorKind::BrokenPipe.into(),
+        }),
+        result => result,
+    }
+}
+
+async fn dispatch(session: &Session, program: &Program) -> Result<(), Error> {
     let clock = &SystemClock;
-    match program.command {
-        Command::Drain(flags) => drain::run(&connection.connect().await?, &flags, clock).await,
-        Command::Status(flags) => status::run(&connection.connect().await?, &flags, clock).await,
-        Command::Explain(flags) => explain::run(&connection.connect().await?, &flags, clock).await,
-        Command::Complete(flags) => end::complete(&connection.connect().await?, &flags, clock).await,
-        Command::Cancel(flags) => end::cancel(&connection.connect().await?, &flags, clock).await,
-        Command::Release(flags) => release::run(&connection.connect().await?, &flags).await,
-        Command::Evict(flags) => evict::run(&connection.connect().await?, &flags, clock).await,
-        Command::Interceptors(flags) => interceptors::run(&connection.connect().await?, &flags, clock).await,
-        Command::Preflight(flags) => preflight::run(&connection.connect().await?, &flags, clock).await,
+    match &program.command {
+        Command::Doctor(flags) => {
+            doctor::run(session, program.connection.namespace.as_deref(), flags, clock).await
+        }
+        Command::Drain(flags) => drain::run(session, flags, clock).await,
+        Command::Cordon { flags, reason } => cordon::cordon(session, flags, reason).await,
+        Command::Uncordon(flags) => cordon::uncordon(session, flags).await,
+        Command::Status(flags) => status::run(session, flags, clock).await,
+        Command::Explain(flags) => explain::run(session, flags, clock).await,
+        Command::Complete(flags) => end::run(session, flags, Goal::Completed, clock).await,
+        Command::Cancel(flags) => end::run(session, flags, Goal::Gone, clock).await,
+        Command::Release(flags) => release::run(session, flags).await,
+        Command::Evict(flags) => evict::run(session, flags, clock).await,
+        Command::Interceptors(flags) => interceptors::run(session, flags, clock).await,
+        Command::Preflight(flags) => preflight::run(session, flags, clock).await,
+        Command::Ui { port } => ui::run(session, program.connection.namespace.as_deref(), *port, clock).await,
+    }
+}
+
+/// Whether exit code 0 promises that pods are gone.
+fn waits(command: &Command) -> bool {
+    match command {
+        Command::Drain(flags) => flags.wait == Some(true),
+        Command::Evict(flags) => flags.wait.wait,
+        _ => false,
+    }
+}
+
+/// What to ask an administrator for.
+const fn roles(command: &Command) -> &'static str {
+    match command {
+        Command::Evict(_) => "the ClusterRole drydock-requester, bound in the pod's namespace",
+        Command::Explain(_) | Command::Interceptors(_) => {
+            "the ClusterRole drydock-node-operator or, for a pod, view in its namespace"
+        }
+        Command::Drain(_) => {
+            "the ClusterRole drydock-node-operator, and drydock-node-admin for a grace period or an escalation"
+        }
+        Command::Uncordon(_) => {
+            "the ClusterRole drydock-node-operator, and drydock-node-admin for a cordon that is not Drydock's"
+        }
+        Command::Release(_) => "the ClusterRoles drydock-node-operator and drydock-node-admin",
+        _ => "the ClusterRole drydock-node-operator",
+    }
+}
+
+/// What Ctrl-C does not stop, unlike with `kubectl drain`, and the command that does.
+pub(crate) fn what_continues(program: &Program) -> Option<String> {
+    let stop = match &program.command {
+        Command::Drain(flags) if !flags.options.is_compatible() => match (&flags.name, &flags.nodes.selector)
+        {
+            (None, Some(selector)) => format!("cancel -l {}", quoted(selector)),
+            _ => format!("cancel {}", drain::name(flags)),
+        },
+        Command::Status(flags) if flags.watch => format!("cancel {}", flags.name.as_ref()?),
+        Command::Evict(flags) if !flags.withdraw => {
+            let namespace = program.connection.namespace.as_ref();
+            let namespace = namespace
+                .map(|name| format!(" --namespace={name}"))
+                .unwrap_or_default();
+            format!("evict {}{namespace} --withdraw", flags.pods.join(" "))
+        }
+        Command::Complete(_) | Command::Cancel(_) => {
+            return Some(
+                "Ctrl-C undoes nothing: the nodes of an ended maintenance return to service.".to_owned(),
+            );
+        }
+        _ => return None,
+    };
+    let stop = program
+        .connection
+        .same_cluster()
+        .command(&format!("kubectl drydock {stop}"));
+    Some(format!(
+        "Evictions continue after Ctrl-C. To stop them:\n  {stop}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn an_interrupt_names_the_command_that_stops_the_evictions() {
+        let after = |line: &str| what_continues(&Program::parse_from(line.split(' ')));
+        for (line, command) in [
+            ("d drain node/a --wait", "cancel drain-a"),
+            (
+                "d drain a --name disk --context prod",
+                "cancel disk --context=prod",
+            ),
+            ("d status disk -w", "cancel disk"),
+            (
+                "d evict a b -n shop --wait",
+                "evict a b --namespace=shop --withdraw",
+            ),
+        ] {
+            assert!(after(line).unwrap().ends_with(command), "{line}");
+        }
+        assert_eq!(after("d preflight a -w"), None);
     }
 }

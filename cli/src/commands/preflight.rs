@@ -1,151 +1,227 @@
 //! `preflight`: reads what a drain would meet, and prints what blocks or hurts it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_client::nodemaintenance::NodeMaintenanceSpec;
+use drydock_client::reason::Reason;
+use drydock_drain::plan::{Exemption, Rules, Treatment};
+use drydock_drain::pod_fields;
+use drydock_drain::pods::Profile;
+use drydock_drain::preflight::{Facts, Finding, FoundPod, Severity, predict};
 use drydock_machinery::clock::Clock;
-use k8s_openapi::api::core::v1::Node;
-use serde::de::DeserializeOwned;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Namespace;
+use kube::ResourceExt;
 use serde_json::Value;
 
-use super::drain::bare;
-use super::read;
+use super::partial::Partial;
 use super::repeat::{Is, repeat};
-use crate::api::{Resource, Session};
-use crate::args::{Format, NodesFlags, PreflightFlags};
+use super::{installation, read};
+use crate::api::{Session, typed};
+use crate::args::{Format, PreflightFlags};
+use crate::controller::Liveness;
 use crate::error::Error;
-use crate::output::print_as;
-use crate::pods;
-use crate::preflight::{Facts, Finding, FoundPod, Severity, findings, text};
-use crate::terminal::{Terminal, print};
+use crate::kubectl_filter::filter;
+use crate::output::{print, print_as};
+use crate::preflight::{BUDGETS, Checked};
+use crate::terminal::{Terminal, note};
+
+/// In a cluster of more nodes, `drain` does not list all pods and requests before it starts.
+const SMALL_CLUSTER: usize = 200;
 
 pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn Clock) -> Result<(), Error> {
+    let spec = flags.options.spec()?;
+    let check = async || {
+        let nodes: Vec<String> = read::nodes(session, &flags.nodes)
+            .await?
+            .iter()
+            .map(ResourceExt::name_any)
+            .collect();
+        if nodes.is_empty() {
+            return Err(Error::NotFound("the selector selects no node".to_owned()));
+        }
+        let (facts, mut checked) = Box::pin(check(session, &nodes, &spec, usize::MAX, clock)).await?;
+        if flags.options.is_compatible() {
+            as_kubectl(
+                &facts,
+                flags.options.allows_daemon_sets(),
+                session.cluster_time(clock),
+                &mut checked.prediction.findings,
+            );
+        }
+        Ok(checked)
+    };
+    let (output, colour) = (flags.nodes.output, Terminal::detect().colour);
     if flags.watch {
         return repeat(async || {
-            let facts = read_facts(session, &flags.nodes).await?;
-            let findings = findings(&facts, clock.now());
-            let terminal = Terminal::detect();
-            let text = text::render(&facts, &findings, Terminal::size().0, terminal.colour);
-            let is = if blocks(&findings) { Is::GoingOn } else { Is::Over };
-            Ok((text, is))
+            let checked = check().await?;
+            let is = if blocks(&checked)? { Is::GoingOn } else { Is::Over };
+            Ok((checked.render(Terminal::size().0, colour), is))
         })
         .await;
     }
-    let flags = &flags.nodes;
-    let facts = read_facts(session, flags).await?;
-    let findings = findings(&facts, clock.now());
-    if !print_as(flags.output, &findings)? {
-        let columns = if flags.output == Some(Format::Wide) {
+    let checked = check().await?;
+    if !print_as(output, &checked.prediction.findings)? {
+        let columns = if output == Some(Format::Wide) {
             usize::MAX / 2
         } else {
             Terminal::size().0
         };
-        print(&text::render(
-            &facts,
-            &findings,
-            columns,
-            Terminal::detect().colour,
-        ))?;
+        print(&checked.render(columns, colour))?;
+    } else if !checked.unread.is_empty() {
+        note(&format!("not checked: {}", checked.unread.join(", ")));
     }
-    if blocks(&findings) {
+    if blocks(&checked)? {
         return Err(Error::Blocked);
     }
     Ok(())
 }
 
-/// Whether something would block the drain.
-fn blocks(findings: &[Finding]) -> bool {
-    let mut findings = findings.iter();
-    findings.any(|finding| finding.severity == Severity::Blocks)
+/// Printable warnings about what a drain will lose or take down, and what will block it.
+pub(super) async fn losses(
+    session: &Session,
+    nodes: &[String],
+    spec: &NodeMaintenanceSpec,
+    clock: &dyn Clock,
+) -> Result<Vec<String>, Error> {
+    let (_, checked) = Box::pin(check(session, nodes, spec, SMALL_CLUSTER, clock)).await?;
+    Ok(checked.warnings())
 }
 
-async fn read_facts(session: &Session, flags: &NodesFlags) -> Result<Facts, Error> {
-    let nodes = if let Some(selector) = &flags.selector {
-        let query = [("labelSelector", selector.as_str())];
-        let found: Vec<Node> = session.list(Resource::Nodes, None, &query).await?;
-        found.into_iter().filter_map(|node| node.metadata.name).collect()
-    } else {
-        for name in &flags.nodes {
-            read::node(session, bare(name)).await?;
-        }
-        let mut names: Vec<String> = flags.nodes.iter().map(|name| bare(name).to_owned()).collect();
-        names.sort();
-        names.dedup();
-        names
-    };
-    if nodes.is_empty() {
-        return Err(Error::NotFound("the selector selects no node".to_owned()));
+/// A kubectl-compatible drain rejects some nodes at once, and does not wait for pods that come back.
+fn as_kubectl(facts: &Facts, allows_daemon_sets: bool, now: Timestamp, findings: &mut Vec<Finding>) {
+    for finding in findings
+        .iter_mut()
+        .filter(|one| one.check == Reason::ComesBack.as_str())
+    {
+        finding.severity = Severity::Warns;
     }
-    let objects: Vec<Value> = read::pods_on(session, &nodes).await?;
-    let mut pods = Vec::new();
-    for object in objects {
-        let pod = serde_json::from_value(object.clone()).map_err(|error| Error::Decode(error.to_string()))?;
-        pods.push(FoundPod { pod, object });
+    let rules = Rules::of(&facts.spec);
+    let mut pods: Vec<_> = facts.pods.iter().map(|found| &found.pod).collect();
+    pods.retain(|pod| rules.treat(&Profile::of(pod)) != Treatment::Stay(Exemption::NotSelected));
+    let mut by_node: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for pod in pods {
+        by_node.entry(pod_fields::node(pod)).or_default().push(pod);
     }
-    pods.retain(|found| nodes.iter().any(|name| name == pods::node(&found.pod)));
-    let namespaces: BTreeSet<String> = pods
-        .iter()
-        .map(|found| pods::namespace(&found.pod).to_owned())
-        .collect();
+    for (node, pods) in by_node {
+        let errors = filter(pods.into_iter(), &facts.spec, allows_daemon_sets, now).errors;
+        findings.extend(errors.into_iter().map(|message| Finding {
+            severity: Severity::Blocks,
+            check: "KubectlRejects",
+            node: node.to_owned(),
+            pods: Vec::new(),
+            message,
+            command: None,
+        }));
+    }
+    findings.sort_by(|a, b| (&a.node, a.severity).cmp(&(&b.node, b.severity)));
+}
+
+/// Whether something would block the drain; an error when that is unknown.
+fn blocks(checked: &Checked) -> Result<bool, Error> {
+    let blocks = checked.count(Severity::Blocks) > 0;
+    if !blocks && checked.lacks_budgets() {
+        let message = "preflight needs permission to list poddisruptionbudgets, which drydock-node-operator grants. \
+             On an older installation, apply deploy/rbac/people.yaml again";
+        return Err(Error::Forbidden(message.to_owned()));
+    }
+    Ok(blocks)
+}
+
+/// In a cluster of more than `most_nodes`, only the pods of the affected namespaces are read.
+async fn check(
+    session: &Session,
+    nodes: &[String],
+    spec: &NodeMaintenanceSpec,
+    most_nodes: usize,
+    clock: &dyn Clock,
+) -> Result<(Facts, Checked), Error> {
     let mut facts = Facts {
-        nodes,
-        pods,
+        spec: spec.clone(),
+        nodes: nodes.to_vec(),
         ..Facts::default()
     };
-    let mut unread = Vec::new();
-    for namespace in &namespaces {
-        let namespace = Some(namespace.as_str());
-        facts
-            .neighbours
-            .extend(allowed(session, Resource::Pods, namespace, "other pods", &mut unread).await?);
-        facts
-            .budgets
-            .extend(allowed(session, Resource::Budgets, namespace, "budgets", &mut unread).await?);
-        facts
-            .claims
-            .extend(allowed(session, Resource::Claims, namespace, "volumes", &mut unread).await?);
+    let names: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
+    for object in read::pods_on::<Value>(session, nodes).await? {
+        let pod = typed(&object)?;
+        if names.contains(pod_fields::node(&pod)) {
+            facts.pods.push(FoundPod { pod, object });
+        }
     }
-    facts.volumes = allowed(session, Resource::Volumes, None, "volumes", &mut unread).await?;
-    facts.namespaces = allowed(session, Resource::Namespaces, None, "namespaces", &mut unread).await?;
-    facts.rules = allowed(
-        session,
-        Resource::EvictionInterceptors,
-        None,
-        "interceptors",
-        &mut unread,
-    )
-    .await?;
-    facts.requests = allowed(
-        session,
-        Resource::EvictionRequests,
-        None,
-        "eviction requests",
-        &mut unread,
-    )
-    .await?;
-    unread.sort();
-    unread.dedup();
-    facts.unread = unread;
-    Ok(facts)
+    let namespaces = facts
+        .pods
+        .iter()
+        .map(|found| pod_fields::namespace(&found.pod))
+        .collect();
+    let mut read = Partial::new(session);
+    facts.all_nodes = read.all("other nodes").await?;
+    if facts.all_nodes.len() <= most_nodes {
+        facts.all_pods = read.all("other pods").await?;
+        facts.requests = read.all("eviction requests").await?;
+    } else {
+        facts.all_pods = read.within("other pods", &namespaces).await?;
+        read.unread
+            .insert("free resources (preflight checks them)".to_owned());
+    }
+    facts.budgets = read.within(BUDGETS, &namespaces).await?;
+    facts.quotas = read.within("quotas", &namespaces).await?;
+    facts.workloads = read.workloads(&namespaces).await?;
+    facts.claims = read.within("volumes", &namespaces).await?;
+    if !facts.claims.is_empty() {
+        facts.volumes = read.all("volumes").await?;
+    }
+    let all = read.all::<Namespace>("namespaces").await?;
+    facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
+    facts.rules = read.all("interceptors").await?;
+    facts.maintenances = read.all("maintenances").await?;
+    facts.surge = read.surge_mode().await;
+    if !facts.all_nodes.is_empty() {
+        facts.own = read.or_default("Drydock's own pods", installation::own_pods(session).await)?;
+    }
+    match installation::controller(session, clock).await {
+        Liveness::Running(_) => {}
+        Liveness::Down(why) => facts.controller_down = Some(why),
+        Liveness::Unknown(_) => read
+            .unread
+            .extend(["the controller (its Lease cannot be read)".to_owned()]),
+    }
+    let mut prediction = predict(&facts, session.cluster_time(clock));
+    for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
+        *command = session.for_same_cluster(command);
+    }
+    let unread = Vec::from_iter(read.unread);
+    Ok((facts, Checked { prediction, unread }))
 }
 
-/// A list; empty, with a note about what is not checked, for who may not read it.
-async fn allowed<T: DeserializeOwned>(
-    session: &Session,
-    resource: Resource,
-    namespace: Option<&str>,
-    what: &str,
-    unread: &mut Vec<String>,
-) -> Result<Vec<T>, Error> {
-    match session.list(resource, namespace, &[]).await {
-        Err(error) if error.is_forbidden() => {
-            unread.push(format!("{what} (forbidden)"));
-            Ok(Vec::new())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compatible_drain_needs_the_flag_for_daemon_set_pods() {
+        let object =
+            serde_json::json!({"metadata": {"ownerReferences": [{"kind": "DaemonSet", "controller": true}]}});
+        let facts = Facts {
+            pods: vec![FoundPod {
+                pod: typed(&object).unwrap(),
+                object,
+            }],
+            ..Facts::default()
+        };
+        for is_allowed in [true, false] {
+            let mut findings = Vec::new();
+            as_kubectl(&facts, is_allowed, Timestamp::UNIX_EPOCH, &mut findings);
+            assert_eq!(findings.is_empty(), is_allowed);
         }
-        // Standalone mode does not serve everything.
-        Err(error) if error.is_not_found() => {
-            unread.push(format!("{what} (not served)"));
-            Ok(Vec::new())
-        }
-        result => result,
+    }
+
+    #[test]
+    fn a_missing_pdb_permission_names_the_manifest_that_grants_it() {
+        let checked = Checked {
+            unread: vec![format!("{BUDGETS} (forbidden)")],
+            ..Checked::default()
+        };
+        let error = blocks(&checked).unwrap_err().to_string();
+        assert!(error.contains("deploy/rbac/people.yaml"), "{error}");
     }
 }

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, Stage};
+use drydock_machinery::node_release::{Mark, release, released_from};
 use drydock_machinery::selector::NodeMatcher;
-use drydock_proto::kinds::nodemaintenance::{NodeMaintenance, NodeSelector};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::api::ListParams;
 use serde::de::DeserializeOwned;
 
-use crate::api::{Resource, Session};
+use crate::api::Session;
+use crate::args::NodesFlags;
 use crate::error::Error;
 
 /// Up to this many nodes, their pods are read node by node; above it, all pods at once.
@@ -16,7 +19,19 @@ pub(super) const FEW_NODES: usize = 20;
 
 /// A node.
 pub(super) async fn node(session: &Session, name: &str) -> Result<Node, Error> {
-    session.get(Resource::Nodes, None, name).await
+    session.get(None, name).await
+}
+
+/// The nodes of a command line, each once, in its order. Named nodes must exist.
+pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
+    if let Some(selector) = &flags.selector {
+        return session.list(None, &ListParams::default().labels(selector)).await;
+    }
+    let mut nodes = Vec::new();
+    for name in flags.names() {
+        nodes.push(node(session, name).await?);
+    }
+    Ok(nodes)
 }
 
 /// The nodes that a selector selects.
@@ -27,12 +42,12 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
         let mut nodes = Vec::new();
         for name in names {
             // A node that is gone is no longer selected.
-            nodes.extend(session.find(Resource::Nodes, None, name).await?);
+            nodes.extend(session.find(None, name).await?);
         }
         return Ok(nodes);
     }
     let matcher = NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
-    let nodes: Vec<Node> = session.list(Resource::Nodes, None, &[]).await?;
+    let nodes: Vec<Node> = session.all(None).await?;
     Ok(nodes.into_iter().filter(|node| matches(&matcher, node)).collect())
 }
 
@@ -64,42 +79,73 @@ pub(super) async fn pods_on<T: DeserializeOwned>(
     nodes: &[String],
 ) -> Result<Vec<T>, Error> {
     if nodes.len() > FEW_NODES {
-        return session.list(Resource::Pods, None, &[]).await;
+        return session.list_as::<Pod, T>(None, &ListParams::default()).await;
     }
     let mut pods = Vec::new();
     for name in nodes {
         let selector = format!("spec.nodeName={name}");
-        let query = [("fieldSelector", selector.as_str())];
-        pods.extend(session.list(Resource::Pods, None, &query).await?);
+        let query = ListParams::default().fields(&selector);
+        pods.extend(session.list_as::<Pod, T>(None, &query).await?);
     }
     Ok(pods)
 }
 
 /// The maintenances that select a node, and are neither idle nor complete.
 pub(super) async fn maintenances_of(session: &Session, node: &Node) -> Result<Vec<NodeMaintenance>, Error> {
-    let all: Vec<NodeMaintenance> = session.list(Resource::NodeMaintenances, None, &[]).await?;
+    let all: Vec<NodeMaintenance> = session.all(None).await?;
     Ok(all
         .into_iter()
         .filter(|maintenance| is_active_on(maintenance, node))
         .collect())
 }
 
+/// The names of the nodes that a maintenance selects.
+pub(super) async fn node_names_of(
+    session: &Session,
+    maintenance: &NodeMaintenance,
+) -> Result<BTreeSet<String>, Error> {
+    let selector = maintenance.spec.node_selector.clone().unwrap_or_default();
+    let nodes = selected_nodes(session, &selector).await?;
+    Ok(nodes.into_iter().filter_map(|node| node.metadata.name).collect())
+}
+
+/// Whether a node is unschedulable.
+pub(super) fn is_cordoned(node: &Node) -> bool {
+    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+}
+
+/// The names of the maintenances in a node's record.
+pub(super) fn holders(node: &Node) -> Vec<String> {
+    release(node, Mark::Keep)
+        .map(|release| release.maintenances)
+        .unwrap_or_default()
+}
+
+/// Whether a node was taken from a maintenance by force.
+pub(super) fn is_released_from(node: &Node, maintenance: &NodeMaintenance) -> bool {
+    released_from(node).any(|uid| maintenance.metadata.uid.as_deref() == Some(uid))
+}
+
+/// Whether a maintenance selects one of the nodes.
+pub(super) fn selects_any(maintenance: &NodeMaintenance, nodes: &[Node]) -> bool {
+    let selector = maintenance.spec.node_selector.as_ref();
+    selector
+        .and_then(|selector| NodeMatcher::try_from(selector).ok())
+        .is_some_and(|matcher| nodes.iter().any(|node| matches(&matcher, node)))
+}
+
 /// Whether a maintenance is in effect on a node.
 pub(super) fn is_active_on(maintenance: &NodeMaintenance, node: &Node) -> bool {
-    use drydock_proto::kinds::nodemaintenance::Stage;
-    let selector = maintenance.spec.node_selector.as_ref();
     matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain)
-        && selector
-            .and_then(|selector| NodeMatcher::try_from(selector).ok())
-            .is_some_and(|matcher| matches(&matcher, node))
+        && selects_any(maintenance, std::slice::from_ref(node))
 }
 
 /// The budgets of the namespaces of pods. Who may not read them is told nothing about them.
 pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<PodDisruptionBudget>, Error> {
-    let namespaces: BTreeSet<&str> = pods.iter().map(crate::pods::namespace).collect();
+    let namespaces: BTreeSet<&str> = pods.iter().map(drydock_drain::pod_fields::namespace).collect();
     let mut budgets = Vec::new();
     for namespace in namespaces {
-        match session.list(Resource::Budgets, Some(namespace), &[]).await {
+        match session.all(Some(namespace)).await {
             Ok(found) => budgets.extend(found),
             Err(error) if error.is_forbidden() => {}
             Err(error) => return Err(error),

@@ -1,41 +1,25 @@
-//! `release`: gives up the record of a maintenance that has vanished, and makes its node schedulable if it was before.
+//! `release`: takes a node back from a maintenance that has vanished or, by force, with the host's API alone.
 
-use drydock_proto::kinds::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_machinery::node_conditions;
+use drydock_machinery::node_release::{self, Mark, released_from};
 use k8s_openapi::api::core::v1::Node;
-use serde::Deserialize;
-use serde_json::json;
 
-use super::drain::bare;
 use super::read;
-use crate::api::{Resource, Session};
-use crate::args::ReleaseFlags;
+use crate::api::Session;
+use crate::args::{ReleaseFlags, node_name};
 use crate::error::Error;
-use crate::terminal::{print, printable};
+use crate::output::print;
+use crate::terminal::{note, printable, quoted};
 
 /// How often a release is tried while others write the node.
 const MAX_ATTEMPTS: u32 = 10;
-
-/// What the annotation says, as far as it matters here.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Record {
-    #[serde(default)]
-    maintenances: Vec<Holder>,
-    /// Whether the node was unschedulable before its first maintenance; unknown in a record that cannot be read.
-    was_unschedulable: Option<bool>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Holder {
-    #[serde(default)]
-    name: String,
-}
 
 pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), Error> {
     for name in &flags.nodes {
         // kubelets and controllers write nodes all the time: look again at what has changed.
         let mut attempts = 1;
-        while let Err(error) = release(session, bare(name)).await {
+        while let Err(error) = release(session, node_name(name), flags.force).await {
             if attempts == MAX_ATTEMPTS || !matches!(error, Error::Conflict(_)) {
                 return Err(error);
             }
@@ -45,91 +29,70 @@ pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), E
     Ok(())
 }
 
-async fn release(session: &Session, name: &str) -> Result<(), Error> {
+async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), Error> {
     let node = read::node(session, name).await?;
-    let Some(record) = record(&node) else {
+    let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
+        if is_forced && released_from(&node).next().is_some() {
+            return print(&format!("node/{name} is released already\n"));
+        }
         return Err(Error::NotFound(format!(
             "no maintenance has left a record on node {name}. If it is cordoned by hand: kubectl uncordon {name}"
         )));
     };
-    // Removing the record of a maintenance that is there would only make the controller write it again.
-    let active = read::maintenances_of(session, &node).await?;
-    if let Some(maintenance) = active.first() {
-        let holder = maintenance.metadata.name.as_deref().unwrap_or_default();
-        return Err(Error::Refused(format!(
-            "the maintenance {holder} holds node {name}. End it: kubectl drydock complete {holder}"
+    if !is_forced {
+        ensure_vanished(session, &node, &release.maintenances).await?;
+    }
+    session.patch::<Node>(name, &release.patch).await?;
+    if let Some(removal) = node_conditions::removal(&node)
+        && let Err(error) = session.patch_status::<Node>(name, &removal).await
+    {
+        note(&printable(&format!(
+            "Warning: the node keeps its maintenance conditions until the controller removes them: {error}"
         )));
     }
-    for holder in &record.maintenances {
-        let found: Option<NodeMaintenance> = session
-            .find(Resource::NodeMaintenances, None, &holder.name)
-            .await?;
-        if found.is_some_and(|found| found.metadata.deletion_timestamp.is_some()) {
-            return Err(Error::Refused(format!(
-                "the maintenance {} of node {name} is being deleted, and will return the node to service",
-                holder.name
-            )));
-        }
-    }
-    let mut patch = json!({
-        "metadata": {
-            "resourceVersion": node.metadata.resource_version,
-            "annotations": { STATUS_ANNOTATION: null },
-        },
-    });
-    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    let uncordons = is_cordoned && record.was_unschedulable == Some(false);
-    if uncordons && let Some(members) = patch.as_object_mut() {
-        members.insert("spec".to_owned(), json!({ "unschedulable": null }));
-    }
-    session.merge_patch(Resource::Nodes, name, &patch).await?;
-    // Those that vanished are among them.
-    let holders: Vec<&str> = record
-        .maintenances
-        .iter()
-        .map(|holder| holder.name.as_str())
-        .collect();
-    let outcome = match (uncordons, is_cordoned) {
+    let is_cordoned = read::is_cordoned(&node);
+    let outcome = match (release.uncordons, is_cordoned) {
         (true, _) => " and uncordoned".to_owned(),
         (false, true) => format!("; it stays cordoned. To change that: kubectl uncordon {name}"),
         (false, false) => String::new(),
     };
+    if release.maintenances.is_empty() {
+        note("The node had no readable record: a maintenance that selects it can take it again.");
+        return print(&format!("node/{name} released{outcome}\n"));
+    }
     print(&format!(
         "node/{name} released from {}{outcome}\n",
-        printable(&holders.join(", "))
-    ))
+        printable(&release.maintenances.join(", "))
+    ))?;
+    if is_forced {
+        let names: Vec<String> = release.maintenances.iter().map(|name| quoted(name)).collect();
+        note(&format!(
+            "The maintenance goes on for its other nodes. To end it once Drydock is available:\n  kubectl drydock complete {}",
+            printable(&names.join(" "))
+        ));
+    }
+    Ok(())
 }
 
-/// The record on a node. One that cannot be read can be given up as well.
-fn record(node: &Node) -> Option<Record> {
-    let text = node.metadata.annotations.as_ref()?.get(STATUS_ANNOTATION)?;
-    Some(serde_json::from_str(text).unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn record(annotation: &str) -> Record {
-        let node: Node = serde_json::from_value(json!({
-            "metadata": {"annotations": {STATUS_ANNOTATION: annotation}},
-        }))
-        .unwrap();
-        super::record(&node).unwrap()
+/// Removing the record of a maintenance that is there would only make the controller write it again.
+async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> Result<(), Error> {
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    let force = format!("If Drydock is down: kubectl drydock release {name} --force");
+    let active = read::maintenances_of(session, node).await?;
+    let holds = |one: &&NodeMaintenance| !read::is_released_from(node, one);
+    if let Some(maintenance) = active.iter().find(holds) {
+        let holder = maintenance.metadata.name.as_deref().unwrap_or_default();
+        return Err(Error::Refused(format!(
+            "the maintenance {holder} holds node {name}. End it: kubectl drydock complete {holder}\n{force}"
+        )));
     }
-
-    #[test]
-    fn a_record_tells_whether_the_node_was_schedulable() {
-        let read = record(r#"{"maintenances":[{"name":"m","stage":"Drain"}],"wasUnschedulable":false}"#);
-        assert_eq!(
-            (read.maintenances[0].name.as_str(), read.was_unschedulable),
-            ("m", Some(false))
-        );
-        assert_eq!(
-            record(r#"{"wasUnschedulable":true}"#).was_unschedulable,
-            Some(true)
-        );
-        assert_eq!(record("{").was_unschedulable, None);
-        assert!(super::record(&Node::default()).is_none());
+    for holder in holders {
+        let found: Option<NodeMaintenance> = session.find(None, holder).await?;
+        if found.is_some_and(|found| found.metadata.deletion_timestamp.is_some()) {
+            return Err(Error::Refused(format!(
+                "the maintenance {holder} of node {name} is being deleted, and will return the node to service\n{force}"
+            )));
+        }
     }
+    Ok(())
 }

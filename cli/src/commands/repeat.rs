@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::follow::{Frame, is_transient};
 use crate::error::Error;
-use crate::terminal::{Terminal, print};
+use crate::output::print;
+use crate::terminal::Terminal;
 
 /// How often it is looked.
 const INTERVAL: Duration = Duration::from_secs(2);

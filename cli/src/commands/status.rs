@@ -2,30 +2,34 @@
 
 use std::time::Duration;
 
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_drain::times::{ago, timestamp};
 use drydock_machinery::clock::Clock;
-use drydock_proto::kinds::nodemaintenance::NodeMaintenance;
 use jiff::Timestamp;
+use kube::api::ListParams;
 use serde_json::Value;
 
 use super::end::bare;
 use super::follow::{Goal, follow, observe};
+use super::installation;
+use super::intercepted::intercepted;
 use super::repeat::{Is, repeat};
-use crate::api::{Resource, Session};
+use crate::api::Session;
 use crate::args::{Format, StatusFlags};
+use crate::controller::{DOCTOR, Liveness};
 use crate::error::Error;
-use crate::output::{as_list, print_as};
+use crate::output::{as_list, print, print_as};
 use crate::progress::history::History;
-use crate::progress::{Held, screen};
+use crate::progress::{Held, Intercepted, Snapshot, screen};
 use crate::table::table;
-use crate::terminal::{Terminal, cut, print};
-use crate::times::{ago, timestamp};
+use crate::terminal::{Terminal, cut, note};
 
 /// More lines than any status has.
 const ALL_ROWS: usize = 100_000;
 
 pub(super) async fn run(session: &Session, flags: &StatusFlags, clock: &dyn Clock) -> Result<(), Error> {
     match flags.name.as_deref().map(bare) {
-        Some(name) if flags.watch => follow(session, name, Goal::Drained, Duration::ZERO, clock).await,
+        Some(name) if flags.watch => follow(session, name, Goal::Drained, Duration::ZERO, None, clock).await,
         Some(name) => one(session, name, flags.output, clock).await,
         None if flags.watch => watch_all(session, clock).await,
         None => all(session, flags.output, clock).await,
@@ -33,11 +37,12 @@ pub(super) async fn run(session: &Session, flags: &StatusFlags, clock: &dyn Cloc
 }
 
 async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn Clock) -> Result<(), Error> {
-    let object: Value = session.get(Resource::NodeMaintenances, None, name).await?;
+    let object: Value = session.get_as::<NodeMaintenance, _>(None, name).await?;
     if print_as(output, &object)? {
+        warn_if_stale(&installation::controller(session, clock).await);
         return Ok(());
     }
-    let Some((_, snapshot)) = observe(session, name).await? else {
+    let Some((_, snapshot)) = observe(session, name, clock).await? else {
         return Err(Error::NotFound(format!(
             "nodemaintenances.coordination.k8s.io {name:?} not found"
         )));
@@ -56,7 +61,9 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
 }
 
 async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Result<(), Error> {
-    let mut objects: Vec<Value> = session.list(Resource::NodeMaintenances, None, &[]).await?;
+    let mut objects: Vec<Value> = session
+        .list_as::<NodeMaintenance, _>(None, &ListParams::default())
+        .await?;
     for object in &mut objects {
         // Items of a list do not repeat these.
         if let Some(members) = object.as_object_mut() {
@@ -64,16 +71,25 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
             members.insert("kind".to_owned(), "NodeMaintenance".into());
         }
     }
+    let controller = installation::controller(session, clock).await;
+    warn_if_stale(&controller);
     if matches!(output, Some(Format::Json | Format::Yaml)) {
         print_as(output, &as_list(&objects))?;
         return Ok(());
     }
-    let maintenances = decode(objects)?;
+    let maintenances = with_interceptors(session, decode(objects)?).await;
     print(&overview(
         &maintenances,
+        &controller,
         clock.now(),
         output == Some(Format::Wide),
     ))
+}
+
+fn warn_if_stale(controller: &Liveness) {
+    if let Liveness::Down(why) = controller {
+        note(&format!("Warning: {why} The status is stale. See: {DOCTOR}"));
+    }
 }
 
 fn decode(objects: Vec<Value>) -> Result<Vec<NodeMaintenance>, Error> {
@@ -83,11 +99,32 @@ fn decode(objects: Vec<Value>) -> Result<Vec<NodeMaintenance>, Error> {
         .collect()
 }
 
+/// Each maintenance, with an interceptor that it waits for.
+async fn with_interceptors(
+    session: &Session,
+    maintenances: Vec<NodeMaintenance>,
+) -> Vec<(NodeMaintenance, Option<Intercepted>)> {
+    let mut rows = Vec::new();
+    for maintenance in maintenances {
+        let first = intercepted(session, &maintenance).await.into_iter().next();
+        rows.push((maintenance, first));
+    }
+    rows
+}
+
 async fn watch_all(session: &Session, clock: &dyn Clock) -> Result<(), Error> {
     let terminal = Terminal::detect();
     repeat(async || {
-        let objects = session.list(Resource::NodeMaintenances, None, &[]).await?;
-        let mut text = overview(&decode(objects)?, clock.now(), false);
+        let objects = session
+            .list_as::<NodeMaintenance, _>(None, &ListParams::default())
+            .await?;
+        let controller = installation::controller(session, clock).await;
+        let mut text = overview(
+            &with_interceptors(session, decode(objects)?).await,
+            &controller,
+            clock.now(),
+            false,
+        );
         if terminal.is_live {
             let columns = Terminal::size().0;
             let lines: Vec<String> = text.lines().map(|line| cut(line, columns)).collect();
@@ -99,7 +136,12 @@ async fn watch_all(session: &Session, clock: &dyn Clock) -> Result<(), Error> {
 }
 
 /// The table of all maintenances.
-fn overview(maintenances: &[NodeMaintenance], now: Timestamp, is_wide: bool) -> String {
+fn overview(
+    maintenances: &[(NodeMaintenance, Option<Intercepted>)],
+    controller: &Liveness,
+    now: Timestamp,
+    is_wide: bool,
+) -> String {
     if maintenances.is_empty() {
         return "No maintenances. Start one: kubectl drydock drain NODE\n".to_owned();
     }
@@ -109,31 +151,36 @@ fn overview(maintenances: &[NodeMaintenance], now: Timestamp, is_wide: bool) -> 
     }
     let rows: Vec<Vec<String>> = maintenances
         .iter()
-        .map(|maintenance| {
+        .map(|(maintenance, intercepted)| {
             let status = maintenance.status.clone().unwrap_or_default();
             let drain = status.drain_status.unwrap_or_default();
             let left = drain
                 .pods_pending_eviction_request
                 .saturating_add(drain.active_eviction_requests);
+            let snapshot = Snapshot::from_status(maintenance).with_controller(maintenance, controller, now);
             let mut row = vec![
                 maintenance.metadata.name.clone().unwrap_or_default(),
                 maintenance.spec.stage.to_string(),
                 status.selected_nodes.unwrap_or_default().to_string(),
                 status.drained_nodes.unwrap_or_default().to_string(),
                 left.to_string(),
-                status
-                    .blockers
-                    .first()
-                    .map(Held::from)
-                    .map_or_else(|| "-".to_owned(), |held| held_by(&held)),
+                match (
+                    snapshot
+                        .blockers
+                        .first()
+                        .or(intercepted.as_ref().map(|one| &one.held)),
+                    snapshot.staying.first(),
+                ) {
+                    (Some(held), _) => held_by(held),
+                    (None, Some(own)) => format!("- ({} stays: {})", own.pod, own.reason),
+                    (None, None) => "-".to_owned(),
+                },
                 ago(timestamp(maintenance.metadata.creation_timestamp.as_ref()), now),
             ];
             if is_wide {
                 row.extend([drain.drain_message, maintenance.spec.reason.clone()]);
             }
-            row.iter()
-                .map(|cell| crate::terminal::printable(cell).replace('\n', " "))
-                .collect()
+            row.iter().map(|cell| crate::terminal::printable(cell)).collect()
         })
         .collect();
     table(&header, &rows)
@@ -155,6 +202,7 @@ mod tests {
 
     #[test]
     fn overview_shows_what_holds_each_maintenance() {
+        let running = Liveness::Running(String::new());
         let now: Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
         let maintenances: Vec<NodeMaintenance> = decode(vec![
             json!({
@@ -169,12 +217,13 @@ mod tests {
             json!({"metadata": {"name": "idle"}}),
         ])
         .unwrap();
+        let maintenances: Vec<_> = maintenances.into_iter().map(|one| (one, None)).collect();
         assert_eq!(
-            overview(&maintenances, now, true),
+            overview(&maintenances, &running, now, true),
             "NAME           STAGE   NODES   DRAINED   PODS LEFT   HELD BY              AGE   MESSAGE    REASON\n\
              drain-node-a   Drain   3       1         3           shop/db-0 (Budget)   10m   Draining   disk\n\
              idle           Idle    0       0         0           -                    ?\n"
         );
-        assert!(overview(&[], now, false).contains("kubectl drydock drain"));
+        assert!(overview(&[], &running, now, false).contains("kubectl drydock drain"));
     }
 }

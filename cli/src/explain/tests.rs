@@ -1,10 +1,17 @@
+use drydock_client::evictionrequest::{
+    EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest, Requester,
+};
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::reason::Reason;
+use drydock_drain::explain::{Facts, Surroundings, explain};
+use drydock_drain::workloads::Workloads;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::budgets::tests::{budget, counts};
 use crate::golden;
 use crate::terminal::Colour;
-use drydock_proto::kinds::evictionrequest::Requester;
 
 fn now() -> Timestamp {
     "2026-01-01T00:10:00Z".parse().unwrap()
@@ -17,7 +24,7 @@ fn pod(overlay: &Value) -> Pod {
             "ownerReferences": [{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true}],
         },
         "spec": {"nodeName": "node-a", "containers": []},
-        "status": {"phase": "Running"},
+        "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
     });
     for (pointer, value) in overlay.as_object().unwrap() {
         let (parent, key) = pointer.rsplit_once('/').unwrap();
@@ -88,12 +95,39 @@ fn blocked(reason: &str, message: &str) -> Value {
     }])
 }
 
+fn budget(name: &str, selector: &Value, status: &Value) -> PodDisruptionBudget {
+    serde_json::from_value(json!({
+        "metadata": {"name": name, "namespace": "shop", "generation": 1},
+        "spec": {"selector": selector, "minAvailable": status["desiredHealthy"]},
+        "status": status,
+    }))
+    .unwrap()
+}
+
+fn counts(healthy: i32, wanted: i32, expected: i32, allowed: i32) -> Value {
+    json!({
+        "observedGeneration": 1, "currentHealthy": healthy, "desiredHealthy": wanted,
+        "expectedPods": expected, "disruptionsAllowed": allowed,
+    })
+}
+
+fn typed<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn database(annotations: &Value, autoscalers: Value) -> Workloads {
+    let set = json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations}});
+    Workloads::new(&[], &[typed(set)], &typed::<Vec<_>>(autoscalers))
+}
+
 struct Scene {
     pod: Option<Pod>,
     request: Option<EvictionRequest>,
     budgets: Vec<PodDisruptionBudget>,
     maintenances: Vec<NodeMaintenance>,
     node: Node,
+    surroundings: Surroundings,
+    controller_down: Option<&'static str>,
 }
 
 impl Scene {
@@ -104,7 +138,27 @@ impl Scene {
             budgets: Vec::new(),
             maintenances: vec![maintenance(&json!([]))],
             node: node("True"),
+            surroundings: Surroundings {
+                workloads: database(&json!({}), json!([])),
+                ..Surroundings::default()
+            },
+            controller_down: None,
         }
+    }
+
+    fn blocked_by(reason: &str, message: &str) -> Self {
+        let mut scene = Self::new(
+            Some(pod(&json!({}))),
+            Some(request(0, &json!({"conditions": blocked(reason, message)}))),
+        );
+        scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 1, 0))];
+        scene
+    }
+
+    #[track_caller]
+    fn says(&self, words: &str, but_not: &str) {
+        let text = render(&self.explain(), now(), 999, Colour::Off);
+        assert!(text.contains(words) && !text.contains(but_not), "{text}");
     }
 
     fn explain(&self) -> Explanation {
@@ -113,7 +167,9 @@ impl Scene {
             request: self.request.as_ref(),
             node: Some(&self.node),
             budgets: &self.budgets,
-            maintenances: &self.maintenances,
+            maintenances: &Vec::from_iter(&self.maintenances),
+            surroundings: &self.surroundings,
+            controller_down: self.controller_down,
             now: now(),
         })
     }
@@ -122,7 +178,7 @@ impl Scene {
     fn check(&self, name: &str) {
         let explanation = self.explain();
         let texts = [80, 120].map(|columns| {
-            let text = text::render(&explanation, now(), columns, Colour::Off);
+            let text = render(&explanation, now(), columns, Colour::Off);
             for line in text.lines() {
                 let is_command = line.trim_start().starts_with("kubectl ");
                 assert!(
@@ -261,49 +317,18 @@ fn what_blocks_is_found_without_the_condition() {
 /// Every reason of the contract leads to words of its own, and every command names objects.
 #[test]
 fn every_reason_has_advice() {
-    let pages = [
-        include_str!("../../../docs/kinds/evictionrequest.md"),
-        include_str!("../../../docs/kinds/nodemaintenance.md"),
-    ];
-    for reason in [
-        "Budget",
-        "MultipleBudgets",
-        "BudgetNotObserved",
-        "BudgetNotComputable",
-        "Webhook",
-        "Throttled",
-        "NamespaceTerminating",
-        "Finalizers",
-        "NotDeleting",
-        "NodeUnreachable",
-        "InterceptorRule",
-        "InterceptorSilent",
-        "StaticPod",
-        "DaemonSetPod",
-        "ClockSkew",
-        "ComesBack",
-        "RequestRefused",
-        "RequestObstructed",
-    ] {
-        let mut scene = Scene::new(
-            Some(pod(&json!({}))),
-            Some(request(0, &json!({"conditions": blocked(reason, "m")}))),
-        );
-        scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 1, 0))];
+    for reason in Reason::ALL.iter().map(|reason| reason.as_str()) {
+        let scene = Scene::blocked_by(reason, "m");
+        scene.says("To do:", "Nothing to do");
+        scene.says(reason, "does not know");
         let advice = scene.explain().advice;
-        assert!(!advice.is_empty(), "{reason}");
-        let row = format!("| `{reason}` |");
-        assert!(
-            pages.iter().any(|page| page.contains(&row)),
-            "{reason} is in a page"
-        );
         for command in advice.iter().filter_map(|advice| advice.command.as_ref()) {
             assert!(
                 command.starts_with("kubectl ") && !command.contains("  "),
                 "{reason}: {command}"
             );
             assert!(
-                !command.contains("describe pod") || reason == "NotDeleting",
+                !command.contains("describe pod") || ["NotDeleting", "StuckTerminating"].contains(&reason),
                 "{reason}: {command}"
             );
         }
@@ -313,9 +338,7 @@ fn every_reason_has_advice() {
 #[test]
 fn the_user_behind_the_eviction_bridge_is_named() {
     let mut request = request(0, &json!({}));
-    request.spec.requesters = vec![Requester {
-        name: EVICTION_BRIDGE_REQUESTER.to_owned(),
-    }];
+    request.spec.requesters = vec![Requester::named(EVICTION_BRIDGE_REQUESTER)];
     let asked =
         json!({"by": "system:serviceaccount:kube-system:descheduler", "until": "2026-01-01T00:15:00Z"});
     let annotation = (EVICTION_BRIDGE_ANNOTATION.to_owned(), asked.to_string());
@@ -326,6 +349,8 @@ fn the_user_behind_the_eviction_bridge_is_named() {
         node: None,
         budgets: &[],
         maintenances: &[],
+        surroundings: &Surroundings::default(),
+        controller_down: None,
         now: now(),
     };
     let explanation = explain(&facts);
@@ -333,7 +358,7 @@ fn the_user_behind_the_eviction_bridge_is_named() {
         explanation.asked_by[0].user.as_deref(),
         Some("system:serviceaccount:kube-system:descheduler")
     );
-    let text = text::render(&explanation, now(), 120, Colour::Off);
+    let text = render(&explanation, now(), 120, Colour::Off);
     assert!(
         text.contains("eviction-bridge.drydock (evictions by system:serviceaccount:kube-system:descheduler)"),
         "{text}"
@@ -345,4 +370,162 @@ fn the_user_behind_the_eviction_bridge_is_named() {
         ..facts
     };
     assert_eq!(explain(&facts).asked_by[0].user, None);
+}
+
+#[test]
+fn an_own_pod_and_the_daemon_set_pods_of_its_node_stay() {
+    let blockers = json!([{"node": "node-a", "namespace": "shop", "pod": "db-0", "reason": "OwnPod"}]);
+    let agent = json!({"/metadata/name": "agent", "/metadata/ownerReferences/0/kind": "DaemonSet"});
+    for (overlay, stays) in [
+        (json!({}), true),
+        (agent, true),
+        (json!({"/metadata/name": "db-1"}), false),
+    ] {
+        let mut scene = Scene::new(Some(pod(&overlay)), None);
+        scene.maintenances = vec![maintenance(&blockers)];
+        let explanation = scene.explain();
+        assert_eq!(explanation.state == State::LeftAlone, stays, "{overlay}");
+        assert_eq!(explanation.advice[0].text.contains("reboot"), stays, "{overlay}");
+    }
+}
+
+#[test]
+fn restored_objects_and_a_dead_controller_name_their_command() {
+    let command = |scene: &Scene| scene.explain().advice[0].command.clone().unwrap();
+    let mut scene = Scene::new(Some(pod(&json!({}))), None);
+    scene.maintenances = vec![maintenance(&json!([{"node": "node-a", "reason": "Restored"}]))];
+    assert!(command(&scene).ends_with(" drain-node-a nodemaintenance.coordination.k8s.io/restored-"));
+    scene.request = Some(request(0, &json!({"conditions": blocked("Restored", "")})));
+    assert!(command(&scene).ends_with(" u-1 -n shop evictionrequest.coordination.k8s.io/restored-"));
+    scene.controller_down = Some("");
+    assert_eq!(command(&scene), "kubectl drydock doctor");
+}
+
+#[test]
+fn advice_changes_nothing_that_an_owner_would_change_back() {
+    let mut scene = Scene::blocked_by("Budget", "");
+    scene.says("kubectl patch pdb db", "through");
+    scene.budgets[0].metadata.owner_references = typed(json!([{"kind": "Cluster", "name": "pg"}]));
+    scene.says("through Cluster pg", "kubectl patch");
+    scene.surroundings.workloads = database(&json!({"argocd.argoproj.io/tracking-id": "x"}), json!([]));
+    scene.says("Argo CD sets", "kubectl scale");
+    let autoscaler = json!({"metadata": {"name": "h", "namespace": "shop"}, "spec": {"scaleTargetRef": {"kind": "StatefulSet", "name": "db"}}});
+    scene.surroundings.workloads = database(&json!({}), json!([autoscaler]));
+    scene.says("HorizontalPodAutoscaler h sets", "kubectl scale");
+    scene
+        .budgets
+        .insert(0, budget("--all $(x)", &json!({}), &counts(1, 1, 1, 0)));
+    scene.says("kubectl delete pdb/'--all $(x)' -n shop", "delete pdb db");
+}
+
+#[test]
+fn a_replacement_without_room_is_named_instead_of_more_replicas() {
+    let mut scene = Scene::blocked_by("Budget", "");
+    scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 2, 0))];
+    scene.surroundings.neighbours = vec![pod(
+        &json!({"/metadata/name": "db-1", "/status/conditions": [{"type": "PodScheduled", "status": "False"}]}),
+    )];
+    scene.says("db-1, which cannot be scheduled", "No schedulable node");
+    scene.surroundings.nodes = vec![node("True")];
+    scene.says("No schedulable node", "kubectl scale");
+}
+
+#[test]
+fn the_entry_deadlock_is_recognised_from_both_sides() {
+    let user = pod(&json!({"/metadata/name": "vault-0", "/spec/priority": 2_000_000_000}));
+    let mut storage = Scene::blocked_by("Budget", "");
+    storage.surroundings.on_nodes = vec![user.clone()];
+    for mut scene in [storage, Scene::new(Some(user), None)] {
+        scene.maintenances = vec![maintenance(&json!([{"pod": "other", "reason": "Webhook"}]))];
+        scene.says("To do", "deadlock");
+        scene.maintenances = vec![maintenance(&json!([{"pod": "other", "reason": "Budget"}]))];
+        scene.says("takes shop/vault-0 only after", "Nothing");
+        scene.maintenances[0].spec.entry_timeout_seconds = Some(30);
+        scene.says("To do", "deadlock");
+    }
+}
+
+#[test]
+fn a_cancellation_is_no_missed_heartbeat_and_forbid_is_shown() {
+    let mut canceled = blocked("NoRequesters", "");
+    canceled[0]["type"] = json!("Canceled");
+    let status = json!({"conditions": canceled, "activeInterceptors": [], "processedInterceptors": ["backup.example.com"]});
+    let mut scene = Scene::new(Some(pod(&json!({}))), Some(request(0, &status)));
+    scene.says("stopped by the cancellation", "skipped");
+    scene.maintenances = vec![maintenance(
+        &json!([{"namespace": "shop", "pod": "db-0", "reason": "RequestObstructed"}]),
+    )];
+    scene.says("RequestObstructed", "Request it again");
+    scene.request = Some(request(
+        0,
+        &json!({"evictionRequestCancellationPolicy": "Forbid"}),
+    ));
+    scene.says("policy is Forbid", "Nothing");
+}
+
+#[test]
+fn only_a_pod_that_no_drain_waits_for_needs_nothing() {
+    let mut scene = Scene::new(
+        Some(pod(&json!({"/metadata/ownerReferences/0/kind": "Node"}))),
+        None,
+    );
+    scene.says("has not requested", "Nothing to do");
+    scene.maintenances[0].spec.pod_selector = typed(json!({"matchLabels": {"app": "web"}}));
+    scene.says("Nothing to do", "has not requested");
+    scene.maintenances.push(maintenance(&json!([])));
+    scene.says("has not requested", "Nothing to do");
+}
+
+#[test]
+fn no_line_begins_with_the_text_of_a_user() {
+    let forged = "FORGED\n  FORGED\u{2028}FORGED \u{202e}FORGED\r ".repeat(9);
+    let mut scene = Scene::blocked_by("Webhook", &format!("  {forged}"));
+    scene.maintenances[0].spec.reason.clone_from(&forged);
+    scene.budgets[0].metadata.name = Some(forged.clone());
+    scene
+        .request
+        .as_mut()
+        .unwrap()
+        .status
+        .as_mut()
+        .unwrap()
+        .interceptors[0]
+        .message = forged;
+    for columns in [40, 80, 999] {
+        let text = render(&scene.explain(), now(), columns, Colour::Off);
+        assert!(!text.contains(['\u{202e}', '\u{2028}', '\r']), "{text}");
+        assert!(
+            !text.lines().any(|line| line.trim_start().starts_with("FORGED")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_pod_that_comes_back_names_its_workload_and_the_toleration() {
+    let mut scene = Scene::blocked_by("ComesBack", "");
+    scene.pod = Some(pod(
+        &json!({"/spec/tolerations": [{"key": "gpu"}, {"operator": "Exists"}]}),
+    ));
+    scene.says(
+        "statefulset/db recreates the pod on this node: its pods have the toleration",
+        "nodeName",
+    );
+    scene.says("tolerations/1", "tolerations/0");
+    scene.surroundings.workloads = database(&json!({"meta.helm.sh/release-name": "db"}), json!([]));
+    scene.says("Helm manages it", "kubectl patch");
+}
+
+#[test]
+fn a_requesters_escalation_is_shown() {
+    let scene = |field: &str, time: &str| {
+        let mut request = request(0, &json!({}));
+        request.spec.requesters[1] =
+            typed(json!({"name": "ops.example.com", field: format!("2026-01-01T{time}Z")}));
+        Scene::new(Some(pod(&json!({}))), Some(request))
+    };
+    scene("deadline", "00:11:55").says("skipped in 115s, at a requester's", "Without a heartbeat");
+    scene("deadline", "05:00:00").says("Without a heartbeat", "bypasses");
+    scene("ignoreBudgetsAfter", "00:10:30").says("bypasses PDBs in 30s", "PDBs now");
+    scene("ignoreBudgetsAfter", "00:09:00").says("bypasses PDBs now", "PDBs in");
 }

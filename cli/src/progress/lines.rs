@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_proto::kinds::nodemaintenance::Stage;
+use drydock_client::nodemaintenance::Stage;
 
 use super::Snapshot;
 use crate::terminal::printable;
@@ -25,6 +25,7 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             continue;
         }
         let state = match (node.left, node.is_cordoned) {
+            (0, true) if after.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
             (0, true) if after.stage == Stage::Drain => "no pods left",
             (_, true) => "cordoned",
             (_, false) => "not cordoned",
@@ -49,9 +50,10 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             } else {
                 &held.pod
             };
-            lines.push(
-                printable(&format!("{what}: blocked: {}: {}", held.reason, held.message)).replace('\n', " "),
-            );
+            lines.push(printable(&format!(
+                "{what}: blocked: {}: {}",
+                held.reason, held.message
+            )));
         }
     }
     for (_, pod, reason) in held_before {
@@ -67,6 +69,7 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             lines.push(format!("{what}: no longer blocked: {reason}"));
         }
     }
+    lines.extend(interceptors(before, after));
     let is_draining = after.stage == Stage::Drain;
     if is_draining && after.is_drained && before.is_none_or(|before| !before.is_drained) {
         lines.push(
@@ -74,6 +77,28 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
                 .trim_end()
                 .to_owned(),
         );
+    }
+    let known = before.map(|before| before.hints(usize::MAX)).unwrap_or_default();
+    lines.extend(
+        after
+            .hints(usize::MAX)
+            .into_iter()
+            .filter(|line| !known.contains(line)),
+    );
+    lines
+}
+
+fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
+    let mut lines = Vec::new();
+    for held in after.intercepted.iter().map(|one| &one.held) {
+        if !before
+            .iter()
+            .flat_map(|before| &before.intercepted)
+            .any(|known| known.held == *held)
+        {
+            let line = format!("{}: waiting for {}: {}", held.pod, held.reason, held.message);
+            lines.push(printable(line.trim_end_matches([':', ' '])));
+        }
     }
     lines
 }

@@ -10,15 +10,25 @@ pub mod history;
 pub mod lines;
 pub mod screen;
 
-use drydock_proto::kinds::nodemaintenance::{
-    Blocker, DRAINED, NodeMaintenance, NodeMaintenanceStatus, Stage,
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, EvictionRequest, IMPERATIVE_EVICTION};
+use drydock_client::nodemaintenance::{
+    Blocker, DRAINED, MAX_BLOCKERS, NodeMaintenance, NodeMaintenanceStatus, OWN_POD, RELEASED,
+    STATUS_ANNOTATION, Stage,
 };
+use drydock_client::reason::Reason;
+use drydock_drain::hints::hint;
+use drydock_drain::plan::Rules;
+use drydock_drain::pod_fields;
+use drydock_drain::pods::{Profile, is_daemon_set_pod};
+use drydock_drain::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 
-use crate::pods;
-use crate::times::timestamp;
+use crate::controller::{CONTROLLER_DOWN, Liveness};
+use crate::terminal::{printable, wrap};
 
 /// How a drain stands at one moment.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -33,7 +43,7 @@ pub struct Snapshot {
     pub reason: String,
     /// What the controller says about the drain.
     pub message: String,
-    /// Whether it is drained.
+    /// Whether the controller reports it as drained, and nothing that was read contradicts that.
     pub is_drained: bool,
     /// What the controller says about what is left.
     pub outcome: String,
@@ -49,6 +59,50 @@ pub struct Snapshot {
     pub drained_nodes: usize,
     /// What holds it, the oldest first.
     pub blockers: Vec<Held>,
+    /// Drydock's own pods that stay. They do not hold it.
+    pub staying: Vec<Held>,
+    /// Some of the interceptors that it waits for.
+    pub intercepted: Vec<Intercepted>,
+    /// How long after the start of the drain it bypasses PDBs.
+    #[serde(skip)]
+    pub ignore_budgets_after_seconds: Option<u64>,
+}
+
+/// An interceptor at work.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Intercepted {
+    /// Its pod and its message, with its name as the reason.
+    pub held: Held,
+    /// When it expects to be done.
+    pub expected_finish: Option<Timestamp>,
+}
+
+impl Intercepted {
+    /// The active interceptor of the pod's request, unless that only evicts.
+    #[must_use]
+    pub fn of(pod: &Pod, request: &EvictionRequest) -> Option<Self> {
+        let status = request.status.as_ref().filter(|status| !status.is_finished())?;
+        let active = status
+            .interceptors
+            .iter()
+            .find(|one| status.active_interceptors.contains(&one.name))?;
+        let policy = if status.is_cancellation_forbidden() {
+            "(cancellation policy Forbid) "
+        } else {
+            ""
+        };
+        (![IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&active.name.as_str())).then(|| Self {
+            held: Held {
+                node: pod_fields::node(pod).to_owned(),
+                pod: pod_fields::full_name(pod),
+                reason: active.name.clone(),
+                message: format!("{policy}{}", active.message),
+                since: timestamp(active.activation_time.as_ref()),
+            },
+            expected_finish: timestamp(active.expected_finish_time.as_ref()),
+        })
+    }
 }
 
 fn stage_text<S: serde::Serializer>(stage: &Stage, serializer: S) -> Result<S::Ok, S::Error> {
@@ -110,6 +164,29 @@ impl Snapshot {
     pub fn new(maintenance: &NodeMaintenance, nodes: &[Node], pods: &[Pod]) -> Self {
         let empty = NodeMaintenanceStatus::default();
         let status = maintenance.status.as_ref().unwrap_or(&empty);
+        let reported = Self::with_nodes(maintenance, Vec::new());
+        // A full list may not name every pod that stays.
+        let is_cut = reported.is_drained && status.blockers.len() >= MAX_BLOCKERS;
+        let rules = Rules::of(&maintenance.spec);
+        // By the controller's clock, which decided when to stop waiting for terminating pods.
+        let condition = status.conditions.iter().find(|one| one.type_ == DRAINED);
+        let judged_at = condition.map_or(Timestamp::MIN, |one| one.last_transition_time.0);
+        let leaves = |pod: &Pod| {
+            let (name, is_agent) = (pod_fields::full_name(pod), is_daemon_set_pod(&pod.metadata));
+            let is_own = |own: &Held| own.node == pod_fields::node(pod) && (is_agent || own.pod == name);
+            let is_given_up = |held: &Held| {
+                is_agent
+                    && held.reason == Reason::BudgetNotComputable.as_str()
+                    && (is_cut || held.pod == name)
+            };
+            rules.has_to_leave(&Profile::of(pod), judged_at)
+                && !reported.staying.iter().any(is_own)
+                && !reported.blockers.iter().any(is_given_up)
+        };
+        let mut by_node: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
+        for pod in pods.iter().filter(|pod| !pod_fields::is_terminal(pod)) {
+            by_node.entry(pod_fields::node(pod)).or_default().push(pod);
+        }
         let progress = nodes
             .iter()
             .map(|node| {
@@ -118,13 +195,12 @@ impl Snapshot {
                     .node_statuses
                     .iter()
                     .find(|status| status.node_ref.name == name);
-                let on_node = || {
-                    pods.iter()
-                        .filter(|pod| pods::node(pod) == name && !pods::is_terminal(pod))
-                };
+                let on_node = || by_node.get(name.as_str()).into_iter().flatten();
+                let is_trusted = is_cut && has_own_pods(node);
+                let left = on_node().filter(|pod| !is_trusted && leaves(pod)).count();
                 NodeProgress {
-                    left: on_node().filter(|pod| pods::has_to_leave(pod)).count(),
-                    left_alone: on_node().filter(|pod| !pods::has_to_leave(pod)).count(),
+                    left,
+                    left_alone: on_node().count() - left,
                     is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
                     message: reported
                         .map(|status| status.drain_message.clone())
@@ -133,7 +209,102 @@ impl Snapshot {
                 }
             })
             .collect();
-        Self::with_nodes(maintenance, progress)
+        let mut snapshot = Self::with_nodes(maintenance, progress);
+        if snapshot.is_drained && snapshot.stage == Stage::Drain {
+            // The condition outlives the controller, and people reboot nodes on the strength of it.
+            snapshot.drained_nodes = snapshot.nodes.len();
+            for node in snapshot
+                .nodes
+                .iter_mut()
+                .filter(|node| node.left > 0 || !node.is_cordoned)
+            {
+                "Not drained: the status is stale".clone_into(&mut node.message);
+                snapshot.is_drained = false;
+                snapshot.drained_nodes -= 1;
+            }
+        }
+        snapshot
+    }
+
+    /// Names a controller that is down as the first blocker.
+    #[must_use]
+    pub fn with_controller(
+        mut self,
+        maintenance: &NodeMaintenance,
+        controller: &Liveness,
+        now: Timestamp,
+    ) -> Self {
+        let is_seen = maintenance
+            .status
+            .iter()
+            .any(|status| !status.stage_statuses.is_empty());
+        let is_finished =
+            self.stage == Stage::Complete && maintenance.metadata.finalizers.iter().all(Vec::is_empty);
+        if self.stage != Stage::Idle
+            && !is_finished
+            && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now)
+        {
+            let held = Held {
+                node: String::new(),
+                pod: String::new(),
+                reason: CONTROLLER_DOWN.to_owned(),
+                message: why.to_owned(),
+                since: None,
+            };
+            self.blockers.insert(0, held);
+        }
+        self
+    }
+
+    /// The lines that name the own pods that stay, and what to do about blockers that concern Drydock itself.
+    #[must_use]
+    pub fn hints(&self, columns: usize) -> Vec<String> {
+        let mut lines = Vec::new();
+        for own in &self.staying {
+            lines.extend(wrap(
+                &format!("{} stays on {} ({OWN_POD}): {}", own.pod, own.node, own.message),
+                columns,
+            ));
+        }
+        let mut seen = BTreeSet::new();
+        let distinct = self
+            .staying
+            .iter()
+            .chain(&self.blockers)
+            .filter(|held| seen.insert(&held.reason));
+        for (text, command) in distinct.filter_map(|held| hint(&held.reason, &self.maintenance)) {
+            lines.extend(wrap(&text, columns));
+            lines.extend(command.map(|command| format!("  {}", printable(&command))));
+        }
+        lines
+    }
+
+    /// Whether all nodes that are not drained were released by force, so that it will never be drained.
+    #[must_use]
+    pub fn is_given_up(&self, maintenance: &NodeMaintenance) -> bool {
+        let released = self
+            .blockers
+            .iter()
+            .filter(|held| held.reason == RELEASED)
+            .count();
+        // A full list may not name every released node. The controller counts only the pods of the other nodes.
+        let mut drain = maintenance.status.iter().flat_map(|status| &status.drain_status);
+        let is_rest_empty =
+            drain.any(|one| one.pods_pending_eviction_request == 0 && one.active_eviction_requests == 0);
+        (released > 0 && self.drained_nodes + released >= self.selected_nodes)
+            || (released >= MAX_BLOCKERS && is_rest_empty)
+    }
+
+    /// Once the nodes return to service, no pod has to leave, and none stays as an exception.
+    #[must_use]
+    pub fn without_ended_drain(mut self) -> Self {
+        if self.stage == Stage::Complete || self.is_ending {
+            self.staying.clear();
+            for node in &mut self.nodes {
+                node.left_alone += std::mem::take(&mut node.left);
+            }
+        }
+        self
     }
 
     /// Reads a maintenance of so many nodes that only its status is read. It counts the pods that are asked to leave now,
@@ -164,6 +335,11 @@ impl Snapshot {
             .iter()
             .find(|condition| condition.type_ == DRAINED);
         let drain = status.drain_status.as_ref();
+        let (staying, blockers) = status
+            .blockers
+            .iter()
+            .map(Held::from)
+            .partition(|held| held.reason == OWN_POD);
         progress.sort_by(|a, b| (a.left == 0, &a.name).cmp(&(b.left == 0, &b.name)));
         Self {
             maintenance: maintenance.metadata.name.clone().unwrap_or_default(),
@@ -179,7 +355,14 @@ impl Snapshot {
             selected_nodes: count(status.selected_nodes).max(progress.len()),
             drained_nodes: count(status.drained_nodes),
             nodes: progress,
-            blockers: status.blockers.iter().map(Held::from).collect(),
+            blockers,
+            staying,
+            intercepted: Vec::new(),
+            ignore_budgets_after_seconds: maintenance
+                .spec
+                .escalation
+                .as_ref()
+                .and_then(|steps| u64::try_from(steps.ignore_budgets_after_seconds?).ok()),
         }
     }
 
@@ -199,6 +382,17 @@ impl Snapshot {
     pub fn left(&self) -> usize {
         self.nodes.iter().map(|node| node.left).sum()
     }
+}
+
+/// Whether the controller has recorded that a pod that Drydock needs is on the node.
+fn has_own_pods(node: &Node) -> bool {
+    let text = node
+        .metadata
+        .annotations
+        .as_ref()
+        .and_then(|all| all.get(STATUS_ANNOTATION));
+    let record = text.and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+    record.and_then(|record| record.get("hasOwnPods")?.as_bool()) == Some(true)
 }
 
 /// A count of the API.

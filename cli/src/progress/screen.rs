@@ -1,12 +1,12 @@
 //! Progress as a screen: a bar for each node, the oldest blockers, and how long it may take.
 
-use drydock_proto::kinds::nodemaintenance::Stage;
+use drydock_client::nodemaintenance::Stage;
+use drydock_drain::times::{ago, seconds, until};
 use jiff::Timestamp;
 
 use super::history::{History, Pace};
 use super::{Held, NodeProgress, Snapshot};
-use crate::terminal::{Colour, Meaning, cut};
-use crate::times::{ago, seconds};
+use crate::terminal::{Colour, Meaning, cut, cut_middle};
 
 /// The widest a bar gets.
 const WIDEST_BAR: usize = 30;
@@ -15,7 +15,7 @@ const WIDEST_NAME: usize = 40;
 /// The most blockers that are shown.
 const MOST_BLOCKERS: usize = 5;
 
-/// The lines of a screen, each at most `columns` wide, at most `rows` of them.
+/// The lines of a screen, each at most `columns` wide, at most `rows` of them. Commands are never cut.
 #[must_use]
 pub fn render(
     snapshot: &Snapshot,
@@ -26,14 +26,27 @@ pub fn render(
 ) -> Vec<String> {
     let mut lines = vec![heading(snapshot, now, columns, colour)];
     lines.push(cut(&summary(snapshot, history, now), columns));
+    if snapshot.stage == Stage::Drain
+        && !snapshot.is_ending
+        && let Some(after) = snapshot.ignore_budgets_after_seconds.map(seconds)
+    {
+        lines.push(cut(
+            &format!("From {after} after the drain's start, pods are deleted regardless of PDBs."),
+            columns,
+        ));
+    }
     let blockers = snapshot.blockers.len().min(MOST_BLOCKERS);
     // Headings, a line between the parts, two lines for each blocker, and one for what is not shown.
     let for_blockers = if blockers == 0 { 0 } else { 2 * blockers + 3 };
-    let room = rows.saturating_sub(lines.len() + for_blockers + 2).max(1);
+    let mut hints = snapshot.hints(columns);
+    hints.extend(interceptors(snapshot, now, columns, colour));
+    let room = rows
+        .saturating_sub(lines.len() + hints.len() + for_blockers + 2)
+        .max(1);
     lines.extend(nodes(snapshot, history, room, columns, colour));
     if blockers > 0 {
         lines.push(String::new());
-        lines.push(colour.paint(Meaning::Heading, "Held, the oldest first"));
+        lines.push(colour.paint(Meaning::Heading, "Blockers, oldest first"));
         for held in snapshot.blockers.iter().take(blockers) {
             lines.extend(held_lines(held, now, columns, colour));
         }
@@ -48,7 +61,31 @@ pub fn render(
             ));
         }
     }
+    lines.extend(hints);
     lines.truncate(rows);
+    lines
+}
+
+fn interceptors(snapshot: &Snapshot, now: Timestamp, columns: usize, colour: Colour) -> Vec<String> {
+    let mut lines = Vec::new();
+    for one in snapshot.intercepted.iter().take(MOST_BLOCKERS) {
+        if lines.is_empty() {
+            lines.extend([
+                String::new(),
+                colour.paint(Meaning::Heading, "Active interceptors"),
+            ]);
+        }
+        let mut held = one.held.clone();
+        if let Some(left) = one.expected_finish.and_then(|finish| until(finish, now)) {
+            held.reason = format!("{} ({left} to go)", held.reason);
+        }
+        let shown = if held.message.is_empty() { 1 } else { 2 };
+        lines.extend(
+            held_lines(&held, now, columns, Colour::Off)
+                .into_iter()
+                .take(shown),
+        );
+    }
     lines
 }
 
@@ -73,6 +110,10 @@ fn summary(snapshot: &Snapshot, history: &History, now: Timestamp) -> String {
     if snapshot.stage == Stage::Drain && !snapshot.is_drained {
         let pace = match history.pace(now) {
             Pace::SecondsLeft(0) | Pace::Unknown => String::new(),
+            // The rate of the pods that have left says nothing about those that wait.
+            Pace::SecondsLeft(_) if !snapshot.blockers.is_empty() || !snapshot.intercepted.is_empty() => {
+                String::new()
+            }
             Pace::SecondsLeft(left) => format!(", about {} to go", seconds(left)),
             Pace::Standstill(stands) => format!(", no pod has left for {}", seconds(stands)),
         };
@@ -118,7 +159,7 @@ fn node_line(
     columns: usize,
     colour: Colour,
 ) -> String {
-    let name = cut(&node.name, widest_name);
+    let name = cut_middle(&node.name, widest_name);
     let mut state = node.message.clone();
     if state.is_empty() {
         (if node.is_cordoned { "cordoned" } else { "" }).clone_into(&mut state);
@@ -158,6 +199,6 @@ fn held_lines(held: &Held, now: Timestamp, columns: usize, colour: Colour) -> [S
     );
     [
         colour.paint(Meaning::Bad, &first),
-        cut(&format!("        {}", held.message.replace('\n', " ")), columns),
+        cut(&format!("      | {}", held.message), columns),
     ]
 }

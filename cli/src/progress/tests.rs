@@ -45,6 +45,9 @@ fn snapshot(left: &[usize]) -> Snapshot {
         drained_nodes: drained,
         nodes,
         blockers: Vec::new(),
+        staying: Vec::new(),
+        intercepted: Vec::new(),
+        ignore_budgets_after_seconds: None,
     }
 }
 
@@ -256,4 +259,153 @@ fn maintenance_of_many_nodes_is_read_from_its_status() {
         (3, 5000, 4998)
     );
     assert_eq!(snapshot.nodes[0].name, "a");
+}
+
+/// A maintenance that claims to be drained except for the server, and a pod on its node.
+fn claims_drained(is_cordoned: bool, metadata: &serde_json::Value) -> Snapshot {
+    let unless = |key| json!({"matchExpressions": [{"key": key, "operator": "DoesNotExist"}]});
+    let spec = json!({
+        "stage": "Drain", "podSelector": unless("keep"), "escalation": {"ignoreTerminatingAfterSeconds": 60},
+        "drainPlan": [{"podType": "Default", "podPriority": 0, "podSelector": unless("cluster.x-k8s.io/drain")}],
+    });
+    let maintenance = json!({"spec": spec, "status": {
+        "drainedNodes": 1,
+        "conditions": [{"type": "Drained", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
+        "blockers": [{"node": "a", "namespace": "system", "pod": "server", "reason": "OwnPod"}],
+    }});
+    let node = json!({"metadata": {"name": "a"}, "spec": {"unschedulable": is_cordoned}});
+    let pod = json!({"metadata": metadata, "spec": {"nodeName": "a"}});
+    Snapshot::new(
+        &serde_json::from_value(maintenance).unwrap(),
+        &[serde_json::from_value(node).unwrap()],
+        &[serde_json::from_value(pod).unwrap()],
+    )
+}
+
+#[test]
+fn drained_is_believed_only_when_nodes_and_pods_agree() {
+    let server = json!({"namespace": "system", "name": "server"});
+    let agent = json!({"ownerReferences": [{"kind": "DaemonSet", "controller": true}]});
+    let spared = json!({"labels": {"cluster.x-k8s.io/drain": "skip"}});
+    let other = json!({"namespace": "shop", "name": "server"});
+    for (is_cordoned, pod, is_drained) in [
+        (true, &server, true),
+        (true, &agent, true),
+        (true, &spared, true),
+        (true, &json!({"labels": {"keep": ""}}), true),
+        (true, &json!({"deletionTimestamp": "2025-12-31T23:59:00Z"}), true),
+        (true, &json!({"deletionTimestamp": "2025-12-31T23:59:01Z"}), false),
+        (true, &other, false),
+        (false, &server, false),
+    ] {
+        let snapshot = claims_drained(is_cordoned, pod);
+        assert_eq!(
+            (snapshot.is_drained, snapshot.drained_nodes),
+            (is_drained, usize::from(is_drained)),
+            "{pod}"
+        );
+    }
+}
+
+#[test]
+fn an_own_pod_is_named_once_and_not_as_a_blocker() {
+    let snapshot = claims_drained(true, &json!({"namespace": "system", "name": "server"}));
+    let screen = screen::render(&snapshot, &History::default(), at(0), (80, 24), Colour::Off);
+    for text in [screen.join(" "), lines::changes(None, &snapshot).join(" ")] {
+        assert!(
+            text.contains("system/server stays on a (OwnPod)") && text.contains("reboot"),
+            "{text}"
+        );
+        assert!(!text.contains("blocked") && !text.contains("Blockers"), "{text}");
+        assert!(text.contains("Once all other workloads have left"), "{text}");
+    }
+    assert!(lines::changes(Some(&snapshot), &snapshot).is_empty());
+}
+
+#[test]
+fn a_full_list_of_blockers_need_not_name_every_own_pod() {
+    for (listed, has_own_pods, is_drained) in [(20, true, true), (19, true, false), (20, false, false)] {
+        let maintenance = json!({"spec": {"stage": "Drain"}, "status": {
+            "conditions": [{"type": "Drained", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
+            "blockers": vec![json!({"node": "b", "pod": "dns", "reason": "OwnPod"}); listed],
+        }});
+        let record = json!({"hasOwnPods": has_own_pods}).to_string();
+        let node = json!({"metadata": {"name": "a", "annotations": {STATUS_ANNOTATION: record}}, "spec": {"unschedulable": true}});
+        let snapshot = Snapshot::new(
+            &serde_json::from_value(maintenance).unwrap(),
+            &[serde_json::from_value(node).unwrap()],
+            &[serde_json::from_value(json!({"spec": {"nodeName": "a"}})).unwrap()],
+        );
+        assert_eq!(snapshot.is_drained, is_drained, "{listed} {has_own_pods}");
+    }
+}
+
+#[test]
+fn a_drain_is_given_up_with_more_released_nodes_than_blockers() {
+    for (listed, active, expected) in [(20, 0, true), (20, 1, false), (19, 0, false)] {
+        let maintenance = json!({"spec": {"stage": "Drain"}, "status": {
+            "selectedNodes": 30, "drainedNodes": 2,
+            "drainStatus": {"activeEvictionRequests": active},
+            "blockers": vec![json!({"node": "a", "reason": "Released"}); listed],
+        }});
+        let maintenance = serde_json::from_value(maintenance).unwrap();
+        assert_eq!(
+            Snapshot::from_status(&maintenance).is_given_up(&maintenance),
+            expected,
+            "{listed} {active}"
+        );
+    }
+}
+
+#[test]
+fn a_returning_node_has_no_pods_left_and_no_own_pod_hints() {
+    let mut snapshot = claims_drained(false, &json!({"name": "controller"}));
+    assert_eq!(snapshot.clone().without_ended_drain(), snapshot);
+    snapshot.stage = Stage::Complete;
+    assert_eq!(
+        lines::changes(None, &snapshot.without_ended_drain())[1..],
+        ["a: not cordoned"]
+    );
+}
+
+#[test]
+fn an_active_interceptor_is_shown_instead_of_an_estimate() {
+    let mut history = History::default();
+    history.add(&snapshot(&[4]), at(0));
+    let before = snapshot(&[2]);
+    history.add(&before, at(30));
+    let screen = |snapshot| screen::render(snapshot, &history, at(30), (80, 24), Colour::Off).join("\n");
+    assert!(screen(&before).contains("about 30s to go"));
+    let request = json!({"status": {
+        "activeInterceptors": ["a.example.com"], "evictionRequestCancellationPolicy": "Forbid",
+        "interceptors": [{"name": "a.example.com", "message": "copying\n12 GiB", "expectedFinishTime": at(2370)}],
+    }});
+    let mut after = before.clone();
+    after.intercepted.extend(Intercepted::of(
+        &Pod::default(),
+        &serde_json::from_value(request).unwrap(),
+    ));
+    let shown = screen(&after);
+    assert!(
+        shown.contains("a.example.com (39m to go)") && !shown.contains("about"),
+        "{shown}"
+    );
+    for text in [shown, lines::changes(Some(&before), &after).concat()] {
+        assert!(text.contains("Forbid) copying 12 GiB"), "{text}");
+    }
+    assert!(lines::changes(Some(&after), &after).is_empty());
+}
+
+#[test]
+fn a_pdb_bypass_is_shown_during_the_drain() {
+    for (stage, is_shown) in [("Drain", true), ("Complete", false)] {
+        let object = json!({"spec": {"stage": stage, "escalation": {"ignoreBudgetsAfterSeconds": 30}}});
+        let snapshot = Snapshot::from_status(&serde_json::from_value(object).unwrap());
+        let text = screen::render(&snapshot, &History::default(), at(0), (80, 24), Colour::Off).join(" ");
+        assert_eq!(
+            text.contains("From 30s after the drain's start"),
+            is_shown,
+            "{text}"
+        );
+    }
 }

@@ -1,0 +1,314 @@
+//! The options of a drain, which `drain` and `preflight` share.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use drydock_client::nodemaintenance::{DaemonSetPods, Escalation, NodeMaintenanceSpec, PodPolicy, Stage};
+use drydock_machinery::duration::parse as parse_duration;
+
+use crate::error::Error;
+use crate::plan::read_plan;
+use crate::selectors;
+use crate::switch::Switch as _;
+
+const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
+/// kubectl evicts all pods at once, so storage that waits for its users never blocks it.
+const COMPATIBLE_ENTRY_TIMEOUT_SECONDS: i32 = 30;
+/// Scripts that were written for kubectl delete no maintenances.
+pub(crate) const COMPATIBLE_TTL_SECONDS: i32 = 600;
+
+/// The options of a drain.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Drain options")]
+pub struct DrainOptions {
+    /// A file with the drain plan: a list of {podType, podPriority, podSelector}, or an object with a drainPlan; - is
+    /// standard input. A plan only orders pods: see --only-pods.
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// Drain only the pods that match this label selector.
+    #[arg(long, value_name = "SELECTOR", conflicts_with = "pod_selector")]
+    only_pods: Option<String>,
+    /// Whether DaemonSet pods are drained last (the default) or stay.
+    #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "ignore_daemonsets",
+        value_parser = either(("drain", DaemonSetPods::Drain), ("ignore", DaemonSetPods::Ignore)))]
+    pub daemonset_pods: Option<DaemonSetPods>,
+    /// Whether pods without a controller are evicted (the default) or block the drain.
+    #[arg(long, value_name = "POLICY", ignore_case = true, value_parser = pod_policy(), conflicts_with = "force")]
+    unmanaged_pods: Option<PodPolicy>,
+    /// Whether pods with an emptyDir volume are evicted (the default) or block the drain.
+    #[arg(long, value_name = "POLICY", ignore_case = true, value_parser = pod_policy(), conflicts_with = "delete_emptydir_data")]
+    emptydir_pods: Option<PodPolicy>,
+    /// Let kubectl uncordon complete the maintenance. For one named node.
+    #[arg(long, optional_switch())]
+    complete_on_uncordon: Option<bool>,
+    /// Start the next entry of the plan when only PDBs have blocked an entry for this long [default: never; 30s with
+    /// --kubectl-compatible].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    entry_timeout: Option<i32>,
+    /// How long to wait at most for the volumes of evicted pods to detach; 0 does not wait [default: 5m].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    volume_detach_timeout: Option<i32>,
+    /// Override the termination grace period of the pods.
+    #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "grace_period")]
+    pod_grace_period: Option<i32>,
+    /// Skip interceptors this long after the drain started, at once if that has passed.
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    skip_interceptors_after: Option<i32>,
+    /// Delete pods instead of evicting them this long after the drain started, at once if that has passed. This bypasses PDBs.
+    #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "disable_eviction")]
+    ignore_pdbs_after: Option<i32>,
+    /// Stop waiting for a terminating pod this long after its deletionTimestamp.
+    #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "skip_wait_for_delete_timeout")]
+    ignore_terminating_after: Option<i32>,
+    /// Delete the maintenance this long after it is completed [default: never; 10m with --kubectl-compatible].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    ttl_after_complete: Option<i32>,
+    /// Behave as kubectl drain: wait, cordon all nodes and drain one at a time, reject the same pods, print the same
+    /// lines, exit with 1 on failure, and let kubectl uncordon end it.
+    #[arg(long, optional_switch())]
+    pub kubectl_compatible: Option<bool>,
+    /// The flags of `kubectl drain`.
+    #[command(flatten)]
+    pub kubectl: KubectlFlags,
+}
+
+/// The flags of `kubectl drain`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+#[command(next_help_heading = "Flags of kubectl drain (each implies --kubectl-compatible)")]
+pub struct KubectlFlags {
+    /// Also evict pods without a controller.
+    #[arg(long, optional_switch())]
+    force: Option<bool>,
+    /// Leave DaemonSet pods on the node instead of failing.
+    #[arg(long, optional_switch())]
+    pub ignore_daemonsets: Option<bool>,
+    /// Also evict pods with an emptyDir volume, whose data is lost.
+    #[arg(long, optional_switch())]
+    delete_emptydir_data: Option<bool>,
+    /// The termination grace period of the pods; negative for their own.
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        allow_negative_numbers = true,
+        overrides_with = "grace_period"
+    )]
+    grace_period: Option<i64>,
+    /// Drain only the pods that match this label selector.
+    #[arg(long, value_name = "SELECTOR")]
+    pod_selector: Option<String>,
+    /// Delete pods instead of evicting them. This bypasses PDBs and interceptors.
+    #[arg(long, optional_switch())]
+    pub disable_eviction: Option<bool>,
+    /// Stop waiting for a terminating pod this long after its deletionTimestamp; 0 always waits.
+    #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
+    skip_wait_for_delete_timeout: Option<i32>,
+    /// How many objects a page of a list has; 0 for all [default: 500].
+    #[arg(long, value_name = "COUNT")]
+    pub chunk_size: Option<u32>,
+}
+
+impl DrainOptions {
+    /// Whether a compatible drain accepts a node with DaemonSet pods.
+    pub(crate) fn allows_daemon_sets(&self) -> bool {
+        self.kubectl.ignore_daemonsets == Some(true) || self.daemonset_pods.is_some()
+    }
+
+    /// Whether the drain behaves as `kubectl drain`.
+    pub(crate) fn is_compatible(&self) -> bool {
+        self.kubectl_compatible == Some(true) || self.kubectl != KubectlFlags::default()
+    }
+
+    /// The spec of a new maintenance, without its nodes. It may read standard input: call it once.
+    pub(crate) fn spec(&self) -> Result<NodeMaintenanceSpec, Error> {
+        Ok(self.with_defaults(self.given()?))
+    }
+
+    /// What the flags say, without defaults: a repeated drain changes nothing else.
+    pub(crate) fn given(&self) -> Result<NodeMaintenanceSpec, Error> {
+        let kubectl = &self.kubectl;
+        if self.is_compatible() && [self.kubectl_compatible, self.complete_on_uncordon].contains(&Some(false))
+        {
+            return Err(Error::Usage(
+                "the flags of kubectl drain imply --kubectl-compatible and --complete-on-uncordon".to_owned(),
+            ));
+        }
+        let consent = |flag: Option<bool>| (flag == Some(true)).then_some(PodPolicy::Evict);
+        let at_once = (kubectl.disable_eviction == Some(true)).then_some(0);
+        let skip_wait = kubectl
+            .skip_wait_for_delete_timeout
+            .filter(|seconds| *seconds > 0);
+        let grace_period = kubectl.grace_period.filter(|seconds| *seconds >= 0);
+        let escalation = Escalation {
+            skip_interceptors_after_seconds: self.skip_interceptors_after.or(at_once),
+            ignore_budgets_after_seconds: self.ignore_pdbs_after.or(at_once),
+            ignore_terminating_after_seconds: self.ignore_terminating_after.or(skip_wait),
+        };
+        let pod_selector =
+            match &self.only_pods {
+                Some(text) => Some(selectors::pods("--only-pods", text)?.ok_or_else(|| {
+                    Error::Usage("--only-pods is empty: it would select every pod".to_owned())
+                })?),
+                None => selectors::pods(
+                    "--pod-selector",
+                    kubectl.pod_selector.as_deref().unwrap_or_default(),
+                )?,
+            };
+        Ok(NodeMaintenanceSpec {
+            stage: Stage::Drain,
+            drain_plan: self
+                .plan
+                .as_deref()
+                .map(read_plan)
+                .transpose()?
+                .unwrap_or_default(),
+            pod_selector,
+            daemon_set_pods: self.daemonset_pods.clone(),
+            unmanaged_pods: self.unmanaged_pods.clone().or(consent(kubectl.force)),
+            empty_dir_pods: self
+                .emptydir_pods
+                .clone()
+                .or(consent(kubectl.delete_emptydir_data)),
+            complete_on_uncordon: self.complete_on_uncordon,
+            entry_timeout_seconds: self.entry_timeout,
+            volume_detach_timeout_seconds: self.volume_detach_timeout,
+            grace_period_seconds: self.pod_grace_period.map(i64::from).or(grace_period),
+            escalation: (escalation != Escalation::default()).then_some(escalation),
+            ttl_seconds_after_complete: self.ttl_after_complete,
+            ..NodeMaintenanceSpec::default()
+        })
+    }
+
+    /// Adds the plugin's defaults.
+    pub(crate) fn with_defaults(&self, mut spec: NodeMaintenanceSpec) -> NodeMaintenanceSpec {
+        spec.volume_detach_timeout_seconds
+            .get_or_insert(VOLUME_DETACH_TIMEOUT_SECONDS);
+        if self.is_compatible() {
+            spec.complete_on_uncordon = Some(true);
+            spec.daemon_set_pods.get_or_insert(DaemonSetPods::Ignore);
+            spec.unmanaged_pods.get_or_insert(PodPolicy::Block);
+            spec.empty_dir_pods.get_or_insert(PodPolicy::Block);
+            spec.entry_timeout_seconds
+                .get_or_insert(COMPATIBLE_ENTRY_TIMEOUT_SECONDS);
+            spec.ttl_seconds_after_complete
+                .get_or_insert(COMPATIBLE_TTL_SECONDS);
+        }
+        spec
+    }
+}
+
+fn pod_policy() -> impl TypedValueParser<Value = PodPolicy> {
+    either(("evict", PodPolicy::Evict), ("block", PodPolicy::Block))
+}
+
+fn either<T: Clone + Send + Sync + 'static>(
+    first: (&'static str, T),
+    second: (&'static str, T),
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new([first.0, second.0]).map(move |word| {
+        if word.eq_ignore_ascii_case(first.0) {
+            &first
+        } else {
+            &second
+        }
+        .1
+        .clone()
+    })
+}
+
+/// A duration in seconds, rounded up: 0 means "at once".
+fn seconds(text: &str) -> Result<i32, String> {
+    let seconds = parse_duration(text)
+        .map_err(|error| error.to_string())?
+        .as_nanos()
+        .div_ceil(1_000_000_000);
+    i32::try_from(seconds).map_err(|_| "the duration is too long".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        options: DrainOptions,
+    }
+
+    fn spec(flags: &str) -> Option<Value> {
+        let line = Line::try_parse_from(format!("drain {flags}").split_whitespace()).ok()?;
+        Some(json!(line.options.spec().ok()?))
+    }
+
+    #[test]
+    fn each_flag_sets_its_field_and_no_other() {
+        let plain = json!({"nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300});
+        let compatible = json!({
+            "nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300, "entryTimeoutSeconds": 30, "completeOnUncordon": true,
+            "daemonSetPods": "Ignore", "unmanagedPods": "Block", "emptyDirPods": "Block", "ttlSecondsAfterComplete": 600,
+        });
+        let check = |defaults: &Value, cases: Value| {
+            for (flags, fields) in cases.as_object().unwrap() {
+                let mut expected = defaults.as_object().unwrap().clone();
+                expected.extend(fields.as_object().unwrap().clone());
+                assert_eq!(spec(flags), Some(json!(expected)), "{flags}");
+            }
+        };
+        let selector = json!({"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["a"]}]});
+        check(
+            &plain,
+            json!({
+                "": {},
+                "--only-pods app!=a": {"podSelector": selector},
+                "--daemonset-pods Ignore": {"daemonSetPods": "Ignore"},
+                "--unmanaged-pods block": {"unmanagedPods": "Block"},
+                "--emptydir-pods Evict": {"emptyDirPods": "Evict"},
+                "--complete-on-uncordon": {"completeOnUncordon": true},
+                "--entry-timeout 1m": {"entryTimeoutSeconds": 60},
+                "--volume-detach-timeout 0": {"volumeDetachTimeoutSeconds": 0},
+                "--pod-grace-period 500ms": {"gracePeriodSeconds": 1},
+                "--skip-interceptors-after 1s": {"escalation": {"skipInterceptorsAfterSeconds": 1}},
+                "--ignore-pdbs-after 2s": {"escalation": {"ignoreBudgetsAfterSeconds": 2}},
+                "--ignore-terminating-after 3s": {"escalation": {"ignoreTerminatingAfterSeconds": 3}},
+                "--ttl-after-complete 1h": {"ttlSecondsAfterComplete": 3600},
+            }),
+        );
+        check(
+            &compatible,
+            json!({
+                "--kubectl-compatible": {},
+                "--ignore-daemonsets": {},
+                "--chunk-size=0": {},
+                "--force --force=false": {},
+                "--grace-period -1 --skip-wait-for-delete-timeout=0 --pod-selector= --disable-eviction=false": {},
+                "--force=True": {"unmanagedPods": "Evict"},
+                "--delete-emptydir-data": {"emptyDirPods": "Evict"},
+                "--grace-period=0": {"gracePeriodSeconds": 0},
+                "--pod-selector=app!=a": {"podSelector": selector},
+                "--disable-eviction": {"escalation": {"skipInterceptorsAfterSeconds": 0, "ignoreBudgetsAfterSeconds": 0}},
+                "--skip-wait-for-delete-timeout 9": {"escalation": {"ignoreTerminatingAfterSeconds": 9}},
+                "--kubectl-compatible --entry-timeout 5s": {"entryTimeoutSeconds": 5},
+            }),
+        );
+    }
+
+    #[test]
+    fn ambiguous_options_are_rejected() {
+        for flags in [
+            "--only-pods=",
+            "--only-pods a --only-pods b",
+            "--only-pods a --pod-selector b",
+            "--pod-selector size>3",
+            "--force --unmanaged-pods block",
+            "--force --kubectl-compatible=false",
+            "--force=maybe",
+            "--unmanaged-pods blok",
+            "--ignore-pdbs-after 999999h",
+        ] {
+            assert_eq!(spec(flags), None, "{flags}");
+        }
+    }
+}

@@ -1,0 +1,404 @@
+//! `drain --kubectl-compatible`: the steps and the output of `kubectl drain`.
+//!
+//! Each node gets two maintenances: its cordon, and its drain. When kubectl fails or is interrupted, its evictions stop
+//! and the node stays cordoned; here the drain is deleted and the cordon stays. An uncordon completes both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
+use drydock_client::reason::Reason;
+use drydock_drain::budgets::{self, Health};
+use drydock_drain::pod_fields;
+use drydock_machinery::clock::Clock;
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt as _;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::follow::{Goal, is_transient, observe};
+use super::interrupt::{interruptible, within};
+use super::{cordon, maintenance, read};
+use crate::api::{DryRun, Session};
+use crate::args::DrainFlags;
+use crate::error::Error;
+use crate::kubectl_filter::{Filtered, exceeded_limit, filter};
+use crate::progress::Snapshot;
+use crate::selectors;
+use crate::terminal::{note, printable};
+
+/// The poll interval, as kubectl's.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
+    let spec = NodeMaintenanceSpec {
+        reason: flags.reason.clone(),
+        ..flags.options.spec()?
+    };
+    let selector = spec.pod_selector.as_ref().map(Selector::try_from).transpose();
+    let mut drain = Drain {
+        session,
+        flags,
+        clock,
+        selector: selector
+            .map_err(|error| Error::Usage(error.to_string()))?
+            .unwrap_or_else(Selector::everything),
+        spec,
+        unfinished: None,
+    };
+    let mut terminated = signal(SignalKind::terminate()).map_err(|error| Error::io("signals", error))?;
+    let result = tokio::select! {
+        result = interruptible(Box::pin(drain.all_nodes())) => result,
+        _ = terminated.recv() => Err(Error::Interrupted),
+    };
+    if matches!(result, Err(Error::Interrupted)) {
+        match interruptible(Box::pin(drain.stop())).await {
+            Ok(()) => note("\nThe drain was stopped. Nodes stay cordoned."),
+            Err(error) => note(&format!("error: {error}")),
+        }
+    }
+    if let Some(name) = drain.unfinished {
+        let cancel = session.for_same_cluster(&format!("kubectl drydock cancel {name} --wait"));
+        note(&format!("Evictions may continue. To stop them:\n  {cancel}"));
+    }
+    result
+}
+
+struct Drain<'a> {
+    session: &'a Session,
+    flags: &'a DrainFlags,
+    clock: &'a dyn Clock,
+    /// Without nodes.
+    spec: NodeMaintenanceSpec,
+    selector: Selector,
+    /// The maintenance that must not outlive the command.
+    unfinished: Option<String>,
+}
+
+/// The pods that are waited for, by UID.
+type Pending<'a> = BTreeMap<&'a str, &'a Pod>;
+
+impl Drain<'_> {
+    async fn all_nodes(&mut self) -> Result<(), Error> {
+        let nodes = cordon::cordon_all(self.session, &self.flags.nodes, &self.flags.reason).await?;
+        let (mut failed, mut errors) = (Vec::new(), Vec::new());
+        for node in &nodes {
+            let node = node.name_any();
+            let result = Box::pin(self.one_node(&node)).await;
+            if let Err(error) = &result {
+                note(&format!(
+                    "error: unable to drain node {node:?} due to error: {error}, continuing command..."
+                ));
+            }
+            self.stop().await?;
+            match result {
+                Ok(()) => self.report(&format!("node/{node} drained"))?,
+                Err(error @ (Error::OutputClosed | Error::Forbidden(_))) => return Err(error),
+                Err(error) => {
+                    failed.push(node);
+                    match error {
+                        Error::Several(causes) => errors.extend(causes),
+                        error => errors.push(error.to_string()),
+                    }
+                }
+            }
+        }
+        if failed.is_empty() {
+            return cordon::print_nodes(self.session, &self.flags.nodes).await;
+        }
+        note(&format!(
+            "There are pending nodes to be drained:\n {}\n{}",
+            failed.join("\n "),
+            errors.join("\n")
+        ));
+        Err(Error::NotDrained)
+    }
+
+    async fn one_node(&mut self, node: &str) -> Result<(), Error> {
+        let found = self.pods(node).await?;
+        let Filtered {
+            evicted,
+            warnings,
+            errors,
+        } = self.filter(&found);
+        fail_with(&errors)?;
+        if !warnings.is_empty() {
+            note(&format!("Warning: {}", warnings.join("; ")));
+        }
+        if !self.deletes() || self.session.dry_run == DryRun::Client {
+            for pod in &evicted {
+                self.report(&format!("evicting pod {}", pod_fields::full_name(pod)))?;
+            }
+        }
+        let name = self.start(node).await?;
+        match self.session.dry_run {
+            DryRun::None => {}
+            DryRun::Server if !self.deletes() => return self.check_budgets(&evicted).await,
+            DryRun::Client | DryRun::Server => return Ok(()),
+        }
+        let mut pending = Pending::new();
+        for pod in evicted {
+            if !pod_fields::is_terminal(pod) || self.delete_finished(pod).await? {
+                pending.insert(pod_fields::uid(pod), pod);
+            }
+        }
+        let timeout = self.flags.timeout.unwrap_or_default();
+        let result = within(timeout, Box::pin(self.wait(node, &name, &found, &mut pending))).await;
+        let result =
+            result.unwrap_or_else(|| Err(Error::TimedOut(format!("global timeout reached: {timeout:?}"))));
+        if let Err(error) = &result
+            && !pending.is_empty()
+        {
+            note(&format!(
+                "There are pending pods in node {node:?} when an error occurred: {error}"
+            ));
+            for pod in pending.values() {
+                note(&format!("pod/{}", pod_fields::name(pod)));
+            }
+        }
+        result
+    }
+
+    /// Creates the drain of a node. An earlier one may have had other flags, and is replaced.
+    async fn start(&mut self, node: &str) -> Result<String, Error> {
+        let name = match &self.flags.name {
+            Some(name) if self.flags.nodes.names().len() == 1 => name.clone(),
+            prefix => maintenance::name_for(prefix.as_deref().unwrap_or("kubectl-drain"), node),
+        };
+        let spec = NodeMaintenanceSpec {
+            node_selector: Some(selectors::nodes_by_name(vec![node])),
+            ..self.spec.clone()
+        };
+        if let Some(old) = self.session.find(None, &name).await? {
+            cordon::ensure_replaceable(&old, &spec)?;
+            maintenance::remove(self.session, &old).await?;
+        }
+        // Set first: a create may succeed without a response.
+        self.unfinished = Some(name.clone());
+        let created = maintenance::create(self.session, &name, &spec).await;
+        if matches!(created, Err(Error::Conflict(_))) {
+            self.unfinished = None;
+        }
+        created.map(|_| name)
+    }
+
+    async fn stop(&mut self) -> Result<(), Error> {
+        if let Some(name) = &self.unfinished
+            && let Some(found) = self.session.find::<NodeMaintenance>(None, name).await?
+        {
+            maintenance::remove(self.session, &found).await?;
+        }
+        self.unfinished = None;
+        Ok(())
+    }
+
+    /// kubectl removes finished pods, which a maintenance leaves. Returns whether to wait for the pod.
+    async fn delete_finished(&self, pod: &Pod) -> Result<bool, Error> {
+        match self.session.delete(pod).await {
+            Ok(()) | Err(Error::NotFound(_) | Error::Conflict(_)) => Ok(true),
+            Err(Error::Forbidden(_)) => {
+                note(&format!(
+                    "Warning: no permission to delete the finished pod {}: it stays",
+                    pod_fields::full_name(pod)
+                ));
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn wait(
+        &mut self,
+        node: &str,
+        name: &str,
+        before: &[Pod],
+        pending: &mut Pending<'_>,
+    ) -> Result<(), Error> {
+        let known: BTreeSet<&str> = before.iter().map(pod_fields::uid).collect();
+        let mut printed = Vec::new();
+        let mut ticks = tokio::time::interval(INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let read = async {
+                Ok((
+                    observe(self.session, name, self.clock).await?,
+                    self.pods(node).await?,
+                ))
+            };
+            let (observed, mut found) = match read.await {
+                // The drain may be moving Drydock's own server.
+                Err(error) if is_transient(&error) => {
+                    note_changes(&mut printed, vec![format!("waiting for the cluster: {error}")]);
+                    continue;
+                }
+                read => read?,
+            };
+            let (object, snapshot) = observed.ok_or_else(|| Error::Ended(format!("{name} was deleted")))?;
+            self.report_gone(pending, &found)?;
+            note_changes(&mut printed, blocker_lines(&snapshot));
+            // A maintenance counts a pod as gone once its containers have ended; kubectl waits for the object.
+            let is_leaving = |pod: &Pod| {
+                pod.metadata.deletion_timestamp.is_some() && pending.contains_key(pod_fields::uid(pod))
+            };
+            if Goal::Drained.is_reached(&object, &snapshot)? && !found.iter().any(is_leaving) {
+                self.unfinished = None;
+                return Ok(());
+            }
+            fail_with(&permanent_failures(pending, &snapshot))?;
+            // kubectl waits only for the pods that it found, so neither a pod that comes back nor a deleted node blocks it.
+            found.retain(|pod| !known.contains(pod_fields::uid(pod)) && !pod_fields::is_terminal(pod));
+            let new = self.filter(&found);
+            if pending.is_empty() && !(new.evicted.is_empty() && new.errors.is_empty()) {
+                let names: Vec<String> = found.iter().map(pod_fields::full_name).collect();
+                note(&format!(
+                    "Warning: not waiting for volumes to detach, since pods have arrived despite the cordon: {}",
+                    names.join(", ")
+                ));
+                return Ok(());
+            }
+            if pending.is_empty() && snapshot.nodes.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn report_gone(&self, pending: &mut Pending<'_>, found: &[Pod]) -> Result<(), Error> {
+        let found: Pending<'_> = found.iter().map(|pod| (pod_fields::uid(pod), pod)).collect();
+        let now = self.session.cluster_time(self.clock);
+        let done = if self.deletes() { "deleted" } else { "evicted" };
+        for (uid, pod) in std::mem::take(pending) {
+            let name = pod_fields::name(pod);
+            match found.get(uid).map(|pod| exceeded_limit(pod, &self.spec, now)) {
+                None => self.report(&format!("pod/{name} {done}"))?,
+                Some(Some(limit)) => self.report(&format!(
+                    "pod {name:?} has DeletionTimestamp older than {limit} seconds, skipping"
+                ))?,
+                Some(None) => drop(pending.insert(uid, pod)),
+            }
+        }
+        Ok(())
+    }
+
+    /// What the dry run of each eviction would say, without the permission to evict.
+    async fn check_budgets(&self, evicted: &[&Pod]) -> Result<(), Error> {
+        let mut errors = Vec::new();
+        for of_namespace in evicted.chunk_by(|a, b| pod_fields::namespace(a) == pod_fields::namespace(b)) {
+            let namespace = of_namespace.first().map(|pod| pod_fields::namespace(pod));
+            let all = self.session.all::<PodDisruptionBudget>(namespace).await?;
+            for pod in of_namespace {
+                if let Some(reason) = budgets::rejection(Health::of(pod), &budgets::of_pod(pod, &all)) {
+                    errors.push(format!(
+                        "{}: a PDB rejects the eviction ({reason})",
+                        evicting(&pod_fields::full_name(pod))
+                    ));
+                }
+            }
+        }
+        fail_with(&errors)
+    }
+
+    async fn pods(&self, node: &str) -> Result<Vec<Pod>, Error> {
+        read::pods_on(self.session, &[node.to_owned()]).await
+    }
+
+    fn filter<'p>(&self, found: &'p [Pod]) -> Filtered<'p> {
+        let allows_daemon_sets = self.flags.options.allows_daemon_sets();
+        let matching = found.iter().filter(|pod| {
+            self.selector
+                .matches(|key| pod.labels().get(key).map(String::as_str))
+        });
+        filter(
+            matching,
+            &self.spec,
+            allows_daemon_sets,
+            self.session.cluster_time(self.clock),
+        )
+    }
+
+    fn deletes(&self) -> bool {
+        self.flags.options.kubectl.disable_eviction == Some(true)
+    }
+
+    fn report(&self, line: &str) -> Result<(), Error> {
+        cordon::report(self.session, &self.flags.nodes, line)
+    }
+}
+
+/// The errors, once only pods are left whose eviction kubectl would not retry.
+fn permanent_failures(pending: &Pending<'_>, snapshot: &Snapshot) -> Vec<String> {
+    let failure = |pod: &&Pod| {
+        let name = pod_fields::full_name(pod);
+        let held = snapshot.blockers.iter().find(|held| held.pod == name)?;
+        (held.reason == Reason::MultipleBudgets.as_str())
+            .then(|| format!("{}: {}", evicting(&name), printable(&held.message)))
+    };
+    pending
+        .values()
+        .map(failure)
+        .collect::<Option<_>>()
+        .unwrap_or_default()
+}
+
+fn blocker_lines(snapshot: &Snapshot) -> Vec<String> {
+    // Own pods take turns in every healthy drain: that is no error, and needs no hint.
+    let routine = Reason::OwnPodWaiting.as_str();
+    let mut faults = snapshot.clone();
+    faults.blockers.retain(|held| held.reason != routine);
+    let blockers = snapshot.blockers.iter().map(|held| {
+        let start = if held.pod.is_empty() {
+            "waiting".to_owned()
+        } else if held.reason == routine {
+            format!("waiting to evict pod {}", held.pod)
+        } else {
+            evicting(&held.pod) + " (will retry)"
+        };
+        printable(&format!("{start}: {}: {}", held.reason, held.message))
+    });
+    blockers.chain(faults.hints(usize::MAX)).collect()
+}
+
+/// How kubectl starts a message about `NAMESPACE/POD`.
+fn evicting(pod: &str) -> String {
+    let (namespace, name) = pod.split_once('/').unwrap_or_default();
+    format!("error when evicting pods/{name:?} -n {namespace:?}")
+}
+
+fn note_changes(printed: &mut Vec<String>, lines: Vec<String>) {
+    for line in lines.iter().filter(|line| !printed.contains(line)) {
+        note(line);
+    }
+    *printed = lines;
+}
+
+/// Fails if there are errors.
+fn fail_with(errors: &[String]) -> Result<(), Error> {
+    match errors {
+        [] => Ok(()),
+        [only] => Err(Error::Refused(only.clone())),
+        several => Err(Error::Several(several.to_vec())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_own_pod_that_waits_is_no_error() {
+        let blockers = ["OwnPodWaiting", "Budget"].map(
+            |reason| json!({"node": "a", "namespace": "n", "pod": "p", "reason": reason, "message": "m"}),
+        );
+        let maintenance = serde_json::from_value(json!({"status": {"blockers": blockers}})).unwrap();
+        assert_eq!(
+            blocker_lines(&Snapshot::from_status(&maintenance)),
+            [
+                "waiting to evict pod n/p: OwnPodWaiting: m",
+                r#"error when evicting pods/"p" -n "n" (will retry): Budget: m"#
+            ]
+        );
+    }
+}

@@ -1,0 +1,153 @@
+//! `cordon` and `uncordon`, as kubectl's. A cordon is a maintenance, so it needs no permission to patch nodes.
+
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::maintenance::{self, is_active, name_for};
+use super::{end, read};
+use crate::api::{DryRun, Session};
+use crate::args::{COMPATIBLE_TTL_SECONDS, CordonFlags, Format, NodesFlags};
+use crate::error::Error;
+use crate::output::{list, print, print_as};
+use crate::selectors;
+use crate::terminal::note;
+
+/// Prints a line of kubectl's, unless standard output is for objects.
+pub(super) fn report(session: &Session, flags: &NodesFlags, line: &str) -> Result<(), Error> {
+    let line = format!("{line}{}", session.dry_run.suffix());
+    if matches!(flags.output, None | Some(Format::Wide)) {
+        return print(&(line + "\n"));
+    }
+    note(&line);
+    Ok(())
+}
+
+/// For `-o`: prints the nodes as they are now.
+pub(super) async fn print_nodes(session: &Session, flags: &NodesFlags) -> Result<(), Error> {
+    if flags.output.is_some() {
+        let nodes = read::nodes(session, flags).await?;
+        print_as(
+            flags.output,
+            &list(nodes.iter().map(|node| json!(node)).collect()),
+        )?;
+    }
+    Ok(())
+}
+
+/// The nodes that match now. As for kubectl, none is no error.
+async fn targets(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
+    // Rejects an empty selector.
+    flags.node_selector()?;
+    let nodes = read::nodes(session, flags).await?;
+    if nodes.is_empty() {
+        note("Warning: the selector matches no node");
+    }
+    Ok(nodes)
+}
+
+pub(super) async fn cordon(session: &Session, flags: &CordonFlags, reason: &str) -> Result<(), Error> {
+    cordon_all(session, &flags.nodes, reason).await?;
+    print_nodes(session, &flags.nodes).await
+}
+
+/// Returns the nodes once all are cordoned.
+pub(super) async fn cordon_all(
+    session: &Session,
+    flags: &NodesFlags,
+    reason: &str,
+) -> Result<Vec<Node>, Error> {
+    let nodes = targets(session, flags).await?;
+    // The controller works on all of them while the first is waited for.
+    for node in &nodes {
+        hold(session, &node.name_any(), reason).await?;
+    }
+    for node in &nodes {
+        let name = node.name_any();
+        let problem = format!("the controller has yet to cordon node {name}");
+        maintenance::until(session, &problem, async || hold(session, &name, reason).await).await?;
+        let already = if read::is_cordoned(node) { "already " } else { "" };
+        report(session, flags, &format!("node/{name} {already}cordoned"))?;
+    }
+    Ok(nodes)
+}
+
+/// One step toward a cordon; true when it is in effect. A recent uncordon may still end the maintenance that is found.
+async fn hold(session: &Session, node: &str, reason: &str) -> Result<bool, Error> {
+    let name = name_for("cordon", node);
+    let spec = NodeMaintenanceSpec {
+        node_selector: Some(selectors::nodes_by_name(vec![node])),
+        stage: Stage::Cordon,
+        reason: reason.to_owned(),
+        complete_on_uncordon: Some(true),
+        ttl_seconds_after_complete: Some(COMPATIBLE_TTL_SECONDS),
+        ..NodeMaintenanceSpec::default()
+    };
+    if let Some(found) = session.find::<NodeMaintenance>(None, &name).await? {
+        ensure_replaceable(&found, &spec)?;
+        let node = read::node(session, node).await?;
+        if is_active(&found) && !read::is_released_from(&node, &found) {
+            if !reason.is_empty() && reason != found.spec.reason {
+                maintenance::change(session, &found, json!({"reason": reason})).await?;
+            }
+            return Ok(read::is_cordoned(&node) && read::holders(&node).contains(&name));
+        }
+        maintenance::remove(session, &found).await?;
+    }
+    match maintenance::create(session, &name, &spec).await {
+        Ok(_) | Err(Error::Conflict(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// A maintenance that only shares the name is somebody else's.
+pub(super) fn ensure_replaceable(found: &NodeMaintenance, wanted: &NodeMaintenanceSpec) -> Result<(), Error> {
+    let spec = &found.spec;
+    let is_alike = spec.node_selector == wanted.node_selector && spec.stage == wanted.stage;
+    if maintenance::has_ended(found) || (is_alike && spec.complete_on_uncordon == Some(true)) {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "the maintenance {} exists, and this command did not create it",
+        found.name_any()
+    )))
+}
+
+/// Completes the maintenances of the nodes, and also removes a cordon that is not Drydock's.
+pub(super) async fn uncordon(session: &Session, flags: &CordonFlags) -> Result<(), Error> {
+    let nodes = targets(session, &flags.nodes).await?;
+    let found = end::confined_to(session, &nodes).await?;
+    for one in found.iter().filter(|one| is_active(one)) {
+        maintenance::change(session, one, json!({"stage": Stage::Complete})).await?;
+        maintenance::note_forbidden_cancellations(session, one).await;
+    }
+    for node in &nodes {
+        let name = node.name_any();
+        let problem = format!("the controller has yet to release node {name}");
+        maintenance::until(session, &problem, async || is_released(session, &name).await).await?;
+        if session.dry_run == DryRun::None && read::is_cordoned(&read::node(session, &name).await?) {
+            session
+                .patch::<Node>(&name, &json!({"spec": {"unschedulable": null}}))
+                .await?;
+        }
+        let already = if read::is_cordoned(node) { "" } else { "already " };
+        report(session, &flags.nodes, &format!("node/{name} {already}uncordoned"))?;
+    }
+    print_nodes(session, &flags.nodes).await
+}
+
+async fn is_released(session: &Session, node: &str) -> Result<bool, Error> {
+    let holders = async || read::node(session, node).await.map(|node| read::holders(&node));
+    let Some(holder) = holders().await?.pop() else {
+        return Ok(true);
+    };
+    // The node is read again, since a maintenance may end and go between two reads.
+    if session.find::<NodeMaintenance>(None, &holder).await?.is_none() && holders().await?.contains(&holder) {
+        let release = session.for_same_cluster(&format!("kubectl drydock release {node}"));
+        return Err(Error::Refused(format!(
+            "a maintenance of node {node} has vanished. To return the node to service:\n  {release}"
+        )));
+    }
+    Ok(false)
+}

@@ -1,0 +1,196 @@
+//! `doctor`: gathers the facts about an installation, and prints their diagnosis. It changes nothing.
+
+use std::collections::BTreeMap;
+
+use drydock_machinery::clock::Clock;
+use drydock_machinery::own_pods::PART_OF;
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::authentication::v1::SelfSubjectReview;
+use k8s_openapi::api::authorization::v1::{SelfSubjectAccessReview, SubjectAccessReview};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
+use kube::api::ListParams;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::installation;
+use crate::api::{DRYDOCK, Kind, Session, optional};
+use crate::args::{DoctorFlags, Format};
+use crate::controller::CONTROLLER;
+use crate::doctor::permissions::{FOR_OWN_PODS, OF_COMPONENTS, OF_USER, reviews};
+use crate::doctor::{
+    API_SERVICES, DEFAULT_NAMESPACE, Facts, INSTALLER, Read, SERVER, Status, WEBHOOK, Workload, diagnose,
+    text,
+};
+use crate::error::Error;
+use crate::output::{print, print_as};
+use crate::terminal::Terminal;
+
+pub(super) async fn run(
+    session: &Session,
+    namespace: Option<&str>,
+    flags: &DoctorFlags,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    let given = namespace.filter(|name| !name.is_empty());
+    let mut report = diagnose(&gather(session, given, clock).await?);
+    let fixes = report.findings.iter_mut().flat_map(|finding| &mut finding.fix);
+    for command in fixes.flat_map(|fix| &mut fix.command) {
+        *command = session.for_same_cluster(command);
+    }
+    if !print_as(flags.output, &report)? {
+        let columns = if flags.output == Some(Format::Wide) {
+            usize::MAX
+        } else {
+            Terminal::size().0
+        };
+        print(&text::render(&report, columns, Terminal::detect().colour))?;
+    }
+    match report.status {
+        Status::Failed => Err(Error::Unhealthy),
+        Status::NotChecked => Err(Error::NotChecked),
+        Status::Skipped | Status::Ok | Status::Warning => Ok(()),
+    }
+}
+
+async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Result<Facts, Error> {
+    let host_version = match session.get_path("/version").await {
+        Err(error @ (Error::Unreachable(_) | Error::NoResponse(_))) => return Err(error),
+        read => read.map(|version| text_at(&version, "/gitVersion").unwrap_or_default()),
+    };
+    let found = namespace(session, given).await;
+    let controller = match &found {
+        Some(namespace) => installation::controller_in(session, namespace, clock).await,
+        None => installation::controller(session, clock).await,
+    };
+    let namespace = found.as_deref().unwrap_or(DEFAULT_NAMESPACE);
+    let mut api_services = Vec::new();
+    for name in API_SERVICES {
+        api_services.push((name, session.find(None, name).await));
+    }
+    // Together, since both wait for their deadline when the server's node is off.
+    let (api, maintenances) = tokio::join!(session.get_path(DRYDOCK), session.all(None));
+    let workloads = workloads(session, namespace).await;
+    let mut secrets = BTreeMap::new();
+    for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {
+        secrets.insert(
+            name.to_owned(),
+            optional(session.get_as::<Secret, _>(Some(namespace), name).await),
+        );
+    }
+    let user = session.create::<SelfSubjectReview>(&json!({})).await;
+    let mut facts = Facts {
+        now: session.cluster_time(clock),
+        namespace: namespace.to_owned(),
+        host_version,
+        api_services,
+        api: api.map(drop),
+        workloads,
+        pods: labeled::<Pod, _>(session, namespace).await,
+        claims: session.all(Some(namespace)).await,
+        secrets,
+        controller,
+        webhook: session.find(None, WEBHOOK).await,
+        user: user
+            .ok()
+            .and_then(|review| text_at(&review, "/status/userInfo/username")),
+        denied_to_user: denied(session, None, reviews(OF_USER, namespace)).await,
+        denied: Vec::new(),
+        nodes: session.all(None).await,
+        maintenances,
+    };
+    for (component, rules) in OF_COMPONENTS {
+        let workload = facts.workload(component);
+        if component == INSTALLER && workload.is_none() {
+            continue;
+        }
+        let account = workload.and_then(Workload::service_account).unwrap_or(component);
+        let mut wanted = reviews(rules, namespace);
+        if component == CONTROLLER {
+            wanted.extend(reviews(FOR_OWN_PODS, namespace));
+        }
+        let read = denied(session, Some((namespace, account)), wanted).await;
+        facts.denied.push((component, read));
+    }
+    Ok(facts)
+}
+
+/// Drydock's namespace, from objects that no tenant can write.
+async fn namespace(session: &Session, given: Option<&str>) -> Option<String> {
+    if let Ok(Some((namespace, _))) = installation::service(session).await {
+        return Some(namespace);
+    }
+    if let Some(given) = given {
+        return Some(given.to_owned());
+    }
+    let binding = session.get_as::<ClusterRoleBinding, _>(None, SERVER).await.ok()?;
+    text_at(&binding, "/subjects/0/namespace")
+}
+
+async fn workloads(session: &Session, namespace: &str) -> Read<Vec<Workload>> {
+    let mut all = Vec::new();
+    for (found, kind) in [
+        (
+            labeled::<Deployment, Workload>(session, namespace).await?,
+            "deployment",
+        ),
+        (
+            labeled::<StatefulSet, Workload>(session, namespace).await?,
+            "statefulset",
+        ),
+    ] {
+        for mut workload in found {
+            kind.clone_into(&mut workload.kind);
+            all.push(workload);
+        }
+    }
+    Ok(all)
+}
+
+async fn labeled<K: Kind, T: DeserializeOwned>(session: &Session, namespace: &str) -> Read<Vec<T>> {
+    let selector = format!("{}={}", PART_OF.0, PART_OF.1);
+    match session
+        .list_as::<K, T>(Some(namespace), &ListParams::default().labels(&selector))
+        .await
+    {
+        // Standalone mode does not serve everything.
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        read => read,
+    }
+}
+
+/// The permissions that a service account lacks; without one, those that the user lacks.
+async fn denied(
+    session: &Session,
+    account: Option<(&str, &str)>,
+    reviews: Vec<(String, Value)>,
+) -> Read<Vec<String>> {
+    let mut denied = Vec::new();
+    for (words, attributes) in reviews {
+        let review = match account {
+            None => {
+                let review = json!({"spec": {"resourceAttributes": attributes}});
+                session.create::<SelfSubjectAccessReview>(&review).await?
+            }
+            Some((namespace, name)) => {
+                let user = format!("system:serviceaccount:{namespace}:{name}");
+                let groups = [
+                    "system:authenticated",
+                    "system:serviceaccounts",
+                    &format!("system:serviceaccounts:{namespace}"),
+                ];
+                let review =
+                    json!({"spec": {"resourceAttributes": attributes, "user": user, "groups": groups}});
+                session.create::<SubjectAccessReview>(&review).await?
+            }
+        };
+        if review.pointer("/status/allowed") != Some(&Value::Bool(true)) {
+            denied.push(words);
+        }
+    }
+    Ok(denied)
+}
+
+fn text_at(object: &Value, pointer: &str) -> Option<String> {
+    object.pointer(pointer)?.as_str().map(str::to_owned)
+}

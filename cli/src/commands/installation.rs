@@ -1,0 +1,86 @@
+//! Finds Drydock in the cluster, with the host's API alone.
+
+use drydock_drain::pod_fields;
+use drydock_machinery::clock::Clock;
+use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use kube::api::ListParams;
+
+use crate::api::Session;
+use crate::components;
+use crate::controller::{CONTROLLER, Liveness};
+use crate::doctor::DEFAULT_NAMESPACE;
+use crate::error::Error;
+
+/// The namespace and name of the Service behind the `APIService`.
+pub(super) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
+    let found: Option<APIService> = session.find(None, API_SERVICE).await?;
+    let service = found.and_then(|found| found.spec?.service);
+    Ok(service.and_then(|service| service.namespace.zip(service.name)))
+}
+
+/// Whether a controller acts.
+pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> Liveness {
+    let guesses: &[&str] = match service(session).await {
+        Ok(Some((namespace, _))) => return controller_in(session, &namespace, clock).await,
+        // Standalone mode.
+        Ok(None) => &["default", DEFAULT_NAMESPACE],
+        Err(_) => &[DEFAULT_NAMESPACE],
+    };
+    // A Lease that is missing in a guessed namespace proves nothing.
+    for namespace in guesses {
+        if let Ok(Some(_)) = lease(session, namespace).await {
+            return controller_in(session, namespace, clock).await;
+        }
+    }
+    Liveness::Unknown("its Lease cannot be read".to_owned())
+}
+
+/// Whether the controller that is installed in this namespace acts.
+pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dyn Clock) -> Liveness {
+    let judge = async |namespace: &str, pods: &[Pod]| match lease(session, namespace).await {
+        Ok(lease) => Liveness::of(lease.as_ref(), pods, session.cluster_time(clock)),
+        Err(error) => Liveness::Unknown(error.to_string()),
+    };
+    let liveness = judge(namespace, &[]).await;
+    if !matches!(liveness, Liveness::Down(_)) {
+        return liveness;
+    }
+    // Its flags may move the Lease, or turn it off.
+    let selector = format!("{}={CONTROLLER}", components::NAME_LABEL);
+    let pods = session
+        .list(Some(namespace), &ListParams::default().labels(&selector))
+        .await;
+    let pods: Vec<Pod> = pods.unwrap_or_default();
+    let moved = pods
+        .iter()
+        .find_map(|pod| components::flag(pod, "--leader-elect-resource-namespace"));
+    judge(moved.unwrap_or(namespace), &pods).await
+}
+
+async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
+    session.find(Some(namespace), CONTROLLER).await
+}
+
+/// The unfinished pods that Drydock needs.
+pub(super) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
+    let Some((namespace, name)) = service(session).await? else {
+        return Ok(Vec::new());
+    };
+    let found: Option<Service> = session.find(Some(&namespace), &name).await?;
+    let selector = found.and_then(|found| found.spec?.selector).unwrap_or_default();
+    let mut own: Vec<Pod> = session.all(Some(&namespace)).await?;
+    own.retain(|pod| pod.metadata.labels.iter().any(|labels| is_own(labels, &selector)));
+    if own.iter().any(needs_dns) {
+        let dns = format!("{}={}", DNS_LABEL.0, DNS_LABEL.1);
+        own.extend(
+            session
+                .list(Some(DNS_NAMESPACE), &ListParams::default().labels(&dns))
+                .await?,
+        );
+    }
+    own.retain(|pod| !pod_fields::is_terminal(pod));
+    Ok(own)
+}

@@ -1,0 +1,176 @@
+//! Writes of maintenances that several commands need.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use drydock_client::evictionrequest::{CancellationPolicy, EvictionRequest};
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
+use drydock_drain::pod_fields;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::ObjectMeta;
+use serde_json::{Value, json};
+
+use super::read;
+use crate::api::{DryRun, Session, optional};
+use crate::controller::DOCTOR;
+use crate::error::Error;
+use crate::terminal::{note, printable};
+
+/// How long the controller may take to cordon or release a node.
+const CONTROLLER_DEADLINE: Duration = Duration::from_mins(1);
+/// The poll interval meanwhile.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// `PREFIX-NODE`, unless that is too long for the name of an object.
+pub(super) fn name_for(prefix: &str, node: &str) -> String {
+    if prefix.len() + node.len() <= 245 {
+        format!("{prefix}-{node}")
+    } else {
+        hashed_name(prefix, node)
+    }
+}
+
+/// FNV-1a: short, and the same on every machine.
+pub(super) fn hashed_name(prefix: &str, text: &str) -> String {
+    let hash = text.bytes().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    });
+    format!("{prefix}-{hash:08x}")
+}
+
+/// Whether it is completed or being deleted.
+pub(super) fn has_ended(maintenance: &NodeMaintenance) -> bool {
+    maintenance.spec.stage == Stage::Complete || maintenance.metadata.deletion_timestamp.is_some()
+}
+
+/// Whether it keeps its nodes cordoned.
+pub(super) fn is_active(maintenance: &NodeMaintenance) -> bool {
+    maintenance.spec.stage != Stage::Idle && !has_ended(maintenance)
+}
+
+/// Creates a maintenance.
+pub(super) async fn create(
+    session: &Session,
+    name: &str,
+    spec: &NodeMaintenanceSpec,
+) -> Result<Value, Error> {
+    let object = json!(NodeMaintenance {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            ..ObjectMeta::default()
+        },
+        spec: spec.clone(),
+        status: None,
+    });
+    // A server without drain options drops them with a warning, and would evict what they protect.
+    let without_options = NodeMaintenanceSpec {
+        node_selector: spec.node_selector.clone(),
+        stage: spec.stage.clone(),
+        drain_plan: spec.drain_plan.clone(),
+        reason: spec.reason.clone(),
+        volume_detach_timeout_seconds: spec.volume_detach_timeout_seconds,
+        ..NodeMaintenanceSpec::default()
+    };
+    let created = if *spec == without_options {
+        session.create::<NodeMaintenance>(&object).await
+    } else {
+        session.create_strictly::<NodeMaintenance>(&object).await
+    };
+    match created {
+        // A dry run has not deleted the one that this replaces.
+        Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
+        created => created,
+    }
+}
+
+/// Changes these fields of the spec and no others. The uid protects another maintenance of the same name.
+pub(super) async fn change(
+    session: &Session,
+    maintenance: &NodeMaintenance,
+    spec: Value,
+) -> Result<Value, Error> {
+    let patch = json!({"metadata": {"uid": maintenance.metadata.uid}, "spec": spec});
+    session
+        .patch::<NodeMaintenance>(&maintenance.name_any(), &patch)
+        .await
+}
+
+/// Deletes a maintenance and waits until it is gone.
+pub(super) async fn remove(session: &Session, old: &NodeMaintenance) -> Result<(), Error> {
+    if old.metadata.deletion_timestamp.is_none() {
+        optional(session.delete(old).await)?;
+    }
+    note_forbidden_cancellations(session, old).await;
+    let name = old.name_any();
+    until(
+        session,
+        &format!("the maintenance {name} is still being deleted"),
+        async || {
+            let found = session.find::<NodeMaintenance>(None, &name).await?;
+            Ok(found.is_none_or(|found| found.uid() != old.uid()))
+        },
+    )
+    .await
+}
+
+/// Waits for the controller to carry out a write. A dry run has nothing to wait for.
+pub(super) async fn until(
+    session: &Session,
+    problem: &str,
+    mut is_done: impl AsyncFnMut() -> Result<bool, Error>,
+) -> Result<(), Error> {
+    let done = async {
+        while session.dry_run == DryRun::None && !is_done().await? {
+            tokio::time::sleep(INTERVAL).await;
+        }
+        Ok(())
+    };
+    tokio::time::timeout(CONTROLLER_DEADLINE, done)
+        .await
+        .map_err(|_| {
+            let doctor = session.for_same_cluster(DOCTOR);
+            Error::TimedOut(format!(
+                "{problem} after {} s. See: {doctor}",
+                CONTROLLER_DEADLINE.as_secs()
+            ))
+        })?
+}
+
+/// Names the evictions that keep a maintenance from ending. Ending it needs no permission to read them.
+pub(super) async fn note_forbidden_cancellations(session: &Session, maintenance: &NodeMaintenance) {
+    if maintenance.finalizers().is_empty() || maintenance.spec.stage == Stage::Cordon {
+        return;
+    }
+    for (pod, interceptor) in forbidden_cancellations(session, maintenance)
+        .await
+        .unwrap_or_default()
+    {
+        note(&printable(&format!(
+            "{} waits for the eviction of {pod}: the interceptor {interceptor} has set the cancellation policy Forbid.",
+            maintenance.name_any()
+        )));
+    }
+}
+
+async fn forbidden_cancellations(
+    session: &Session,
+    maintenance: &NodeMaintenance,
+) -> Result<Vec<(String, String)>, Error> {
+    let nodes = read::node_names_of(session, maintenance).await?;
+    let mut found: Vec<Pod> = read::pods_on(session, &Vec::from_iter(nodes.clone())).await?;
+    found.retain(|pod| nodes.contains(pod_fields::node(pod)));
+    let by_uid: BTreeMap<_, _> = found.iter().map(|pod| (pod_fields::uid(pod), pod)).collect();
+    let mut forbidden = Vec::new();
+    for namespace in found.iter().map(pod_fields::namespace).collect::<BTreeSet<_>>() {
+        for request in session.all::<EvictionRequest>(Some(namespace)).await? {
+            if let (Some(pod), Some(status)) = (by_uid.get(request.name_any().as_str()), &request.status)
+                && status.eviction_request_cancellation_policy == Some(CancellationPolicy::Forbid)
+                && !status.is_finished()
+            {
+                forbidden.push((pod_fields::full_name(pod), status.active_interceptors.join(", ")));
+            }
+        }
+    }
+    Ok(forbidden)
+}

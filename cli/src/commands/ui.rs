@@ -1,0 +1,123 @@
+//! `ui`: serves a read-only web page until Ctrl-C.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use drydock_machinery::clock::Clock;
+use http::{Response, StatusCode};
+use kube::Api;
+use serde::Serialize;
+
+use super::explain::{Subject, explain_subject};
+use super::installation;
+use crate::api::{DRYDOCK, Session};
+use crate::controller::DOCTOR;
+use crate::error::Error;
+use crate::output::print;
+use crate::terminal::{note, printable};
+use crate::ui::cache::{Cache, Health};
+use crate::ui::routes::{Query, json, text};
+use crate::ui::server::Server;
+use crate::ui::state::{State, state};
+use crate::ui::watch::watch;
+
+const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
+/// How many pods of a node are explained.
+const MAX_PODS: usize = 250;
+
+#[derive(Serialize)]
+struct Page<'a> {
+    revision: u64,
+    /// The only namespace whose EvictionRequests are watched.
+    namespace: Option<&'a str>,
+    doctor: String,
+    #[serde(flatten)]
+    state: State<'a>,
+}
+
+pub(super) async fn run(
+    session: &Session,
+    namespace: Option<&str>,
+    port: u16,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    let server = Server::bind(port)
+        .await
+        .map_err(|error| Error::io(format!("cannot listen on 127.0.0.1:{port}"), error))?;
+    note("Open this read-only page in a browser. Keep the URL private. Ctrl-C stops the server.");
+    print(&format!("{}\n", server.url))?;
+
+    let cache = &RefCell::new(Cache::default());
+    let namespace = namespace.filter(|name| !name.is_empty());
+    let requests = match namespace {
+        Some(namespace) => Api::namespaced(session.client(), namespace),
+        None => Api::all(session.client()),
+    };
+    let respond = async |query| match query {
+        Query::State(known) if known == Some(cache.borrow().revision) => {
+            text(StatusCode::NO_CONTENT, String::new())
+        }
+        Query::State(_) => json(&Page {
+            revision: cache.borrow().revision,
+            namespace,
+            doctor: session.for_same_cluster(DOCTOR),
+            state: state(&cache.borrow()),
+        }),
+        Query::Node(name) => details(session, cache, &Subject::Node(name), clock).await,
+        Query::Pod(namespace, name) => details(session, cache, &Subject::Pod(namespace, name), clock).await,
+    };
+    tokio::join!(
+        watch(Api::all(session.client()), cache, |cache| &mut cache.nodes),
+        watch(Api::all(session.client()), cache, |cache| &mut cache.maintenances),
+        watch(requests, cache, |cache| &mut cache.requests),
+        Box::pin(check_health(session, cache, clock)),
+        server.serve(respond),
+    );
+    Ok(())
+}
+
+/// Pods are read on demand: watching all of them would cost more than everything else together.
+async fn details(
+    session: &Session,
+    cache: &RefCell<Cache>,
+    subject: &Subject,
+    clock: &dyn Clock,
+) -> Response<String> {
+    let nodes = cache.borrow().nodes.values().cloned().collect();
+    match Box::pin(explain_subject(session, subject, MAX_PODS, nodes, clock)).await {
+        Ok(mut explained) => {
+            // They are pasted into a terminal.
+            let all = explained.explanations.iter_mut().chain(&mut explained.others);
+            for command in all
+                .flat_map(|one| &mut one.advice)
+                .flat_map(|one| &mut one.command)
+            {
+                *command = printable(command);
+            }
+            json(&explained)
+        }
+        Err(Error::Forbidden(why)) => text(StatusCode::FORBIDDEN, why),
+        Err(Error::NotFound(why)) => text(StatusCode::NOT_FOUND, why),
+        Err(error) => text(StatusCode::BAD_GATEWAY, error.to_string()),
+    }
+}
+
+/// To a watch, a dead connection and a dead controller both look like a quiet cluster.
+async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
+    loop {
+        let mut health = Health::default();
+        match session.get_path(DRYDOCK).await {
+            Err(error) if !error.is_forbidden() => health.unreachable = Some(error.to_string()),
+            _ => {
+                let controller = installation::controller(session, clock).await;
+                health.controller_down = controller.problem(None, clock.now()).map(str::to_owned);
+            }
+        }
+        if cache.borrow().health != health {
+            let mut cache = cache.borrow_mut();
+            cache.health = health;
+            cache.revision += 1;
+        }
+        tokio::time::sleep(HEALTH_INTERVAL).await;
+    }
+}

@@ -1,0 +1,132 @@
+//! Whether a controller acts, judged by its Lease and its pods. Pure functions over objects.
+
+pub use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR};
+use drydock_drain::pod_fields;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::components;
+
+/// The name of the controller's Lease, workload and service account.
+pub const CONTROLLER: &str = "drydock-controller";
+/// How long another replica may take to acquire an expired Lease.
+const HANDOVER: SignedDuration = SignedDuration::from_secs(5);
+/// How long a new object may stay without a status.
+const FIRST_STATUS: SignedDuration = SignedDuration::from_secs(15);
+
+/// Whether a controller acts. Each variant has the evidence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Liveness {
+    /// One does.
+    Running(String),
+    /// None does.
+    Down(String),
+    /// The Lease cannot be read or found.
+    Unknown(String),
+}
+
+impl Liveness {
+    /// Judges the Lease. `now` is the cluster's time: the clock of a laptop can be minutes off.
+    #[must_use]
+    pub fn of(lease: Option<&Lease>, controllers: &[Pod], now: Timestamp) -> Self {
+        if controllers
+            .iter()
+            .any(|pod| pod_fields::is_ready(pod) && components::flag(pod, "--leader-elect") == Some("false"))
+        {
+            return Self::Running("A controller runs without leader election.".to_owned());
+        }
+        // The environment or a configuration file can also move the Lease, or turn it off.
+        if lease.is_none() && controllers.iter().any(pod_fields::is_ready) {
+            return Self::Unknown("a controller is ready, but its Lease was not found".to_owned());
+        }
+        let spec = lease.and_then(|lease| lease.spec.clone()).unwrap_or_default();
+        let holder = spec.holder_identity.unwrap_or_default();
+        let duration = SignedDuration::from_secs(spec.lease_duration_seconds.unwrap_or_default().into());
+        let down = |why: &str| Self::Down(format!("No controller is active: {why}."));
+        match spec.renew_time {
+            _ if holder == "drydock-uninstall" => {
+                down("the installer has yet to clean up after an uninstall")
+            }
+            None => down("none has ever acquired the Lease"),
+            Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER => {
+                down(&format!("the Lease was last renewed {:.0}", renewed.0))
+            }
+            Some(_) if holder.is_empty() => Self::Running("The Lease is being handed over.".to_owned()),
+            Some(_) => Self::Running(format!("{holder} holds the Lease.")),
+        }
+    }
+
+    /// Why nothing happens. Without the Lease, an object that has had no status since `unseen_since` is the evidence.
+    #[must_use]
+    pub fn problem(&self, unseen_since: Option<Timestamp>, now: Timestamp) -> Option<&str> {
+        match self {
+            Self::Running(_) => None,
+            Self::Down(why) => Some(why),
+            Self::Unknown(_) => (now.duration_since(unseen_since?) > FIRST_STATUS)
+                .then_some("The controller has not seen this yet, and may be down."),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn a_controller_is_down_when_nobody_takes_over_its_lease() {
+        for (holder, duration, now, is_down) in [
+            ("a", 15, 20, false),
+            ("a", 15, 21, true),
+            ("", 1, 3, false),
+            ("", 1, 7, true),
+            ("drydock-uninstall", 9999, 0, true),
+        ] {
+            let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": duration, "renewTime": "1970-01-01T00:00:00.000000Z"});
+            let lease = from_value(json!({"spec": spec})).unwrap();
+            let liveness = Liveness::of(Some(&lease), &[], at(now));
+            assert_eq!(matches!(liveness, Liveness::Down(_)), is_down, "{holder} {now}");
+        }
+    }
+
+    #[test]
+    fn a_ready_controller_without_a_lease_is_not_reported_as_down() {
+        let expired = Lease::default();
+        for (lease, ready, is_unknown) in [
+            (None, "True", true),
+            (None, "False", false),
+            (Some(&expired), "True", false),
+        ] {
+            let pod = json!({"status": {"conditions": [{"type": "Ready", "status": ready}]}});
+            let liveness = Liveness::of(lease, &[from_value(pod).unwrap()], at(0));
+            assert_eq!(
+                matches!(liveness, Liveness::Unknown(_)),
+                is_unknown,
+                "{liveness:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn without_a_lease_pods_and_objects_are_the_evidence() {
+        let pod = json!({
+            "spec": {"containers": [{"name": "c", "args": ["--leader-elect=false"]}]},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        });
+        assert!(matches!(Liveness::of(None, &[], at(0)), Liveness::Down(_)));
+        assert!(matches!(
+            Liveness::of(None, &[from_value(pod).unwrap()], at(0)),
+            Liveness::Running(_)
+        ));
+        let unknown = Liveness::Unknown(String::new());
+        assert!(unknown.problem(Some(at(0)), at(16)).is_some());
+        assert!(unknown.problem(Some(at(0)), at(5)).is_none());
+        assert!(unknown.problem(None, at(16)).is_none());
+    }
+}

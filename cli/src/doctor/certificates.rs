@@ -1,0 +1,212 @@
+//! Whether certificates are valid, and whether kube-apiserver trusts them.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::ByteString;
+use rustls::RootCertStore;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+
+use super::{Check, DEFAULT_NAMESPACE, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK};
+use crate::components;
+use crate::controller::CONTROLLER;
+use crate::terminal::quoted;
+
+const CHECK: Check = Check("Certificates");
+/// The earliest warning of an expiry.
+const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// How far issuers backdate a certificate. It is not part of the lifetime that they renew by.
+const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
+
+/// A `caBundle`.
+struct Bundle<'a> {
+    /// Its object, as kubectl names it.
+    object: String,
+    pointer: String,
+    pem: Option<&'a ByteString>,
+    /// The component whose certificate it has to verify.
+    component: &'a str,
+    service: &'a str,
+}
+
+pub(super) fn check(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, read) in &facts.secrets {
+        let what = format!("Secret {name}");
+        findings.push(match read {
+            Err(error) => CHECK.unread(&what, error),
+            Ok(None) => CHECK.failed(format!("{what} is missing."), reissue(facts, name)),
+            Ok(Some(secret)) => {
+                let dates = parse(&secret.data.chain).first().and_then(validity);
+                expiry(&what, dates, facts.now, reissue(facts, name))
+            }
+        });
+    }
+    for (name, read) in &facts.api_services {
+        let object = format!("apiservice/{name}");
+        match read.as_ref().map(|found| found.as_ref()?.spec.as_ref()) {
+            Err(error) => findings.push(CHECK.unread(&format!("The caBundle of {object}"), error)),
+            Ok(None) => {}
+            Ok(Some(spec)) if spec.insecure_skip_tls_verify == Some(true) => {
+                let command =
+                    format!(r#"kubectl patch {object} -p '{{"spec":{{"insecureSkipTLSVerify":false}}}}'"#);
+                let fix = Fix::new("Turn it on, then run doctor again to set the caBundle:", command);
+                findings.push(CHECK.warning(format!("{object} skips TLS verification."), fix));
+            }
+            Ok(Some(spec)) => {
+                let service = spec.service.as_ref().and_then(|service| service.name.as_deref());
+                let bundle = Bundle {
+                    object,
+                    pointer: "/spec/caBundle".to_owned(),
+                    pem: spec.ca_bundle.as_ref(),
+                    component: SERVER,
+                    service: service.unwrap_or(SERVER),
+                };
+                findings.push(trust(facts, &bundle));
+            }
+        }
+    }
+    let webhooks = facts
+        .webhook
+        .iter()
+        .flatten()
+        .flat_map(|one| one.webhooks.iter().flatten());
+    for (index, config) in webhooks.map(|webhook| &webhook.client_config).enumerate() {
+        let bundle = Bundle {
+            object: format!("validatingwebhookconfiguration/{WEBHOOK}"),
+            pointer: format!("/webhooks/{index}/clientConfig/caBundle"),
+            pem: config.ca_bundle.as_ref(),
+            component: CONTROLLER,
+            service: config
+                .service
+                .as_ref()
+                .map_or(CONTROLLER, |service| &service.name),
+        };
+        findings.push(trust(facts, &bundle));
+    }
+    findings
+}
+
+fn parse(pem: &ByteString) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(&pem.0)
+        .map_while(Result::ok)
+        .collect()
+}
+
+fn validity(der: &CertificateDer<'_>) -> Option<(Timestamp, Timestamp)> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    let dates = certificate.validity();
+    // 9999-12-31, which means "never", is beyond the last timestamp.
+    Some(
+        [dates.not_before, dates.not_after]
+            .map(|date| Timestamp::from_second(date.timestamp()).unwrap_or(Timestamp::MAX))
+            .into(),
+    )
+}
+
+fn expiry(what: &str, dates: Option<(Timestamp, Timestamp)>, now: Timestamp, fix: Fix) -> Finding {
+    match dates {
+        None => CHECK.failed(format!("{what} contains no certificate."), fix),
+        Some((_, end)) if end < now => CHECK.failed(format!("{what} expired at {end}."), fix),
+        Some((start, _)) if start > now => CHECK.failed(format!("{what} is not valid before {start}."), fix),
+        // The installer and cert-manager renew before the last quarter.
+        Some((start, end))
+            if end.duration_since(now) < NOTICE.min((end.duration_since(start) - BACKDATED) / 4) =>
+        {
+            CHECK.warning(format!("{what} expires soon, at {end}."), fix)
+        }
+        Some((_, end)) => CHECK.ok(format!("{what} is valid until {end}.")),
+    }
+}
+
+fn trust(facts: &Facts, bundle: &Bundle<'_>) -> Finding {
+    let what = format!("The caBundle of {}", bundle.object);
+    if let Err(error) = &facts.workloads {
+        return CHECK.unread(&what, error);
+    }
+    let mut mounted = facts
+        .workload(bundle.component)
+        .into_iter()
+        .flat_map(super::Workload::secrets);
+    let serving = mounted.find(|(volume, _)| *volume == "serving");
+    let (name, secret) = match serving.and_then(|(_, name)| facts.secrets.get_key_value(name)) {
+        Some((name, Ok(Some(secret)))) => (name, &secret.data),
+        Some((_, Err(error))) => return CHECK.unread(&what, error),
+        _ => return CHECK.skipped(format!("{what} has no Secret to be compared with.")),
+    };
+    let host = format!("{}.{}.svc", bundle.service, facts.namespace);
+    let chain = parse(&secret.chain);
+    // During a rotation, a bundle also has CAs that do not sign.
+    let signer = |pem: &ByteString| {
+        let all = parse(pem);
+        all.iter()
+            .filter(|ca| verifies(ca, &chain, &host, facts.now))
+            .filter_map(validity)
+            .max_by_key(|dates| dates.1)
+    };
+    if let Some(dates) = bundle.pem.and_then(signer) {
+        return expiry(&what, Some(dates), facts.now, reissue(facts, name));
+    }
+    let fix = if signer(&secret.ca).is_some() {
+        let Bundle { object, pointer, .. } = bundle;
+        let ca = format!(
+            r"$(kubectl -n {} get secret {} -o jsonpath='{{.data.ca\.crt}}')",
+            quoted(&facts.namespace),
+            quoted(name)
+        );
+        let patch = format!(r#""[{{op: add, path: {pointer}, value: {ca}}}]""#);
+        Fix::new(
+            "Copy the CA from the Secret:",
+            format!("kubectl patch {object} --type=json -p {patch}"),
+        )
+    } else {
+        reissue(facts, name)
+    };
+    CHECK.failed(
+        format!("{what} does not verify the certificate in Secret {name} for {host}."),
+        fix,
+    )
+}
+
+fn verifies(ca: &CertificateDer<'_>, chain: &[CertificateDer<'_>], host: &str, now: Timestamp) -> bool {
+    let Some((leaf, intermediates)) = chain.split_first() else {
+        return false;
+    };
+    let (Ok(parsed), Ok(host)) = (ParsedCertificate::try_from(leaf), ServerName::try_from(host)) else {
+        return false;
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates([ca.clone()]);
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().unsigned_abs()));
+    let algorithms = rustls::crypto::aws_lc_rs::default_provider()
+        .signature_verification_algorithms
+        .all;
+    // Go also trusts a leaf that is itself in the bundle.
+    verify_server_name(&parsed, &host).is_ok()
+        && (ca == leaf
+            || verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)
+                .is_ok())
+}
+
+fn reissue(facts: &Facts, secret: &str) -> Fix {
+    const BY_ISSUER: &str = "Have its issuer, such as cert-manager, renew it.";
+    let installer = facts
+        .workload(INSTALLER)
+        .map(|one| components::flag(&one.spec.template, "--certificates"));
+    match (installer, secret.strip_suffix("-serving")) {
+        (Some(None | Some("self-managed")), _) => Fix {
+            text: "The installer issues and renews it. See why it has not:".to_owned(),
+            ..facts.logs(INSTALLER)
+        },
+        (_, Some(component @ (SERVER | CONTROLLER))) if facts.namespace == DEFAULT_NAMESPACE => Fix::new(
+            &format!(
+                "{BY_ISSUER} Without one, run this (it uses kubectl's current context), then doctor again:"
+            ),
+            format!("deploy/certificates/create.sh 365 {component}"),
+        ),
+        _ => Fix::advice(&format!("{BY_ISSUER} See docs/install/certificates.md.")),
+    }
+}

@@ -1,0 +1,317 @@
+//! Diagnoses an installation. Pure functions over [`Facts`], which `commands::doctor` gathers.
+
+mod certificates;
+mod nodes;
+pub(crate) mod permissions;
+mod registration;
+pub(crate) mod text;
+mod versions;
+mod workloads;
+
+use std::collections::BTreeMap;
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_machinery::own_pods::API_SERVICE;
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use serde::{Deserialize, Serialize};
+
+use crate::components;
+use crate::controller::{CONTROLLER, Liveness};
+use crate::error::Error;
+use crate::terminal::quoted;
+
+/// The namespace of the manifests.
+pub(crate) const DEFAULT_NAMESPACE: &str = "drydock-system";
+pub(crate) const API_SERVICES: [&str; 2] = [API_SERVICE, "v1alpha1.coordination.k8s.io"];
+pub(crate) const WEBHOOK: &str = "drydock-eviction-bridge";
+pub(crate) const SERVER: &str = "drydock-apiserver";
+pub(crate) const INSTALLER: &str = "drydock-installer";
+const ETCD: &str = "drydock-etcd";
+
+/// A fact, or why it could not be read.
+pub(crate) type Read<T> = Result<T, Error>;
+
+/// What the checks look at.
+pub(crate) struct Facts {
+    pub(crate) now: Timestamp,
+    pub(crate) namespace: String,
+    /// The `gitVersion` of kube-apiserver.
+    pub(crate) host_version: Read<String>,
+    pub(crate) api_services: Vec<(&'static str, Read<Option<APIService>>)>,
+    /// The result of a discovery request through kube-apiserver.
+    pub(crate) api: Read<()>,
+    pub(crate) workloads: Read<Vec<Workload>>,
+    pub(crate) pods: Read<Vec<Pod>>,
+    pub(crate) claims: Read<Vec<PersistentVolumeClaim>>,
+    /// The certificate Secrets that the workloads mount, by name.
+    pub(crate) secrets: BTreeMap<String, Read<Option<Secret>>>,
+    pub(crate) controller: Liveness,
+    pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
+    /// The name of the user, if the cluster reports it.
+    pub(crate) user: Option<String>,
+    /// The permissions that the user lacks.
+    pub(crate) denied_to_user: Read<Vec<String>>,
+    /// The permissions that each component lacks.
+    pub(crate) denied: Vec<(&'static str, Read<Vec<String>>)>,
+    pub(crate) nodes: Read<Vec<Node>>,
+    pub(crate) maintenances: Read<Vec<NodeMaintenance>>,
+}
+
+/// A Deployment or a `StatefulSet`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Workload {
+    pub(crate) kind: String,
+    metadata: ObjectMeta,
+    spec: WorkloadSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WorkloadSpec {
+    replicas: usize,
+    template: Pod,
+}
+
+/// The public parts of a TLS Secret. There is no field for the key, so it cannot be printed.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Secret {
+    data: Certificates,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Certificates {
+    #[serde(rename = "tls.crt")]
+    chain: ByteString,
+    #[serde(rename = "ca.crt")]
+    ca: ByteString,
+}
+
+impl Workload {
+    /// As kubectl names it: `deployment/NAME`.
+    fn reference(&self) -> String {
+        format!(
+            "{}/{}",
+            self.kind,
+            self.metadata.name.as_deref().unwrap_or_default()
+        )
+    }
+
+    /// The volumes with certificates, and their Secrets. Other Secrets, such as encryption keys, are never read.
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = (&str, &str)> {
+        let volumes = self
+            .spec
+            .template
+            .spec
+            .iter()
+            .flat_map(|spec| spec.volumes.iter().flatten());
+        volumes
+            .filter_map(|volume| {
+                Some((
+                    volume.name.as_str(),
+                    volume.secret.as_ref()?.secret_name.as_deref()?,
+                ))
+            })
+            .filter(|(volume, secret)| ["serving", "etcd"].contains(volume) || *secret == ETCD)
+    }
+
+    pub(crate) fn service_account(&self) -> Option<&str> {
+        self.spec.template.spec.as_ref()?.service_account_name.as_deref()
+    }
+}
+
+impl Facts {
+    pub(crate) fn workload(&self, component: &str) -> Option<&Workload> {
+        self.workloads
+            .iter()
+            .flatten()
+            .find(|one| components::component(&one.spec.template) == Some(component))
+    }
+
+    /// Whether the API is served without an `APIService`.
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.api.is_ok() && self.api_services.iter().all(|(_, read)| matches!(read, Ok(None)))
+    }
+
+    /// A fix that runs kubectl in Drydock's namespace.
+    fn kubectl(&self, text: &str, arguments: &str) -> Fix {
+        Fix::new(
+            text,
+            format!("kubectl -n {} {arguments}", quoted(&self.namespace)),
+        )
+    }
+
+    fn logs(&self, component: &str) -> Fix {
+        if let Ok(all) = &self.pods
+            && !all
+                .iter()
+                .any(|pod| components::component(pod) == Some(component))
+        {
+            return self.kubectl(
+                &format!("{component} has no pod. An administrator can see why:"),
+                &format!("describe deployment/{component}"),
+            );
+        }
+        self.kubectl(
+            &format!("The log of {component} has the cause:"),
+            &format!("logs -l {}={component} --tail=20", components::NAME_LABEL),
+        )
+    }
+
+    /// Restores deleted or edited objects. `file` has them under `deploy`, if it fits every layout.
+    fn reapply(&self, file: Option<&str>) -> Fix {
+        let mut workloads = self.workloads.iter().flatten();
+        let release = workloads.find_map(|one| {
+            one.metadata
+                .annotations
+                .as_ref()?
+                .get("meta.helm.sh/release-name")
+        });
+        match (release, file) {
+            (Some(release), _) => Fix::new(
+                "Apply the objects of the Helm release again:",
+                format!(
+                    "helm get manifest {} -n {} | kubectl apply -f -",
+                    quoted(release),
+                    quoted(&self.namespace)
+                ),
+            ),
+            (None, Some(file)) if self.namespace == DEFAULT_NAMESPACE => Fix::new(
+                "In Drydock's source directory, run:",
+                format!("kubectl apply -f deploy/{file}"),
+            ),
+            _ => {
+                Fix::advice("Apply the manifests or the kustomization that you installed Drydock with again.")
+            }
+        }
+    }
+}
+
+/// The result of a check, from harmless to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) enum Status {
+    /// It does not apply to this installation.
+    Skipped,
+    Ok,
+    /// Drydock works, and something needs attention.
+    Warning,
+    /// A fact could not be read.
+    NotChecked,
+    Failed,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Fix {
+    text: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) command: Option<String>,
+}
+
+impl Fix {
+    fn new(text: &str, command: String) -> Self {
+        Self {
+            text: text.to_owned(),
+            command: Some(command),
+        }
+    }
+
+    fn advice(text: &str) -> Self {
+        Self {
+            text: text.to_owned(),
+            command: None,
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    check: &'static str,
+    status: Status,
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fix: Option<Fix>,
+}
+
+/// Makes the findings of the check of this name. A problem cannot be made without its fix.
+#[derive(Clone, Copy)]
+struct Check(&'static str);
+
+impl Check {
+    fn finding(self, status: Status, message: String, fix: Option<Fix>) -> Finding {
+        Finding {
+            check: self.0,
+            status,
+            message,
+            fix,
+        }
+    }
+
+    fn ok(self, message: impl Into<String>) -> Finding {
+        self.finding(Status::Ok, message.into(), None)
+    }
+
+    fn skipped(self, message: impl Into<String>) -> Finding {
+        self.finding(Status::Skipped, message.into(), None)
+    }
+
+    fn warning(self, message: impl Into<String>, fix: Fix) -> Finding {
+        self.finding(Status::Warning, message.into(), Some(fix))
+    }
+
+    fn failed(self, message: impl Into<String>, fix: Fix) -> Finding {
+        self.finding(Status::Failed, message.into(), Some(fix))
+    }
+
+    fn unread(self, what: &str, why: &impl ToString) -> Finding {
+        let why = why.to_string();
+        // Further lines of an error are advice to run this command.
+        self.finding(
+            Status::NotChecked,
+            format!("{what}: {}", why.lines().next().unwrap_or_default()),
+            None,
+        )
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Report {
+    namespace: String,
+    /// The worst status of a finding.
+    pub(crate) status: Status,
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// Runs every check, causes before their effects.
+pub(crate) fn diagnose(facts: &Facts) -> Report {
+    let mut findings = Vec::new();
+    if let Some(absent) = registration::not_installed(facts) {
+        findings.push(absent);
+    } else {
+        findings.extend(versions::check(facts));
+        findings.extend(permissions::check(facts));
+        findings.extend(workloads::check(facts, Check("Installer"), INSTALLER));
+        findings.extend(certificates::check(facts));
+        findings.extend(workloads::check(facts, Check("Etcd"), ETCD));
+        findings.extend(workloads::check(facts, Check("Server"), SERVER));
+        findings.extend(registration::api(facts));
+        findings.extend(workloads::check(facts, Check("Controller"), CONTROLLER));
+        findings.push(workloads::leader(facts));
+        findings.push(registration::bridge(facts));
+    }
+    findings.extend(nodes::check(facts));
+    Report {
+        namespace: facts.namespace.clone(),
+        status: findings.iter().map(|one| one.status).fold(Status::Ok, Ord::max),
+        findings,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+//! The nodes that Drydock keeps out of service, and whether it can still return them.
+
+use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED, RESTORED_ANNOTATION, Stage};
+use drydock_drain::hints::hint;
+use drydock_machinery::node_release::{Mark, release};
+
+use super::{Check, Facts, Finding, Fix};
+use crate::controller::Liveness;
+
+const CHECK: Check = Check("Nodes");
+
+pub(super) fn check(facts: &Facts) -> Vec<Finding> {
+    let mut findings = held(facts);
+    match &facts.maintenances {
+        Ok(maintenances) => findings.extend(maintenances.iter().filter_map(restored)),
+        Err(error) => findings.push(CHECK.unread("Maintenances", error)),
+    }
+    findings
+}
+
+fn held(facts: &Facts) -> Vec<Finding> {
+    let nodes = match &facts.nodes {
+        Ok(nodes) => nodes,
+        Err(error) => return vec![CHECK.unread("Held nodes", error)],
+    };
+    let is_down = facts.api.as_ref().is_err_and(|error| !error.is_forbidden())
+        || matches!(facts.controller, Liveness::Down(_));
+    let mut findings = Vec::new();
+    for node in nodes {
+        let Some(record) = release(node, Mark::Keep) else {
+            continue;
+        };
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let held = format!(
+            "{name} is held by a maintenance ({})",
+            record.maintenances.join(", ")
+        );
+        let is_holder = |one: &NodeMaintenance| {
+            one.metadata
+                .name
+                .iter()
+                .any(|name| record.maintenances.contains(name))
+        };
+        let command = format!("kubectl drydock release {name}");
+        findings.push(match &facts.maintenances {
+            _ if is_down => CHECK.warning(
+                format!("{held}, and Drydock cannot return it now."),
+                Fix::new(
+                    "If you or Drydock's pods need the node:",
+                    format!("{command} --force"),
+                ),
+            ),
+            Err(error) => CHECK.unread(&held, error),
+            Ok(all) if all.iter().any(is_holder) => CHECK.ok(format!("{held}.")),
+            Ok(_) => CHECK.warning(
+                format!("{held} that no longer exists."),
+                Fix::new("Return it to service:", command),
+            ),
+        });
+    }
+    if findings.is_empty() {
+        findings.push(CHECK.ok("No node is held."));
+    }
+    findings
+}
+
+fn restored(maintenance: &NodeMaintenance) -> Option<Finding> {
+    maintenance
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(RESTORED_ANNOTATION)?;
+    let name = maintenance.metadata.name.as_deref()?;
+    let (text, command) = hint(RESTORED, name)?;
+    (maintenance.spec.stage != Stage::Complete).then(|| {
+        CHECK.warning(
+            format!("The maintenance {name} is not confirmed."),
+            Fix { text, command },
+        )
+    })
+}

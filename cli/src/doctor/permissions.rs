@@ -1,0 +1,170 @@
+//! The permissions without which the user or a component cannot work.
+
+use drydock_machinery::own_pods::API_SERVICE;
+use serde_json::{Value, json};
+
+use super::{Check, Facts, Finding, Fix, INSTALLER, SERVER};
+use crate::controller::CONTROLLER;
+use crate::terminal::quoted;
+
+const CHECK: Check = Check("Permissions");
+/// Stands for Drydock's namespace.
+const OWN: &str = "-";
+
+/// Verbs, `RESOURCE[.GROUP][/SUBRESOURCE]`, namespace and name.
+type Rule = (&'static str, &'static str, &'static str, &'static str);
+
+/// What `drydock-node-operator` grants for a drain.
+pub(crate) const OF_USER: &[Rule] = &[
+    (
+        "get list create patch delete",
+        "nodemaintenances.coordination.k8s.io",
+        "",
+        "",
+    ),
+    ("list", "evictionrequests.coordination.k8s.io", "", ""),
+    ("get list maintain", "nodes", "", ""),
+    ("list", "pods", "", ""),
+    ("list", "poddisruptionbudgets.policy", "", ""),
+];
+
+/// At least one rule of each role that every release needs. A test checks them against the manifests.
+pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
+    (
+        SERVER,
+        &[
+            ("create", "tokenreviews.authentication.k8s.io", "", ""),
+            ("create", "subjectaccessreviews.authorization.k8s.io", "", ""),
+            (
+                "get",
+                "configmaps",
+                "kube-system",
+                "extension-apiserver-authentication",
+            ),
+            ("list watch", "namespaces", "", ""),
+            ("list watch", "nodes", "", ""),
+            ("get", "pods", "", ""),
+            (
+                "watch",
+                "validatingwebhookconfigurations.admissionregistration.k8s.io",
+                "",
+                "",
+            ),
+        ],
+    ),
+    (
+        CONTROLLER,
+        &[
+            ("list watch delete", "pods", "", ""),
+            ("create", "pods/eviction", "", ""),
+            ("list watch patch", "nodes", "", ""),
+            ("list watch", "namespaces", "", ""),
+            ("list watch", "poddisruptionbudgets.policy", "", ""),
+            (
+                "list watch create patch delete coordinate",
+                "evictionrequests.coordination.k8s.io",
+                "",
+                "",
+            ),
+            ("list watch patch", "nodemaintenances.coordination.k8s.io", "", ""),
+            ("list watch", "evictioninterceptors.coordination.k8s.io", "", ""),
+            ("patch", "evictionrequests.coordination.k8s.io/status", "", ""),
+            ("patch", "nodemaintenances.coordination.k8s.io/status", "", ""),
+            ("get update", "leases.coordination.k8s.io", OWN, CONTROLLER),
+        ],
+    ),
+    (
+        INSTALLER,
+        &[
+            (
+                "get create patch",
+                "apiservices.apiregistration.k8s.io",
+                "",
+                API_SERVICE,
+            ),
+            ("get", "secrets", OWN, "drydock-apiserver-serving"),
+            ("list", "endpointslices.discovery.k8s.io", OWN, ""),
+        ],
+    ),
+];
+
+/// What the controller needs to protect Drydock's own pods. Older manifests lack it, and drains work without it.
+pub(crate) const FOR_OWN_PODS: &[Rule] = &[
+    ("get", "apiservices.apiregistration.k8s.io", "", API_SERVICE),
+    ("get", "persistentvolumes", "", ""),
+    ("get", "persistentvolumeclaims", OWN, ""),
+    ("get", "services", OWN, SERVER),
+    ("patch", "pods", OWN, ""),
+];
+
+/// Each permission in words, and as the `resourceAttributes` of an access review.
+pub(crate) fn reviews(rules: &[Rule], own_namespace: &str) -> Vec<(String, Value)> {
+    let mut reviews = Vec::new();
+    for &(verbs, path, namespace, name) in rules {
+        let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
+        let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
+        let namespace = if namespace == OWN {
+            own_namespace
+        } else {
+            namespace
+        };
+        for verb in verbs.split(' ') {
+            let attributes = json!({
+                "verb": verb, "group": group, "resource": resource, "subresource": subresource,
+                "namespace": namespace, "name": name,
+            });
+            reviews.push((format!("{verb} {path}"), attributes));
+        }
+    }
+    reviews
+}
+
+pub(super) fn check(facts: &Facts) -> Vec<Finding> {
+    if facts.is_standalone() {
+        return vec![CHECK.skipped("Standalone mode has no RBAC.")];
+    }
+    let mut findings = vec![match &facts.denied_to_user {
+        Err(error) => CHECK.unread("Your own", error),
+        Ok(denied) if denied.is_empty() => CHECK.ok("You may drain nodes."),
+        Ok(denied) => CHECK.warning(format!("You may not {}.", denied.join(", ")), bind(facts)),
+    }];
+    let optional = reviews(FOR_OWN_PODS, "");
+    for (component, read) in &facts.denied {
+        let fix = facts.reapply(match *component {
+            SERVER => Some("rbac/apiserver.yaml"),
+            CONTROLLER => Some("rbac/controller.yaml"),
+            _ => None,
+        });
+        let is_optional =
+            |one: &String| *component == CONTROLLER && optional.iter().any(|(words, _)| words == one);
+        findings.push(match read {
+            Err(error) => CHECK.unread(component, error),
+            Ok(denied) if denied.is_empty() => {
+                CHECK.ok(format!("{component} has its essential permissions."))
+            }
+            Ok(denied) if denied.iter().all(is_optional) => CHECK.warning(
+                format!(
+                    "{component} needs these to protect Drydock's own pods in a drain: {}.",
+                    denied.join(", ")
+                ),
+                fix,
+            ),
+            Ok(denied) => CHECK.failed(format!("{component} may not {}.", denied.join(", ")), fix),
+        });
+    }
+    findings
+}
+
+fn bind(facts: &Facts) -> Fix {
+    const ROLE: &str = "drydock-node-operator";
+    Fix {
+        text: format!("To drain nodes, have an administrator bind the role {ROLE} of this release."),
+        command: facts.user.as_ref().map(|user| {
+            let name = quoted(&format!("{ROLE}-{}", user.replace(['/', '%'], "-")));
+            format!(
+                "kubectl create clusterrolebinding {name} --clusterrole={ROLE} --user={}",
+                quoted(user)
+            )
+        }),
+    }
+}

@@ -1,0 +1,154 @@
+//! What is registered with kube-apiserver: the `APIService` objects, and the webhook of the eviction bridge.
+
+use drydock_drain::pod_fields;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+
+use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK};
+use crate::components;
+use crate::controller::CONTROLLER;
+use crate::error::Error;
+use crate::terminal::quoted;
+
+const CHECK: Check = Check("APIService");
+
+/// The one finding about a cluster without any part of Drydock.
+pub(super) fn not_installed(facts: &Facts) -> Option<Finding> {
+    let is_absent = matches!(facts.api, Err(Error::NotInstalled))
+        && facts
+            .api_services
+            .iter()
+            .all(|(_, read)| matches!(read, Ok(None)))
+        && facts.workloads.as_ref().is_ok_and(Vec::is_empty)
+        && matches!(facts.webhook, Ok(None));
+    let fix = Fix::new(
+        "Choose another cluster with --context or namespace with -n, or install it from its source directory:",
+        format!(
+            "helm install drydock deploy/chart -n {} --create-namespace --wait",
+            quoted(&facts.namespace)
+        ),
+    );
+    is_absent.then(|| CHECK.failed("Drydock is not installed.", fix))
+}
+
+pub(super) fn api(facts: &Facts) -> Vec<Finding> {
+    let register = || match facts.workload(INSTALLER) {
+        Some(_) => Fix {
+            text: "The installer registers it once a server is ready. See what it waits for:".to_owned(),
+            ..facts.logs(INSTALLER)
+        },
+        // An APIService without a server would block namespace deletion.
+        None if ready(facts, SERVER).next().is_none() && facts.api.is_err() => {
+            Fix::advice("Get a server ready first, then run doctor again.")
+        }
+        None => facts.reapply(Some("apiserver/apiservice.yaml")),
+    };
+    let mut findings = Vec::new();
+    for (name, read) in &facts.api_services {
+        findings.push(match read {
+            Err(error) => CHECK.unread(name, error),
+            Ok(None) if facts.is_standalone() => CHECK.skipped(format!("Standalone mode needs no {name}.")),
+            Ok(None) => CHECK.failed(format!("{name} is not registered."), register()),
+            Ok(Some(service)) => availability(facts, name, service),
+        });
+    }
+    // The condition lags, and older hosts set it without verifying the certificate.
+    findings.push(match &facts.api {
+        Ok(()) => CHECK.ok("The API responds."),
+        Err(error) if error.is_forbidden() => CHECK.unread("The API", error),
+        Err(Error::NotInstalled) => CHECK.failed("The API is not served.", register()),
+        Err(Error::NotAvailable(why)) => {
+            CHECK.failed(format!("The API is unavailable: {why}"), repair(facts))
+        }
+        Err(Error::NoResponse(_)) => CHECK.failed("The API does not respond.", repair(facts)),
+        Err(error) => CHECK.failed(format!("The API fails: {error}"), repair(facts)),
+    });
+    findings
+}
+
+fn ready<'a>(facts: &'a Facts, component: &'a str) -> impl Iterator<Item = &'a Pod> {
+    facts
+        .pods
+        .iter()
+        .flatten()
+        .filter(move |pod| components::component(pod) == Some(component) && pod_fields::is_ready(pod))
+}
+
+fn repair(facts: &Facts) -> Fix {
+    if facts.workloads.as_ref().is_ok_and(Vec::is_empty) {
+        let command = format!(
+            "kubectl delete apiservice {} --ignore-not-found",
+            API_SERVICES.join(" ")
+        );
+        return Fix::new(
+            "Start the server. Only if Drydock was removed for good, unregister it:",
+            command,
+        );
+    }
+    facts.kubectl(
+        "Fix the findings above. If there are none, let kube-apiserver reach these endpoints (firewall, NetworkPolicy):",
+        &format!("get endpointslices -l kubernetes.io/service-name={SERVER}"),
+    )
+}
+
+fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
+    let mut conditions = service
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let available = conditions
+        .find(|one| one.type_ == "Available")
+        .cloned()
+        .unwrap_or_default();
+    if available.status == "True" {
+        return CHECK.ok(format!("{name} is available."));
+    }
+    let fix = if available.reason.as_deref() == Some("ServiceNotFound") && facts.workload(SERVER).is_some() {
+        facts.reapply(Some("apiserver/service.yaml"))
+    } else {
+        repair(facts)
+    };
+    let why = available.message.unwrap_or_default();
+    CHECK.failed(
+        format!("{name} is unavailable, so no namespace can be deleted: {why}"),
+        fix,
+    )
+}
+
+pub(super) fn bridge(facts: &Facts) -> Finding {
+    let check = Check("Bridge");
+    let is_registered = match facts
+        .workloads
+        .as_ref()
+        .and(facts.pods.as_ref())
+        .and(facts.webhook.as_ref())
+    {
+        Ok(webhook) => webhook.is_some(),
+        Err(error) => return check.unread(WEBHOOK, error),
+    };
+    let controller = facts.workload(CONTROLLER);
+    let is_enabled = controller
+        .is_some_and(|one| components::flag(&one.spec.template, "--eviction-bridge") == Some("true"));
+    match (is_registered, is_enabled) {
+        (false, false) => check.skipped("The eviction bridge is not enabled."),
+        (false, true) => check.failed(
+            format!("The webhook {WEBHOOK} is missing: evictions by other programs bypass interceptors."),
+            facts.reapply(Some("bridge/webhook.yaml")),
+        ),
+        // A warning only: the flag can also come from a file or the environment.
+        (true, false) => check.warning(
+            format!("The webhook {WEBHOOK} exists, and no controller has the argument --eviction-bridge."),
+            Fix::new(
+                "Enable the bridge. If you do not want it:",
+                format!("kubectl delete validatingwebhookconfiguration {WEBHOOK}"),
+            ),
+        ),
+        (true, true) if ready(facts, CONTROLLER).next().is_none() => check.failed(
+            format!("No controller is ready to serve the webhook {WEBHOOK}."),
+            facts.logs(CONTROLLER),
+        ),
+        (true, true) => check.ok(format!(
+            "The webhook {WEBHOOK} is registered, and a controller is ready for it."
+        )),
+    }
+}

@@ -1,0 +1,293 @@
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Status::{Failed, NotChecked, Warning};
+use super::*;
+use crate::golden;
+use crate::terminal::Colour;
+
+const SECRET: &str = "drydock-apiserver-serving";
+const HOST: &str = "drydock-apiserver.ops.svc";
+
+fn typed<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn forbidden<T>() -> Read<T> {
+    Err(Error::Forbidden("forbidden".to_owned()))
+}
+
+/// A certificate for the year 2026, from a new CA that expires when `ca_end` begins.
+fn issue(host: &str, ca_end: i32) -> Certificates {
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.not_after = date_time_ymd(ca_end, 1, 1);
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
+    let mut leaf = CertificateParams::new([host.to_owned()]).unwrap();
+    (leaf.not_before, leaf.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2027, 1, 1));
+    let leaf = leaf.signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
+    Certificates {
+        chain: ByteString(leaf.pem().into()),
+        ca: ByteString(ca.pem().into()),
+    }
+}
+
+fn pod(component: &str) -> Value {
+    json!({
+        "metadata": {"name": format!("{component}-0"), "labels": {crate::components::NAME_LABEL: component}},
+        "spec": {
+            "nodeName": "a",
+            "containers": [{"name": "main", "image": concat!("registry.example.com:5000/d:", env!("CARGO_PKG_VERSION"))}],
+            "volumes": [
+                {"name": "serving", "secret": {"secretName": SECRET}},
+                {"name": "data", "persistentVolumeClaim": {"claimName": "data-0"}},
+            ],
+        },
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    })
+}
+
+/// A Helm release in the namespace `ops`.
+fn installed(data: Certificates) -> Facts {
+    let service = json!({
+        "metadata": {"ownerReferences": [{"name": INSTALLER}]},
+        "spec": {"caBundle": ByteString([issue(HOST, 2020).ca.0, data.ca.0.clone()].concat())},
+        "status": {"conditions": [{"type": "Available", "status": "True"}]},
+    });
+    let workload = |name| {
+        typed(json!({
+            "kind": "deployment",
+            "metadata": {"name": name, "annotations": {"meta.helm.sh/release-name": "dd"}},
+            "spec": {"replicas": 1, "template": pod(name)},
+        }))
+    };
+    let components = [SERVER, CONTROLLER, INSTALLER];
+    Facts {
+        now: "2026-06-01T00:00:00Z".parse().unwrap(),
+        namespace: "ops".to_owned(),
+        host_version: Ok("v1.32.9-eks-1".to_owned()),
+        api_services: API_SERVICES.map(|name| (name, Ok(typed(service.clone())))).into(),
+        api: Ok(()),
+        workloads: Ok(components.map(workload).into()),
+        pods: Ok(components.map(pod).map(typed).into()),
+        claims: Ok(Vec::new()),
+        secrets: [(SECRET.to_owned(), Ok(Some(Secret { data })))].into(),
+        controller: Liveness::Running("c holds the Lease.".to_owned()),
+        webhook: Ok(None),
+        user: Some("ann o'hara".to_owned()),
+        denied_to_user: Ok(Vec::new()),
+        denied: components.map(|name| (name, Ok(Vec::new()))).into(),
+        nodes: Ok(Vec::new()),
+        maintenances: Ok(Vec::new()),
+    }
+}
+
+/// After the change, the report has this status, and the first finding with it has these words.
+#[track_caller]
+fn check(status: Status, words: &str, change: impl FnOnce(&mut Facts)) {
+    let mut facts = installed(issue(HOST, 2036));
+    change(&mut facts);
+    let mut report = diagnose(&facts);
+    assert_eq!(report.status, status, "{report:#?}");
+    report.findings.retain(|finding| finding.status == status);
+    report.findings.truncate(1);
+    let text = text::render(&report, 999, Colour::Off);
+    assert!(text.contains(words), "{text}");
+}
+
+fn server(facts: &mut Facts) -> &mut Pod {
+    &mut facts.pods.as_mut().unwrap()[0]
+}
+
+fn unschedule(facts: &mut Facts, why: &str) {
+    server(facts).spec.as_mut().unwrap().node_name = None;
+    server(facts).status = typed(json!({"conditions": [{"type": "PodScheduled", "message": why}]}));
+    facts.claims = Ok(typed(json!([{"metadata": {"name": "data-0"}, "spec": {}}])));
+}
+
+fn hold_node(facts: &mut Facts) {
+    let record = json!({"nodemaintenance.coordination.k8s.io/status": r#"{"maintenances":[{"name":"m"}]}"#});
+    facts.nodes = Ok(typed(json!([{"metadata": {"name": "a", "annotations": record}}])));
+}
+
+fn unregister(facts: &mut Facts) {
+    facts.api_services = API_SERVICES.map(|name| (name, Ok(None))).into();
+    facts.api = Err(Error::NotInstalled);
+}
+
+#[test]
+fn working_installations_are_healthy_with_or_without_an_installer() {
+    check(Status::Ok, "is healthy.", |_| {});
+    check(Status::Ok, "is healthy.", |facts| {
+        facts.workloads.as_mut().unwrap().pop();
+        for service in facts.api_services.iter_mut().flat_map(|(_, read)| read).flatten() {
+            service.metadata.owner_references = None;
+        }
+    });
+}
+
+#[test]
+fn what_cannot_be_read_is_not_checked() {
+    let changes: [fn(&mut Facts); 12] = [
+        |facts| facts.host_version = forbidden(),
+        |facts| facts.api_services[1].1 = forbidden(),
+        |facts| facts.api = forbidden(),
+        |facts| facts.workloads = forbidden(),
+        |facts| facts.pods = forbidden(),
+        |facts| facts.secrets = [(SECRET.to_owned(), forbidden())].into(),
+        |facts| facts.controller = Liveness::Unknown("forbidden".to_owned()),
+        |facts| facts.webhook = forbidden(),
+        |facts| facts.denied_to_user = forbidden(),
+        |facts| facts.denied[0].1 = forbidden(),
+        |facts| facts.nodes = forbidden(),
+        |facts| facts.maintenances = forbidden(),
+    ];
+    for change in changes {
+        check(NotChecked, "forbidden", change);
+    }
+}
+
+#[test]
+fn a_pod_that_is_not_ready_has_its_cause() {
+    for (list, reason, words) in [
+        ("containerStatuses", "ImagePullBackOff", "cannot pull the image i"),
+        ("containerStatuses", "ContainerCreating", "Secret or volume"),
+        (
+            "initContainerStatuses",
+            "CrashLoopBackOff",
+            "-n ops logs drydock-apiserver-0 -c c",
+        ),
+    ] {
+        let status = json!({list: [{"name": "c", "image": "i", "state": {"waiting": {"reason": reason}}}]});
+        check(Failed, words, |facts| server(facts).status = typed(status));
+    }
+    check(Failed, "no storage class", |facts| {
+        unschedule(facts, "unbound immediate PersistentVolumeClaims");
+    });
+    check(Failed, "unschedulable. Insufficient cpu", |facts| {
+        unschedule(facts, "Insufficient cpu");
+    });
+    check(Failed, "describe node a", |facts| {
+        server(facts).status = None;
+        facts.nodes = Ok(typed(json!([{"metadata": {"name": "a"}, "status": {}}])));
+    });
+}
+
+#[test]
+fn missing_parts_are_found() {
+    check(Failed, "helm get manifest dd -n ops |", |facts| {
+        facts.workloads.as_mut().unwrap().truncate(2);
+    });
+    check(Failed, "scale deployment/drydock-controller", |facts| {
+        facts.workloads.as_mut().unwrap()[1].spec.replicas = 0;
+    });
+    check(Warning, "1 of 2 ready", |facts| {
+        facts.workloads.as_mut().unwrap()[1].spec.replicas = 2;
+    });
+    check(Failed, "expired", |facts| {
+        facts.controller = Liveness::Down("expired".to_owned());
+    });
+    check(Failed, "The installer registers it", unregister);
+    check(Failed, "helm install", |facts| {
+        unregister(facts);
+        facts.workloads = Ok(Vec::new());
+    });
+    check(Warning, "--eviction-bridge", |facts| {
+        facts.webhook = Ok(typed(json!({})));
+    });
+    check(Failed, "bypass interceptors", |facts| {
+        let spec = json!({"containers": [{"args": ["--eviction-bridge", "--other"]}]});
+        facts.workloads.as_mut().unwrap()[1].spec.template.spec = typed(spec);
+    });
+}
+
+#[test]
+fn certificates_must_be_valid_and_trusted() {
+    for (day, status, words) in [
+        ("2025-12-31", Failed, "not valid before"),
+        ("2026-12-20", Warning, "expires soon"),
+        ("2027-01-02", Failed, "expired at 2027"),
+    ] {
+        check(status, words, |facts| {
+            facts.now = format!("{day}T00:00:00Z").parse().unwrap();
+        });
+    }
+    for (secret, words) in [
+        (None, "is missing"),
+        (Some(Secret::default()), "no certificate"),
+        (
+            Some(Secret {
+                data: issue(HOST, 2036),
+            }),
+            "Copy the CA",
+        ),
+    ] {
+        check(Failed, words, |facts| {
+            facts.secrets = [(SECRET.to_owned(), Ok(secret))].into();
+        });
+    }
+    check(Failed, "does not verify", |facts| {
+        *facts = installed(issue("other.example.com", 2036));
+    });
+    check(Failed, "k8s.io expired at 2026", |facts| {
+        *facts = installed(issue(HOST, 2026));
+    });
+}
+
+#[test]
+fn permissions_and_versions_are_checked() {
+    let denied = |words: &str| Ok(vec![words.to_owned()]);
+    check(Warning, r"--user='ann o'\''hara'", |facts| {
+        facts.denied_to_user = denied("list pods");
+    });
+    check(Failed, "may not patch nodes", |facts| {
+        facts.denied[1].1 = denied("patch nodes");
+    });
+    check(Warning, "own pods", |facts| {
+        facts.denied[1].1 = denied("get persistentvolumes");
+    });
+    check(Failed, "too old", |facts| {
+        facts.host_version = Ok("v1.31.4".to_owned());
+    });
+    check(Warning, "different versions", |facts| {
+        server(facts).spec = typed(json!({"containers": [{"image": "d:9.0.0@sha256:0"}]}));
+    });
+}
+
+#[test]
+fn held_nodes_name_their_way_back() {
+    check(Warning, "kubectl drydock release a\n", hold_node);
+    check(Warning, "/restored-", |facts| {
+        hold_node(facts);
+        let annotations = json!({"nodemaintenance.coordination.k8s.io/restored": ""});
+        facts.maintenances = Ok(typed(
+            json!([{"metadata": {"name": "m", "annotations": annotations}}]),
+        ));
+    });
+}
+
+#[test]
+fn a_server_that_is_locked_out_is_reported() {
+    let mut facts = installed(issue(HOST, 2036));
+    unschedule(
+        &mut facts,
+        "0/1 nodes are available: 1 node(s) were unschedulable.",
+    );
+    hold_node(&mut facts);
+    let unavailable = || Error::NotAvailable("service unavailable".to_owned());
+    (facts.api, facts.maintenances) = (Err(unavailable()), Err(unavailable()));
+    for service in facts.api_services.iter_mut().flat_map(|(_, read)| read).flatten() {
+        service.status = typed(json!({"conditions": [{"type": "Available", "message": "no endpoints"}]}));
+    }
+    golden::check("doctor.txt", &text::render(&diagnose(&facts), 120, Colour::Off));
+}
+
+#[test]
+fn a_controller_without_pods_has_no_log_to_read() {
+    check(Failed, "describe deployment/drydock-controller", |facts| {
+        facts.workloads = forbidden();
+        facts.pods.as_mut().unwrap().remove(1);
+        facts.controller = Liveness::Down("The Lease has expired.".to_owned());
+    });
+}

@@ -1,0 +1,45 @@
+//! A report as text.
+
+use super::{Report, Status};
+use crate::terminal::{Colour, Meaning, printable, wrap};
+
+/// The width of the columns for status and check.
+const COLUMN: usize = 13;
+
+/// One entry per finding, and a summary. Commands are never wrapped.
+pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String {
+    let indent = format!("\n{}", " ".repeat(2 * COLUMN));
+    let width = columns.saturating_sub(2 * COLUMN);
+    let mut entries = vec![printable(&format!("Drydock in namespace {}", report.namespace))];
+    for finding in &report.findings {
+        let (label, meaning) = match finding.status {
+            Status::Skipped => ("skipped", Meaning::Faint),
+            Status::Ok => ("ok", Meaning::Good),
+            Status::Warning => ("WARNING", Meaning::Warning),
+            Status::NotChecked => ("not checked", Meaning::Warning),
+            Status::Failed => ("FAILED", Meaning::Bad),
+        };
+        let mut lines = wrap(&finding.message, width);
+        if let Some(fix) = &finding.fix {
+            lines.extend(wrap(&format!("Fix: {}", fix.text), width));
+            lines.extend(
+                fix.command
+                    .iter()
+                    .map(|command| format!("  {}", printable(command))),
+            );
+        }
+        let label = colour.paint(meaning, &format!("{label:COLUMN$}"));
+        entries.push(format!("{label}{:COLUMN$}{}", finding.check, lines.join(&indent)));
+    }
+    let summary = match report.status {
+        Status::Skipped | Status::Ok => "Drydock is healthy.",
+        Status::Warning => "Drydock is healthy, with warnings.",
+        Status::NotChecked => {
+            "No check failed, but not everything was checked. A cluster administrator can check all."
+        }
+        Status::Failed => {
+            "Drydock is not healthy. Start with the first failure: later ones often follow from it."
+        }
+    };
+    format!("{}\n{summary}\n", entries.join("\n"))
+}

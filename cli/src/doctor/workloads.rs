@@ -1,0 +1,200 @@
+//! Whether the pods of each component run, and why not.
+
+use drydock_drain::pod_fields;
+use drydock_machinery::{node_release, placement};
+use k8s_openapi::api::core::v1::Pod;
+
+use super::{Check, ETCD, Facts, Finding, Fix, INSTALLER, SERVER, Workload};
+use crate::components;
+use crate::controller::{CONTROLLER, Liveness};
+
+pub(super) fn check(facts: &Facts, check: Check, component: &str) -> Vec<Finding> {
+    let all = match facts.workloads.as_ref().and(facts.pods.as_ref()) {
+        Ok(all) => all,
+        Err(error) => return vec![check.unread(component, error)],
+    };
+    let Some(workload) = facts.workload(component) else {
+        let message = format!("There is no workload {component}.");
+        return vec![if is_missed(facts, component) {
+            check.failed(message, facts.reapply(None))
+        } else {
+            check.skipped(message)
+        }];
+    };
+    let (name, wanted) = (workload.reference(), workload.spec.replicas);
+    if wanted == 0 {
+        let fix = match component {
+            // Only its manifest has the number of members.
+            ETCD => facts.reapply(None),
+            CONTROLLER => facts.kubectl(
+                "Start it, and then scale it to its former size (2 by default):",
+                &format!("scale {name} --replicas=1"),
+            ),
+            _ => facts.kubectl("Start it:", &format!("scale {name} --replicas=1")),
+        };
+        return vec![check.failed(format!("{name} is scaled to 0."), fix)];
+    }
+    let (ready, unready): (Vec<&Pod>, Vec<&Pod>) = all
+        .iter()
+        .filter(|pod| components::component(pod) == Some(component) && !pod_fields::is_terminal(pod))
+        .partition(|pod| pod_fields::is_ready(pod));
+    let count = format!("{name}: {} of {wanted} ready.", ready.len());
+    let needed = if component == ETCD { wanted / 2 + 1 } else { 1 };
+    let problem = |(why, fix): (String, Fix)| {
+        let message = format!("{count} {why}");
+        if ready.len() < needed {
+            check.failed(message, fix)
+        } else {
+            check.warning(message, fix)
+        }
+    };
+    if !unready.is_empty() {
+        return unready
+            .iter()
+            .map(|pod| problem(cause(facts, workload, pod)))
+            .collect();
+    }
+    if ready.len() < wanted {
+        let fix = facts.kubectl(
+            "See which quota or admission policy rejects them:",
+            "get events --field-selector reason=FailedCreate",
+        );
+        return vec![problem(("Pods are missing.".to_owned(), fix))];
+    }
+    vec![check.ok(count)]
+}
+
+/// Whether a component without a workload should have one. Server and controller can run outside the cluster.
+fn is_missed(facts: &Facts, component: &str) -> bool {
+    match component {
+        SERVER => facts.api.is_err(),
+        CONTROLLER => matches!(facts.controller, Liveness::Down(_)),
+        INSTALLER => {
+            let registered = facts
+                .api_services
+                .iter()
+                .flat_map(|(_, read)| read.iter().flatten());
+            registered
+                .flat_map(|one| one.metadata.owner_references.iter().flatten())
+                .any(|owner| owner.name == INSTALLER)
+        }
+        _ => facts
+            .workload(SERVER)
+            .and_then(|server| components::flag(&server.spec.template, "--etcd-servers"))
+            .is_some_and(|servers| servers.contains(&format!(".{ETCD}.{}.", facts.namespace))),
+    }
+}
+
+/// Why a pod is not ready.
+fn cause(facts: &Facts, workload: &Workload, pod: &Pod) -> (String, Fix) {
+    let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
+    if node.is_empty() {
+        return unscheduled(facts, pod);
+    }
+    let mut nodes = facts.nodes.iter().flatten();
+    if nodes.any(|one| one.metadata.name.as_deref() == Some(node) && !placement::is_node_ready(one)) {
+        let fix = Fix::new(
+            "Start the node, or repair its kubelet:",
+            format!("kubectl describe node {node}"),
+        );
+        return (format!("The node {node} of {name} is not ready."), fix);
+    }
+    let events = |text| facts.kubectl(text, &format!("describe pod {name}"));
+    if pod.metadata.deletion_timestamp.is_some() {
+        return (
+            format!("{name} is terminating."),
+            events("If that lasts, see its events:"),
+        );
+    }
+    let status = pod.status.clone().unwrap_or_default();
+    let mut containers = status
+        .init_container_statuses
+        .into_iter()
+        .chain(status.container_statuses)
+        .flatten();
+    let container = containers.find(|container| !container.ready).unwrap_or_default();
+    let state = container.state.unwrap_or_default();
+    let reason = state
+        .waiting
+        .and_then(|waiting| waiting.reason)
+        .unwrap_or_default();
+    let logs = facts.kubectl(
+        "Its log has the cause:",
+        &format!("logs {name} -c {} --tail=20", container.name),
+    );
+    if reason.contains("Image") {
+        // A StatefulSet does not replace a pod that has never been ready.
+        let text = if components::image(pod) == components::image(&workload.spec.template) {
+            "Push the image (docs/install/images.md), or correct its name (Helm: image.registry, image.tag) or the \
+             pull secret. Then replace the pod:"
+        } else {
+            "Its workload has another image by now. Replace the pod:"
+        };
+        let fix = facts.kubectl(text, &format!("delete pod {name}"));
+        (
+            format!("{name} cannot pull the image {} ({reason}).", container.image),
+            fix,
+        )
+    } else if reason == "CrashLoopBackOff" || state.terminated.is_some() {
+        (format!("{name} crashes."), logs)
+    } else if state.running.is_some() {
+        (format!("{name} runs and is not ready."), logs)
+    } else {
+        (
+            format!("{name} has not started."),
+            events("See which Secret or volume it waits for:"),
+        )
+    }
+}
+
+fn unscheduled(facts: &Facts, pod: &Pod) -> (String, Fix) {
+    let name = pod_fields::name(pod);
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let scheduled = conditions.find(|condition| condition.type_ == "PodScheduled");
+    let why = scheduled
+        .and_then(|condition| condition.message.as_deref())
+        .unwrap_or_default();
+    let pending = facts.claims.iter().flatten().find_map(|claim| {
+        let (name, spec) = (claim.metadata.name.as_ref()?, claim.spec.as_ref()?);
+        let is_pending = spec.volume_name.is_none() && placement::claims(pod).any(|(_, used)| used == *name);
+        is_pending.then_some((name, spec.storage_class_name.as_ref()))
+    });
+    // A claim that waits for its first consumer is also Pending when the pod fits no node for another reason.
+    if let Some((claim, class)) = pending.filter(|_| why.is_empty() || why.to_lowercase().contains("volume"))
+    {
+        let text = match class {
+            None => "It has no storage class. Mark one as the default, or create a PersistentVolume for it:"
+                .to_owned(),
+            Some(class) => format!(
+                "The storage class {class:?} must exist and provide a volume with the claim's access mode:"
+            ),
+        };
+        let fix = facts.kubectl(&text, &format!("describe pvc {claim}"));
+        return (
+            format!("{name} waits for its claim {claim}, which is Pending."),
+            fix,
+        );
+    }
+    let mut nodes = facts.nodes.iter().flatten();
+    let text = if nodes.any(|node| node_release::release(node, node_release::Mark::Keep).is_some()) {
+        "Return a drained node to service (see Nodes below), or add a node that fits:"
+    } else {
+        "Uncordon or add a node that fits its resources, tolerations and volumes:"
+    };
+    (
+        format!("{name} is unschedulable. {why}"),
+        facts.kubectl(text, &format!("describe pod {name}")),
+    )
+}
+
+pub(super) fn leader(facts: &Facts) -> Finding {
+    let check = Check("Controller");
+    match &facts.controller {
+        Liveness::Running(evidence) => check.ok(evidence),
+        Liveness::Down(why) => check.failed(why, facts.logs(CONTROLLER)),
+        Liveness::Unknown(why) => check.unread("The leader", why),
+    }
+}

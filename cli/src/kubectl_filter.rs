@@ -1,0 +1,98 @@
+//! Which pods `kubectl drain` evicts, ignores or rejects. Scripts match its messages, so they are the same here.
+
+use std::collections::BTreeMap;
+
+use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, PodPolicy, PodType};
+use drydock_drain::pod_fields;
+use drydock_drain::pods::Profile;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+
+/// The pods of one node.
+#[derive(Debug, Default)]
+pub(crate) struct Filtered<'a> {
+    pub(crate) evicted: Vec<&'a Pod>,
+    pub(crate) warnings: Vec<String>,
+    /// With any of these, no pod of the node is evicted.
+    pub(crate) errors: Vec<String>,
+}
+
+enum Verdict {
+    /// With an optional warning.
+    Evict(Option<&'static str>),
+    /// With an optional warning.
+    Keep(Option<&'static str>),
+    Reject(&'static str),
+}
+
+/// Sorts the pods that match the pod selector.
+pub(crate) fn filter<'a>(
+    found: impl Iterator<Item = &'a Pod>,
+    spec: &NodeMaintenanceSpec,
+    allows_daemon_sets: bool,
+    now: Timestamp,
+) -> Filtered<'a> {
+    let mut evicted = Vec::new();
+    let (mut warnings, mut errors) = (BTreeMap::new(), BTreeMap::new());
+    for pod in found {
+        let (messages, message) = match verdict(pod, spec, allows_daemon_sets, now) {
+            Verdict::Evict(warning) => {
+                evicted.push(pod);
+                (&mut warnings, warning)
+            }
+            Verdict::Keep(warning) => (&mut warnings, warning),
+            Verdict::Reject(error) => (&mut errors, Some(error)),
+        };
+        if let Some(message) = message {
+            messages
+                .entry(message)
+                .or_insert_with(Vec::new)
+                .push(pod_fields::full_name(pod));
+        }
+    }
+    let line = |(message, names): (&str, Vec<String>)| format!("{message}: {}", names.join(", "));
+    Filtered {
+        evicted,
+        warnings: warnings.into_iter().map(line).collect(),
+        errors: errors.into_iter().map(line).collect(),
+    }
+}
+
+/// The limit in seconds, if the pod has been terminating for so long that the drain does not wait for it.
+pub(crate) fn exceeded_limit(pod: &Pod, spec: &NodeMaintenanceSpec, now: Timestamp) -> Option<i32> {
+    let limit = spec.escalation.as_ref()?.ignore_terminating_after_seconds?;
+    let deleted = pod.metadata.deletion_timestamp.as_ref()?;
+    (now.duration_since(deleted.0).as_secs() > limit.into()).then_some(limit)
+}
+
+fn verdict(pod: &Pod, spec: &NodeMaintenanceSpec, allows_daemon_sets: bool, now: Timestamp) -> Verdict {
+    let profile = Profile::of(pod);
+    if exceeded_limit(pod, spec, now).is_some() || profile.is(&PodType::Static) {
+        return Verdict::Keep(None);
+    }
+    if profile.is_terminal {
+        return Verdict::Evict(None);
+    }
+    if profile.is(&PodType::DaemonSet) {
+        if !allows_daemon_sets {
+            return Verdict::Reject(
+                "cannot delete DaemonSet-managed Pods (use --ignore-daemonsets to ignore)",
+            );
+        }
+        if spec.daemon_set_pods == Some(DaemonSetPods::Ignore) {
+            return Verdict::Keep(Some("ignoring DaemonSet-managed Pods"));
+        }
+    }
+    if profile.has_empty_dir && spec.empty_dir_pods != Some(PodPolicy::Evict) {
+        return Verdict::Reject(
+            "cannot delete Pods with local storage (use --delete-emptydir-data to override)",
+        );
+    }
+    match (profile.has_controller, &spec.unmanaged_pods) {
+        (true, _) => Verdict::Evict(None),
+        (false, Some(PodPolicy::Evict)) => Verdict::Evict(Some("deleting Pods that declare no controller")),
+        (false, _) => {
+            Verdict::Reject("cannot delete Pods that declare no controller (use --force to override)")
+        }
+    }
+}

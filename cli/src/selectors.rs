@@ -1,0 +1,118 @@
+//! Selectors of the command line, as a maintenance stores them.
+
+use drydock_client::nodemaintenance::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
+use drydock_machinery::selector::Selector;
+use drydock_machinery::selector::label::{Operator, Requirement};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
+
+use crate::error::Error;
+
+/// The nodes with these labels.
+pub(crate) fn nodes_by_labels(text: &str) -> Result<NodeSelector, Error> {
+    let match_expressions = expressions("--selector", text)?;
+    if match_expressions.is_empty() {
+        return Err(Error::Usage(
+            "--selector is empty: it would select every node".to_owned(),
+        ));
+    }
+    let term = NodeSelectorTerm {
+        match_expressions,
+        match_fields: Vec::new(),
+    };
+    Ok(NodeSelector {
+        node_selector_terms: vec![term],
+    })
+}
+
+/// A selector of nodes by name: one term each, since a requirement on the name has one value.
+pub(crate) fn nodes_by_name(mut names: Vec<&str>) -> NodeSelector {
+    names.sort_unstable();
+    let term = |name: &str| NodeSelectorTerm {
+        match_expressions: Vec::new(),
+        match_fields: vec![NodeSelectorRequirement {
+            key: "metadata.name".to_owned(),
+            operator: "In".to_owned(),
+            values: vec![name.to_owned()],
+        }],
+    };
+    NodeSelector {
+        node_selector_terms: names.into_iter().map(term).collect(),
+    }
+}
+
+/// The pods with these labels; `None` for all pods.
+pub(crate) fn pods(flag: &str, text: &str) -> Result<Option<LabelSelector>, Error> {
+    let mut all = Vec::new();
+    for one in expressions(flag, text)? {
+        if matches!(one.operator.as_str(), "Gt" | "Lt") {
+            return Err(Error::Usage(format!(
+                "{flag}: the operators < and > are not supported for pods"
+            )));
+        }
+        all.push(LabelSelectorRequirement {
+            key: one.key,
+            operator: one.operator,
+            values: (!one.values.is_empty()).then_some(one.values),
+        });
+    }
+    Ok((!all.is_empty()).then_some(LabelSelector {
+        match_expressions: Some(all),
+        match_labels: None,
+    }))
+}
+
+fn expressions(flag: &str, text: &str) -> Result<Vec<NodeSelectorRequirement>, Error> {
+    let selector = Selector::parse(text).map_err(|error| Error::Usage(format!("{flag}: {error}")))?;
+    Ok(selector.requirements().iter().map(expression).collect())
+}
+
+/// A requirement of a label selector, as node selectors write it.
+fn expression(requirement: &Requirement) -> NodeSelectorRequirement {
+    let operator = match requirement.operator() {
+        Operator::Equals | Operator::DoubleEquals | Operator::In => "In",
+        Operator::NotEquals | Operator::NotIn => "NotIn",
+        Operator::Exists => "Exists",
+        Operator::DoesNotExist => "DoesNotExist",
+        Operator::GreaterThan => "Gt",
+        Operator::LessThan => "Lt",
+    };
+    NodeSelectorRequirement {
+        key: requirement.key().to_owned(),
+        operator: operator.to_owned(),
+        values: requirement.values().to_vec(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn selectors_become_node_selectors() {
+        let selector = nodes_by_labels("pool=old,zone in (a,b),!gpu,disk,size>3,tier!=x").unwrap();
+        assert_eq!(
+            json!(selector.node_selector_terms[0].match_expressions),
+            json!([
+                {"key": "disk", "operator": "Exists"},
+                {"key": "gpu", "operator": "DoesNotExist"},
+                {"key": "pool", "operator": "In", "values": ["old"]},
+                {"key": "size", "operator": "Gt", "values": ["3"]},
+                {"key": "tier", "operator": "NotIn", "values": ["x"]},
+                {"key": "zone", "operator": "In", "values": ["a", "b"]},
+            ])
+        );
+        assert_eq!(
+            nodes_by_name(vec!["b", "a"]).node_selector_terms[1].match_fields[0].values,
+            ["b"]
+        );
+    }
+
+    #[test]
+    fn spellings_of_one_selector_are_equal() {
+        let of = |text| nodes_by_labels(text).unwrap();
+        assert_eq!(of("pool=one,zone in (a,b)"), of("zone in (b, a), pool==one"));
+        assert!(nodes_by_labels(" ").is_err());
+    }
+}

@@ -1,0 +1,32 @@
+//! Boolean flags as kubectl reads them: `--flag`, `--flag=true`, `--flag=false`. The last one wins.
+
+use clap::builder::BoolishValueParser;
+use clap::{Arg, ArgAction};
+
+/// For `#[arg(...)]`.
+pub(crate) trait Switch {
+    /// A `bool`.
+    fn switch(self) -> Self;
+    /// An `Option<bool>`, where it matters whether the flag was given.
+    fn optional_switch(self) -> Self;
+}
+
+impl Switch for Arg {
+    fn switch(self) -> Self {
+        self.optional_switch()
+            .default_value("false")
+            .hide_default_value(true)
+    }
+
+    fn optional_switch(self) -> Self {
+        let id = self.get_id().clone();
+        self.action(ArgAction::Set)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value("true")
+            .value_name("BOOL")
+            .value_parser(BoolishValueParser::new())
+            .hide_possible_values(true)
+            .overrides_with(id)
+    }
+}

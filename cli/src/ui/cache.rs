@@ -1,0 +1,204 @@
+//! What the page keeps of the watched objects.
+
+use std::collections::BTreeMap;
+
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_client::metadata::Lean;
+use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
+use drydock_drain::explain::Blocked;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
+use kube::ResourceExt as _;
+use kube::api::ObjectMeta;
+use kube::runtime::watcher::Event;
+use serde::Serialize;
+
+use crate::api::Kind;
+use crate::error::Error;
+
+/// Everything that the page's state is computed from.
+#[derive(Default)]
+pub(crate) struct Cache {
+    /// Grows with every change.
+    pub(crate) revision: u64,
+    pub(crate) nodes: Store<Node>,
+    pub(crate) maintenances: Store<Lean<NodeMaintenance>>,
+    pub(crate) requests: Store<Lean<EvictionRequest>>,
+    pub(crate) health: Health,
+}
+
+/// Failures that no watch reports.
+#[derive(Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Health {
+    pub(crate) unreachable: Option<String>,
+    pub(crate) controller_down: Option<String>,
+}
+
+/// Whether a store is current.
+#[derive(Debug, Default, PartialEq, Serialize)]
+#[serde(tag = "status", content = "message")]
+pub(crate) enum Source {
+    #[default]
+    Loading,
+    Live,
+    Forbidden(String),
+    Failed(String),
+}
+
+/// A kind of which only a part is cached.
+pub(crate) trait Cached: Kind {
+    type Kept: PartialEq;
+
+    /// `None` for an object that the page does not show.
+    fn keep(self) -> Option<Self::Kept>;
+}
+
+type Key = (Option<String>, String);
+
+/// The objects of one kind, ordered by namespace and name.
+#[derive(Default)]
+pub(crate) struct Store<K: Cached> {
+    pub(crate) source: Source,
+    objects: BTreeMap<Key, K::Kept>,
+    /// Replaces `objects` when the list is complete.
+    listed: BTreeMap<Key, K::Kept>,
+}
+
+impl<K: Cached> Store<K> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &K::Kept> {
+        self.objects.values()
+    }
+
+    /// Returns whether anything visible has changed.
+    pub(crate) fn apply(&mut self, event: Event<K>) -> bool {
+        let key = |object: &K| (object.namespace(), object.name_any());
+        match event {
+            Event::Init => {
+                self.listed.clear();
+                false
+            }
+            Event::InitApply(object) => {
+                self.listed.extend(Some(key(&object)).zip(object.keep()));
+                false
+            }
+            Event::InitDone => {
+                self.objects = std::mem::take(&mut self.listed);
+                self.source = Source::Live;
+                true
+            }
+            Event::Delete(object) => self.objects.remove(&key(&object)).is_some(),
+            Event::Apply(object) => match (key(&object), object.keep()) {
+                (key, None) => self.objects.remove(&key).is_some(),
+                (key, Some(kept)) => {
+                    let is_new = self.objects.get(&key) != Some(&kept);
+                    self.objects.insert(key, kept);
+                    is_new
+                }
+            },
+        }
+    }
+
+    /// The last known objects stay through an outage, but not without the permission to read them.
+    pub(crate) fn fail(&mut self, error: &Error) {
+        self.source = if error.is_forbidden() {
+            self.objects.clear();
+            Source::Forbidden(error.to_string())
+        } else {
+            Source::Failed(error.to_string())
+        };
+    }
+}
+
+impl Cached for Node {
+    type Kept = Self;
+
+    /// What the grid and the advice of `explain` read. A heartbeat changes none of it.
+    fn keep(self) -> Option<Self> {
+        let mut annotations = self.metadata.annotations.unwrap_or_default();
+        annotations.retain(|key, _| key == STATUS_ANNOTATION);
+        let status = self.status.map(|status| {
+            let ready = status
+                .conditions
+                .into_iter()
+                .flatten()
+                .find(|one| one.type_ == "Ready");
+            NodeStatus {
+                conditions: ready.map(|ready| {
+                    vec![NodeCondition {
+                        last_heartbeat_time: None,
+                        ..ready
+                    }]
+                }),
+                ..NodeStatus::default()
+            }
+        });
+        let metadata = ObjectMeta {
+            annotations: Some(annotations),
+            managed_fields: None,
+            resource_version: None,
+            ..self.metadata
+        };
+        Some(Self {
+            metadata,
+            spec: self.spec,
+            status,
+        })
+    }
+}
+
+impl Cached for Lean<NodeMaintenance> {
+    type Kept = NodeMaintenance;
+
+    fn keep(self) -> Option<NodeMaintenance> {
+        Some(self.0)
+    }
+}
+
+/// An EvictionRequest that has not finished.
+#[derive(Debug, Default, PartialEq, Serialize)]
+pub(crate) struct Eviction {
+    /// `NAMESPACE/POD`.
+    pub(crate) pod: String,
+    pub(crate) since: Option<Timestamp>,
+    /// The active one.
+    interceptor: Option<String>,
+    message: String,
+    #[serde(skip)]
+    pub(crate) blocked: Option<Blocked>,
+}
+
+impl Cached for Lean<EvictionRequest> {
+    type Kept = Eviction;
+
+    fn keep(self) -> Option<Eviction> {
+        // A message can have 32 KiB. The pod's details show all of it.
+        let short = |message: &str| crate::terminal::cut(message, 300);
+        let EvictionRequest {
+            metadata,
+            spec,
+            status,
+        } = self.0;
+        let status = status.unwrap_or_default();
+        if status.is_finished() {
+            return None;
+        }
+        let active = status.active_interceptors.first();
+        let report = status.interceptors.iter().find(|one| Some(&one.name) == active);
+        let blocked = status
+            .conditions
+            .iter()
+            .find(|one| one.type_ == BLOCKED && one.status == "True");
+        Some(Eviction {
+            pod: format!("{}/{}", metadata.namespace?, spec.target.pod?.name),
+            since: metadata.creation_timestamp.map(|time| time.0),
+            interceptor: active.cloned(),
+            message: report.map(|one| short(&one.message)).unwrap_or_default(),
+            blocked: blocked.map(|one| Blocked {
+                reason: one.reason.clone(),
+                since: Some(one.last_transition_time.0),
+                message: short(&one.message),
+            }),
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! What the page shows, as a pure function of the cache. `cli/ui/src/types.ts` declares the same shapes.
+
+mod nodes;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use jiff::Timestamp;
+use serde::Serialize;
+
+use self::nodes::Zone;
+use super::cache::{Cache, Eviction, Health, Source};
+use crate::progress::{Held, Snapshot};
+
+/// How many blockers, and how many evictions, are sent to the browser.
+const MAX_ROWS: usize = 200;
+
+#[derive(Serialize)]
+pub(crate) struct State<'a> {
+    sources: Sources<'a>,
+    health: &'a Health,
+    zones: Vec<Zone<'a>>,
+    maintenances: Vec<Maintenance>,
+    blockers: Oldest<Held>,
+    /// Those that are not among the blockers.
+    evictions: Oldest<&'a Eviction>,
+}
+
+#[derive(Serialize)]
+struct Sources<'a> {
+    nodes: &'a Source,
+    nodemaintenances: &'a Source,
+    evictionrequests: &'a Source,
+}
+
+#[derive(Serialize)]
+struct Oldest<T> {
+    items: Vec<T>,
+    total: usize,
+}
+
+impl<T> Oldest<T> {
+    fn of(mut items: Vec<T>, since: impl Fn(&T) -> Option<Timestamp>) -> Self {
+        let total = items.len();
+        items.sort_by_key(|item| since(item).unwrap_or(Timestamp::MAX));
+        items.truncate(MAX_ROWS);
+        Self { items, total }
+    }
+}
+
+/// In the order of the page: what needs attention comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum Phase {
+    Blocked,
+    Draining,
+    Completing,
+    Drained,
+    Cordoned,
+    Planned,
+    Complete,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Maintenance {
+    name: String,
+    phase: Phase,
+    reason: String,
+    since: Option<Timestamp>,
+    selected_nodes: usize,
+    drained_nodes: usize,
+    pods_left: i32,
+}
+
+pub(crate) fn state(cache: &Cache) -> State<'_> {
+    let snapshots: Vec<Snapshot> = cache.maintenances.values().map(Snapshot::from_status).collect();
+    let mut maintenances: Vec<Maintenance> = cache
+        .maintenances
+        .values()
+        .zip(&snapshots)
+        .map(|(object, snapshot)| maintenance(object, snapshot))
+        .collect();
+    maintenances.sort_by_key(|one| (one.phase, Reverse(one.since)));
+
+    // Maintenances that share a node report the same blockers.
+    let mut seen = BTreeSet::new();
+    let reported = snapshots.iter().flat_map(|one| &one.blockers);
+    let named: BTreeSet<&str> = reported.clone().map(|one| one.pod.as_str()).collect();
+    let mut blockers: Vec<Held> = reported
+        .filter(|one| seen.insert((&one.node, &one.pod, &one.reason)))
+        .cloned()
+        .collect();
+    let mut evictions = Vec::new();
+    for eviction in cache
+        .requests
+        .values()
+        .filter(|one| !named.contains(one.pod.as_str()))
+    {
+        match eviction.blocked.clone() {
+            None => evictions.push(eviction),
+            Some(blocked) => blockers.push(Held {
+                node: String::new(),
+                pod: eviction.pod.clone(),
+                reason: blocked.reason,
+                message: blocked.message,
+                since: blocked.since,
+            }),
+        }
+    }
+    State {
+        sources: Sources {
+            nodes: &cache.nodes.source,
+            nodemaintenances: &cache.maintenances.source,
+            evictionrequests: &cache.requests.source,
+        },
+        health: &cache.health,
+        zones: nodes::zones(cache.nodes.values(), &snapshots),
+        maintenances,
+        blockers: Oldest::of(blockers, |one| one.since),
+        evictions: Oldest::of(evictions, |one| one.since),
+    }
+}
+
+fn maintenance(object: &NodeMaintenance, snapshot: &Snapshot) -> Maintenance {
+    let phase = match snapshot.stage {
+        _ if snapshot.is_ending => Phase::Completing,
+        Stage::Complete if object.metadata.finalizers.iter().all(Vec::is_empty) => Phase::Complete,
+        Stage::Complete => Phase::Completing,
+        Stage::Drain if snapshot.is_drained => Phase::Drained,
+        Stage::Drain | Stage::Cordon if !snapshot.blockers.is_empty() => Phase::Blocked,
+        Stage::Drain => Phase::Draining,
+        Stage::Cordon => Phase::Cordoned,
+        _ => Phase::Planned,
+    };
+    // Not the sum over its nodes: a large status does not list them all.
+    let drain = object
+        .status
+        .as_ref()
+        .and_then(|status| status.drain_status.as_ref());
+    Maintenance {
+        name: snapshot.maintenance.clone(),
+        phase,
+        reason: snapshot.reason.clone(),
+        since: snapshot.since,
+        selected_nodes: snapshot.selected_nodes,
+        drained_nodes: snapshot.drained_nodes,
+        pods_left: drain.map_or(0, |one| {
+            one.pods_pending_eviction_request
+                .saturating_add(one.active_eviction_requests)
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,100 @@
+//! The grid of nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::nodemaintenance::{DRAINED, STATUS_ANNOTATION, Stage};
+use drydock_machinery::placement::is_node_ready;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+
+use crate::progress::Snapshot;
+
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
+#[derive(Serialize)]
+pub(super) struct Zone<'a> {
+    /// Empty for the nodes without a zone.
+    name: &'a str,
+    nodes: Vec<Tile<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Tile<'a> {
+    name: &'a str,
+    state: NodeState,
+    ready: bool,
+    pods_left: usize,
+    maintenances: Vec<String>,
+}
+
+#[derive(Serialize)]
+enum NodeState {
+    Ready,
+    NotReady,
+    Cordoned,
+    Draining,
+    Blocked,
+    Drained,
+}
+
+/// The controller's annotation. Reading it spares matching every selector against every node.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Record {
+    maintenances: Vec<Holder>,
+    vanished: Vec<String>,
+    message: String,
+}
+
+#[derive(Deserialize)]
+struct Holder {
+    name: String,
+    stage: Stage,
+}
+
+pub(super) fn zones<'a>(nodes: impl Iterator<Item = &'a Node>, snapshots: &[Snapshot]) -> Vec<Zone<'a>> {
+    let draining = || snapshots.iter().filter(|one| one.stage == Stage::Drain);
+    let blocked: BTreeSet<&str> = draining()
+        .flat_map(|one| &one.blockers)
+        .map(|one| one.node.as_str())
+        .collect();
+    let left: BTreeMap<&str, usize> = draining()
+        .flat_map(|one| &one.nodes)
+        .map(|one| (one.name.as_str(), one.left))
+        .collect();
+    let mut zones: BTreeMap<&str, Vec<Tile<'_>>> = BTreeMap::new();
+    for node in nodes {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let record = node.annotations().get(STATUS_ANNOTATION);
+        let record: Record = record
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default();
+        let zone = node.labels().get(ZONE_LABEL).map_or("", String::as_str);
+        zones.entry(zone).or_default().push(Tile {
+            name,
+            state: node_state(node, &record, blocked.contains(name)),
+            ready: is_node_ready(node),
+            pods_left: left.get(name).copied().unwrap_or_default(),
+            maintenances: record.maintenances.into_iter().map(|one| one.name).collect(),
+        });
+    }
+    zones
+        .into_iter()
+        .map(|(name, nodes)| Zone { name, nodes })
+        .collect()
+}
+
+fn node_state(node: &Node, record: &Record, is_blocked: bool) -> NodeState {
+    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    let drains = |one: &Holder| one.stage == Stage::Drain && !record.vanished.contains(&one.name);
+    match (record.maintenances.iter().any(drains), is_cordoned) {
+        (true, true) if record.message == DRAINED => NodeState::Drained,
+        (true, _) if is_blocked => NodeState::Blocked,
+        (true, _) => NodeState::Draining,
+        (false, true) => NodeState::Cordoned,
+        (false, false) if is_node_ready(node) => NodeState::Ready,
+        (false, false) => NodeState::NotReady,
+    }
+}

@@ -1,0 +1,174 @@
+use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+use kube::runtime::watcher::Event;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::api::typed;
+use crate::error::Error;
+use crate::ui::cache::{Cached, Store};
+
+fn put<K: Cached>(store: &mut Store<K>, object: &Value) -> bool {
+    store.apply(Event::Apply(typed(object).unwrap()))
+}
+
+/// One field of each item of a list in the state.
+fn column(cache: &Cache, list: &str, field: &str) -> Vec<Value> {
+    let state = json!(state(cache));
+    let items = state.pointer(list).and_then(Value::as_array);
+    items
+        .into_iter()
+        .flatten()
+        .map(|item| item[field].clone())
+        .collect()
+}
+
+fn time(second: usize) -> String {
+    format!("2026-01-01T00:{:02}:{:02}Z", second / 60, second % 60)
+}
+
+fn condition(type_: &str, second: usize) -> Value {
+    json!({"type": type_, "status": "True", "reason": "Budget", "message": "", "lastTransitionTime": time(second)})
+}
+
+fn request(pod: &str, conditions: &[Value]) -> Value {
+    json!({
+        "metadata": {"namespace": "shop", "name": pod},
+        "spec": {"target": {"pod": {"name": pod, "uid": pod}}},
+        "status": {"conditions": conditions},
+    })
+}
+
+fn blocked_drain(name: &str, reason: &str) -> Value {
+    let blocker =
+        json!({"node": "stuck", "namespace": "shop", "pod": "db", "reason": reason, "since": time(2)});
+    json!({"metadata": {"name": name}, "spec": {"stage": "Drain"}, "status": {"blockers": [blocker]}})
+}
+
+#[test]
+fn a_node_is_drained_only_while_it_is_cordoned_and_its_maintenance_exists() {
+    let record = |stage: &str, message: &str, vanished: &[&str]| {
+        json!({"maintenances": [{"name": "m", "stage": stage}], "message": message, "vanished": vanished})
+            .to_string()
+    };
+    for (name, record, is_cordoned, ready, expected) in [
+        ("a", String::new(), false, "True", "Ready"),
+        ("a", String::new(), false, "Unknown", "NotReady"),
+        ("a", "{broken".to_owned(), true, "True", "Cordoned"),
+        ("a", record("Cordon", "", &[]), true, "True", "Cordoned"),
+        ("a", record("Drain", "", &[]), true, "True", "Draining"),
+        ("stuck", record("Drain", "", &[]), true, "True", "Blocked"),
+        ("a", record("Drain", "Drained", &[]), true, "False", "Drained"),
+        ("a", record("Drain", "Drained", &[]), false, "True", "Draining"),
+        ("a", record("Drain", "Drained", &["m"]), true, "True", "Cordoned"),
+    ] {
+        let mut cache = Cache::default();
+        let node = json!({
+            "metadata": {"name": name, "annotations": {STATUS_ANNOTATION: record}},
+            "spec": {"unschedulable": is_cordoned},
+            "status": {"conditions": [{"type": "Ready", "status": ready}]},
+        });
+        put(&mut cache.nodes, &node);
+        put(&mut cache.maintenances, &blocked_drain("m", "Budget"));
+        assert_eq!(column(&cache, "/zones/0/nodes", "state"), [expected], "{node}");
+    }
+}
+
+#[test]
+fn nodes_are_grouped_by_zone_and_a_heartbeat_is_no_change() {
+    let mut cache = Cache::default();
+    for (name, zone, beat, is_change) in [
+        ("c", "x", 1, true),
+        ("b", "y", 1, true),
+        ("a", "x", 1, true),
+        ("a", "x", 2, false),
+    ] {
+        let node = json!({
+            "metadata": {"name": name, "resourceVersion": beat.to_string(), "labels": {"topology.kubernetes.io/zone": zone}},
+            "status": {"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": time(beat)}]},
+        });
+        assert_eq!(put(&mut cache.nodes, &node), is_change);
+    }
+    assert_eq!(column(&cache, "/zones", "name"), ["x", "y"]);
+    assert_eq!(column(&cache, "/zones/0/nodes", "name"), ["a", "c"]);
+}
+
+#[test]
+fn each_unfinished_pod_is_listed_once_and_the_oldest_blocker_first() {
+    let mut cache = Cache::default();
+    for name in ["one", "two"] {
+        put(&mut cache.maintenances, &blocked_drain(name, "Budget"));
+    }
+    for (pod, second) in [("a", 3), ("db", 2), ("z", 1), ("gone", 0)] {
+        put(
+            &mut cache.requests,
+            &request(pod, &[condition("Blocked", second)]),
+        );
+    }
+    put(&mut cache.requests, &request("gone", &[condition("Evicted", 4)]));
+    put(&mut cache.requests, &request("web", &[]));
+    assert_eq!(
+        column(&cache, "/blockers/items", "pod"),
+        ["shop/z", "shop/db", "shop/a"]
+    );
+    assert_eq!(column(&cache, "/evictions/items", "pod"), ["shop/web"]);
+
+    for index in 0..MAX_ROWS {
+        put(
+            &mut cache.requests,
+            &request(&index.to_string(), &[condition("Blocked", 10 + index)]),
+        );
+    }
+    let Oldest { items, total } = state(&cache).blockers;
+    assert_eq!(
+        (items[0].pod.as_str(), items.len(), total),
+        ("shop/z", MAX_ROWS, MAX_ROWS + 3)
+    );
+}
+
+#[test]
+fn maintenances_that_need_attention_come_first() {
+    let mut cache = Cache::default();
+    for object in [
+        json!({"metadata": {"name": "a"}, "spec": {"stage": "Complete"}}),
+        json!({"metadata": {"name": "b"}, "spec": {"stage": "Idle"}}),
+        json!({"metadata": {"name": "c"}, "spec": {"stage": "Drain"}, "status": {"conditions": [condition("Drained", 0)]}}),
+        json!({"metadata": {"name": "d", "finalizers": ["f"]}, "spec": {"stage": "Complete"}}),
+        blocked_drain("e", "OwnPod"),
+        blocked_drain("f", "Budget"),
+    ] {
+        put(&mut cache.maintenances, &object);
+    }
+    assert_eq!(
+        column(&cache, "/maintenances", "phase"),
+        [
+            "Blocked",
+            "Draining",
+            "Completing",
+            "Drained",
+            "Planned",
+            "Complete"
+        ]
+    );
+}
+
+#[test]
+fn objects_outlast_an_outage_until_the_next_list_but_not_a_lost_permission() {
+    let shown = |cache: &Cache| {
+        let status = &json!(state(cache))["sources"]["evictionrequests"]["status"];
+        json!([status, column(cache, "/evictions/items", "pod")])
+    };
+    let mut cache = Cache::default();
+    put(&mut cache.requests, &request("old", &[]));
+    cache.requests.fail(&Error::NotInstalled);
+    for pod in ["of-an-aborted-list", "new"] {
+        cache.requests.apply(Event::Init);
+        cache
+            .requests
+            .apply(Event::InitApply(typed(request(pod, &[])).unwrap()));
+    }
+    assert_eq!(shown(&cache), json!(["Failed", ["shop/old"]]));
+    cache.requests.apply(Event::InitDone);
+    assert_eq!(shown(&cache), json!(["Live", ["shop/new"]]));
+    cache.requests.fail(&Error::Forbidden(String::new()));
+    assert_eq!(shown(&cache), json!(["Forbidden", []]));
+}

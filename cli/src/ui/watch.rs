@@ -1,0 +1,57 @@
+//! Keeps a store of the cache current.
+
+use std::cell::RefCell;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use kube::Api;
+use kube::runtime::watcher::{self, Config, watcher};
+use tokio::time::{Instant, sleep};
+
+use super::cache::{Cache, Cached, Store};
+use crate::api::DRYDOCK;
+use crate::error::Error;
+
+/// A watch is renewed this often, which limits how long one can hang behind a proxy.
+const WATCH_SECONDS: u32 = 60;
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+/// Never returns. It lists again after a failure, because a watch that resumes gives no sign of having caught up.
+pub(crate) async fn watch<K>(api: Api<K>, cache: &RefCell<Cache>, store: fn(&mut Cache) -> &mut Store<K>)
+where
+    K: Cached + Clone + Debug + Send + 'static,
+{
+    let mut backoff = MIN_BACKOFF;
+    loop {
+        let started = Instant::now();
+        let mut events = watcher(api.clone(), Config::default().timeout(WATCH_SECONDS)).boxed();
+        while let Some(event) = events.next().await {
+            let cache = &mut *cache.borrow_mut();
+            match event {
+                Ok(event) => cache.revision += u64::from(store(cache).apply(event)),
+                Err(error) => {
+                    store(cache).fail(&cause(error, api.resource_url().starts_with(DRYDOCK)));
+                    cache.revision += 1;
+                    break;
+                }
+            }
+        }
+        if started.elapsed() > MAX_BACKOFF * 2 {
+            backoff = MIN_BACKOFF;
+        }
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
+    }
+}
+
+fn cause(error: watcher::Error, is_ours: bool) -> Error {
+    match error {
+        watcher::Error::InitialListFailed(error)
+        | watcher::Error::WatchStartFailed(error)
+        | watcher::Error::WatchFailed(error) => Error::of_call(&error, is_ours),
+        watcher::Error::WatchError(status) => Error::of_call(&kube::Error::Api(status), is_ours),
+        watcher::Error::NoResourceVersion => Error::Decode(error.to_string()),
+    }
+}

@@ -1,0 +1,95 @@
+// Maintenances, blockers and evictions.
+
+import { count, number } from "./format";
+import type { Blocker, Eviction, Maintenance, State } from "./types";
+import { Badge, Card, Empty, Rows, Time } from "./widgets";
+
+export function Maintenances({ state, onSearch }: { state: State; onSearch: (text: string) => void }) {
+  const row = (one: Maintenance) => {
+    const drains = ["Blocked", "Draining", "Drained"].includes(one.phase);
+    return (
+      <li key={one.name}>
+        <div class="line">
+          {drains || one.phase === "Cordoned" ? (
+            <button type="button" class="link" title="Show its nodes" onClick={() => onSearch(one.name)}>
+              {one.name}
+            </button>
+          ) : (
+            <b>{one.name}</b>
+          )}
+          <Badge state={one.phase} />
+        </div>
+        <p class="excerpt" title={one.reason}>
+          {one.reason}
+        </p>
+        {drains && (
+          <progress aria-label="Drained nodes" value={one.drainedNodes} max={one.selectedNodes || 1} />
+        )}
+        <p class="line muted">
+          {drains
+            ? `${number(one.drainedNodes)} of ${count(one.selectedNodes, "node")} drained`
+            : one.selectedNodes > 0 && count(one.selectedNodes, "node")}
+          {one.podsLeft > 0 && ` · ${count(one.podsLeft, "pod")} left`}
+          <Time at={one.since} />
+        </p>
+      </li>
+    );
+  };
+  return (
+    <Card title="Maintenances" total={state.maintenances.length}>
+      <Rows items={state.maintenances} row={row} />
+      {state.maintenances.length === 0 && (
+        <Empty sources={[state.sources.nodemaintenances]}>
+          No maintenances. Start one with <code>kubectl drydock drain NODE</code>.
+        </Empty>
+      )}
+    </Card>
+  );
+}
+
+export function Blockers({ state: { blockers, sources } }: { state: State }) {
+  const row = ({ node, pod, reason, message, since }: Blocker) => (
+    <li key={`${node} ${pod} ${reason}`}>
+      <div class="line">
+        {pod || node ? <a href={pod ? `#pod/${pod}` : `#node/${node}`}>{pod || node}</a> : <b>Maintenance</b>}
+        <Badge state="Blocked" label={reason} />
+      </div>
+      <p class="excerpt">{message}</p>
+      <p class="line muted">
+        {pod && node}
+        <Time at={since} />
+      </p>
+    </li>
+  );
+  return (
+    <Card
+      title="Blockers"
+      total={blockers.total}
+      tools={blockers.total > 1 && <span class="muted">oldest first</span>}
+    >
+      <Rows {...blockers} row={row} />
+      {blockers.total === 0 && (
+        <Empty sources={[sources.nodemaintenances, sources.evictionrequests]}>Nothing is blocked.</Empty>
+      )}
+    </Card>
+  );
+}
+
+export function Evictions({ state: { evictions, sources } }: { state: State }) {
+  const row = ({ pod, interceptor, message, since }: Eviction) => (
+    <li key={`${pod} ${since}`}>
+      <a href={`#pod/${pod}`}>{pod}</a>
+      <p class="excerpt">{message}</p>
+      <p class="line muted">
+        {interceptor ?? "Pending"}
+        <Time at={since} />
+      </p>
+    </li>
+  );
+  return (
+    <Card title="Evictions in progress" total={evictions.total}>
+      <Rows {...evictions} row={row} />
+      {evictions.total === 0 && <Empty sources={[sources.evictionrequests]}>None.</Empty>}
+    </Card>
+  );
+}

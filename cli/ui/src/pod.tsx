@@ -1,0 +1,154 @@
+// What `explain` says about one pod.
+
+import { count, duration } from "./format";
+import type { Explanation, Turn } from "./types";
+import { Badge, Command, Time } from "./widgets";
+
+const stateOf = (pod: Explanation) => (pod.blocked && pod.state !== "LeftAlone" ? "Blocked" : pod.state);
+const isFinished = (pod: Explanation) => pod.state === "Evicted" || pod.state === "Canceled";
+
+export function PodRow({ pod }: { pod: Explanation }) {
+  const name = `${pod.namespace}/${pod.pod}`;
+  return (
+    <li>
+      <div class="line">
+        <a href={`#pod/${name}`}>{name}</a>
+        <Badge state={stateOf(pod)} />
+      </div>
+      <p class="excerpt">
+        {pod.blocked?.message ?? pod.turns.find((turn) => turn.state === "Active")?.message}
+      </p>
+    </li>
+  );
+}
+
+export function Pod({ pod }: { pod: Explanation }) {
+  const { blocked } = pod;
+  return (
+    <>
+      {pod.pod && (
+        <p class="muted">
+          <Badge state={stateOf(pod)} /> {pod.workload}{" "}
+          {pod.node && (
+            <>
+              on <a href={`#node/${pod.node}`}>{pod.node}</a>
+            </>
+          )}
+        </p>
+      )}
+      {blocked && (
+        <div class={`notice ${stateOf(pod)}`}>
+          <p class="line">
+            <b>{blocked.reason}</b>
+            <Time at={blocked.since} />
+          </p>
+          <p>{blocked.message}</p>
+        </div>
+      )}
+      {pod.budgets
+        ?.filter((text) => text !== blocked?.message)
+        .map((text) => (
+          <p key={text}>{text}</p>
+        ))}
+      {pod.ignoreBudgetsAfter && (
+        <p>
+          A requester bypasses PDBs <Time at={pod.ignoreBudgetsAfter} until />: the pod is deleted instead of
+          evicted.
+        </p>
+      )}
+      {pod.cancellationForbidden && <p>The active interceptor forbids cancellation.</p>}
+      {pod.habits?.map((habit) => (
+        <p key={habit}>The pod has {habit}, which Drydock does not act on.</p>
+      ))}
+      {pod.requestedAt && (
+        <>
+          <h3>Timeline</h3>
+          <Timeline pod={pod} />
+        </>
+      )}
+      {pod.advice && <h3>What you can do</h3>}
+      {pod.advice?.map(({ text, command }) => (
+        <div key={text + command}>
+          <p>{text}</p>
+          {command && <Command text={command} />}
+        </div>
+      ))}
+    </>
+  );
+}
+
+function Timeline({ pod }: { pod: Explanation }) {
+  return (
+    <ol class="timeline" aria-label="Timeline">
+      <li class="Done">
+        <p class="line">
+          <b>Eviction requested</b>
+          <span class="muted">
+            <Time at={pod.requestedAt} /> ago
+          </span>
+        </p>
+        {pod.askedBy.map(({ name, maintenances, user }) => (
+          <p key={name} class="muted">
+            by {maintenances?.join("; ") ?? name}
+            {user && ` for ${user}`}
+          </p>
+        ))}
+      </li>
+      {pod.turns.map((turn) => (
+        <Step key={turn.name} turn={turn} pod={pod} />
+      ))}
+      {pod.outcome && <li class={pod.state}>{pod.outcome}</li>}
+    </ol>
+  );
+}
+
+function Step({ turn, pod }: { turn: Turn; pod: Explanation }) {
+  const state = turn.state === "Active" && isFinished(pod) ? "Done" : turn.state;
+  const isActive = state === "Active";
+  const isRejected = isActive && pod.blocked && pod.state === "Evicting" && pod.failedAttempts > 0;
+  const label = {
+    Waiting: isFinished(pod) ? "not needed" : "waiting",
+    Active: (
+      <>
+        active for <Time at={turn.since} />
+      </>
+    ),
+    Done:
+      turn.since && turn.ended
+        ? `done in ${duration(Date.parse(turn.ended) - Date.parse(turn.since))}`
+        : "done",
+    PassedOver: "skipped",
+    Canceled: "canceled",
+  }[state];
+  return (
+    <li class={isActive && pod.blocked ? "Blocked" : state}>
+      <p class="line">
+        <b>{turn.name}</b>
+        <span class="muted">{label}</span>
+      </p>
+      {isRejected ? (
+        <p class="muted">
+          {count(pod.failedAttempts, "attempt")} rejected{pod.nextAttempt && ", next "}
+          <Time at={pod.nextAttempt} until />
+        </p>
+      ) : (
+        turn.message && <blockquote>{turn.message}</blockquote>
+      )}
+      {isActive && turn.heartbeat && !isRejected && (
+        <p class="muted">
+          Last heartbeat <Time at={turn.heartbeat} /> ago
+        </p>
+      )}
+      {isActive && turn.expectedFinish && (
+        <p class="muted">
+          Expected to finish <Time at={turn.expectedFinish} until />
+        </p>
+      )}
+      {isActive && turn.deadline && (
+        <p class="muted">
+          Deadline <Time at={turn.deadline} until />
+        </p>
+      )}
+    </li>
+  );
+}

@@ -1,0 +1,84 @@
+// The JSON of cli/src/ui/state and of drain/src/explain.
+
+export type Source = { status: "Loading" | "Live" | "Forbidden" | "Failed"; message?: string };
+export type NodeState = "Ready" | "NotReady" | "Cordoned" | "Draining" | "Blocked" | "Drained";
+export type Node = {
+  name: string;
+  state: NodeState;
+  ready: boolean;
+  podsLeft: number;
+  maintenances: string[];
+};
+export type Zone = { name: string; nodes: Node[] };
+export type Blocker = { node: string; pod: string; reason: string; message: string; since: string | null };
+export type Eviction = { pod: string; interceptor: string | null; message: string; since: string | null };
+export type Oldest<T> = { items: T[]; total: number };
+
+export type Maintenance = {
+  name: string;
+  phase: "Blocked" | "Draining" | "Completing" | "Drained" | "Cordoned" | "Planned" | "Complete";
+  reason: string;
+  since: string | null;
+  selectedNodes: number;
+  drainedNodes: number;
+  podsLeft: number;
+};
+
+export type State = {
+  revision: number;
+  namespace: string | null;
+  doctor: string;
+  sources: Record<"nodes" | "nodemaintenances" | "evictionrequests", Source>;
+  health: { unreachable: string | null; controllerDown: string | null };
+  zones: Zone[];
+  maintenances: Maintenance[];
+  blockers: Oldest<Blocker>;
+  evictions: Oldest<Eviction>;
+};
+
+export type Turn = {
+  name: string;
+  state: "Waiting" | "Active" | "Done" | "PassedOver" | "Canceled";
+  since?: string;
+  ended?: string;
+  heartbeat?: string;
+  expectedFinish?: string;
+  deadline?: string;
+  message?: string;
+};
+
+export type Explanation = {
+  namespace: string;
+  pod: string;
+  node?: string;
+  workload?: string;
+  state:
+    | "NotRequested"
+    | "Pending"
+    | "Intercepted"
+    | "Evicting"
+    | "Terminating"
+    | "Evicted"
+    | "Canceled"
+    | "LeftAlone";
+  requestedAt?: string;
+  askedBy: { name: string; maintenances?: string[]; user?: string }[];
+  turns: Turn[];
+  blocked?: { reason: string; since?: string; message: string };
+  cancellationForbidden?: boolean;
+  ignoreBudgetsAfter?: string;
+  failedAttempts: number;
+  nextAttempt?: string;
+  outcome?: string;
+  budgets?: string[];
+  habits?: string[];
+  advice?: { text: string; command?: string }[];
+};
+
+export type Explained = {
+  explanations: Explanation[];
+  hidden: number;
+  others: Explanation[];
+  vanished: string[];
+  nothing: string;
+};

@@ -1,0 +1,136 @@
+// The programs and objects of the browser test.
+
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { dirname } from "node:path";
+import { promisify } from "node:util";
+
+const { DRYDOCK_BIN_DIR, KUBECTL, KUBECONFIG, PATH } = process.env;
+assert(
+  DRYDOCK_BIN_DIR && KUBECTL && KUBECONFIG,
+  "run by tests/tests/cluster/plugin_ui.rs, which starts the cluster",
+);
+const env = { ...process.env, PATH: `${DRYDOCK_BIN_DIR}:${dirname(KUBECTL)}:${PATH}` };
+
+export const PATIENCE_MS = 120_000;
+
+export async function sh(line: string, input?: string) {
+  const running = promisify(execFile)("sh", ["-c", line], { env, timeout: PATIENCE_MS });
+  running.child.stdin?.end(input);
+  return (await running).stdout.trim();
+}
+
+function start(program: string, ...args: string[]) {
+  const child = spawn(program, args, { env, stdio: ["ignore", "pipe", "inherit"] });
+  process.on("exit", () => child.kill());
+  return child;
+}
+
+export async function startUi(...flags: string[]) {
+  const child = start("kubectl", "drydock", "ui", ...flags);
+  const [line] = await once(child.stdout, "data", { signal: AbortSignal.timeout(PATIENCE_MS) });
+  return { url: String(line).trim(), stop: () => child.kill("SIGINT") };
+}
+
+/** A connection to the test's API server that can be cut. */
+export async function startRelay() {
+  const { hostname, port } = new URL(
+    await sh("kubectl config view -o 'jsonpath={.clusters[0].cluster.server}'"),
+  );
+  const sockets: Socket[] = [];
+  let isUp = true;
+  const server = createServer((client) => {
+    if (!isUp) return void client.destroy();
+    const upstream = connect(Number(port), hostname);
+    client.on("error", () => upstream.destroy()).pipe(upstream);
+    upstream.on("error", () => client.destroy()).pipe(client);
+    sockets.push(client, upstream);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return {
+    url: `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    setUp(up: boolean) {
+      isUp = up;
+      for (const socket of sockets.splice(0)) socket.destroy();
+    },
+  };
+}
+
+const containers = [{ name: "main", image: "main" }];
+
+const node = (zone: string, index: number) => ({
+  apiVersion: "v1",
+  kind: "Node",
+  metadata: {
+    name: `worker-${zone}${String(index).padStart(2, "0")}`,
+    labels: { "topology.kubernetes.io/zone": `eu-west-1${zone}`, pool: index <= 3 ? "old" : "new" },
+  },
+  status: { allocatable: { cpu: "8", memory: "32Gi", pods: "110" } },
+});
+
+const pod = (name: string, nodeName: string) => ({
+  apiVersion: "v1",
+  kind: "Pod",
+  metadata: { name, labels: { app: name.split("-")[0] } },
+  spec: { nodeName, containers },
+});
+
+const interceptor = (name: string, values: string[]) => ({
+  apiVersion: "coordination.k8s.io/v1alpha3",
+  kind: "EvictionInterceptor",
+  metadata: { name },
+  spec: {
+    interceptorName: name,
+    podSelector: { matchExpressions: [{ key: "app", operator: "In", values }] },
+  },
+});
+
+const labels = { app: "postgres" };
+const postgres = {
+  apiVersion: "apps/v1",
+  kind: "StatefulSet",
+  metadata: { name: "postgres" },
+  spec: {
+    selector: { matchLabels: labels },
+    template: { metadata: { labels }, spec: { containers, nodeSelector: { disk: "ssd" } } },
+  },
+};
+
+/** Three zones of twelve nodes, a shop on the pool `old`, the example interceptor, and two users. */
+export async function populate() {
+  await sh(`set -e
+    kubectl create clusterrolebinding operator --clusterrole=drydock-node-operator --user=operator
+    kubectl create namespace shop
+    kubectl create -n shop rolebinding developer --clusterrole=view --user=developer
+    kubectl wait -n shop --timeout=2m --for=create serviceaccount/default`);
+  const items = [
+    ...[..."abc"].flatMap((zone) => Array.from({ length: 12 }, (_, index) => node(zone, index + 1))),
+    interceptor("backup.example.com", ["postgres", "ledger"]),
+    interceptor("rebalance.example.com", ["kafka"]),
+    postgres,
+    pod("web-0", "worker-a01"),
+    pod("ledger-0", "worker-b03"),
+    pod("kafka-2", "worker-c02"),
+    pod("redis-0", "worker-c03"),
+  ];
+  await sh("kubectl create -n shop -f -", JSON.stringify({ apiVersion: "v1", kind: "List", items }));
+  await sh(`set -e
+    kubectl label node worker-a03 disk=ssd
+    kubectl create -n shop pdb postgres --selector=app=postgres --min-available=1
+    kubectl create -n shop pdb redis --selector=app=redis --min-available=1
+    kubectl wait -n shop --timeout=2m --for='jsonpath={.status.currentHealthy}=1' pdb --all
+    kubectl label node worker-a04 disk=ssd`);
+  start("backup-interceptor", "shop").stdout.resume();
+}
+
+/** Writes a message as the interceptor of kafka-2. */
+export async function report(message: string) {
+  const uid = await sh("kubectl get -n shop pod kafka-2 -o 'jsonpath={.metadata.uid}'");
+  const patch = JSON.stringify([{ op: "add", path: "/status/interceptors/0/message", value: message }]);
+  await sh(
+    `kubectl patch -n shop evictionrequests.coordination.k8s.io ${uid} --subresource=status --type=json -p "$(cat)"`,
+    patch,
+  );
+}

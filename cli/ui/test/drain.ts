@@ -1,0 +1,164 @@
+// Follows a drain in headless Chromium. DRYDOCK_SCREENSHOTS names a directory for pictures of the steps.
+
+import assert from "node:assert/strict";
+import { chromium, type Locator } from "playwright-core";
+import { PATIENCE_MS, populate, report, sh, startRelay, startUi } from "./cluster";
+
+const browser = await chromium.launch({
+  executablePath: await sh("command -v chromium"),
+  args: [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ],
+});
+const page = await browser.newPage({
+  viewport: { width: 1440, height: 864 },
+  deviceScaleFactor: 1.5,
+  permissions: ["clipboard-read", "clipboard-write"],
+});
+page.setDefaultTimeout(PATIENCE_MS);
+
+const faults: string[] = [];
+page.on("pageerror", (error) => faults.push(error.message));
+page.on(
+  "console",
+  (message) => /Content.Security.Policy|Trusted/.test(message.text()) && faults.push(message.text()),
+);
+page.on(
+  "request",
+  (request) => new URL(request.url()).hostname !== "127.0.0.1" && faults.push(request.url()),
+);
+
+const region = (name: string) => page.getByRole("region", { name });
+const link = (name: string) => page.getByRole("link", { name });
+const details = page.getByRole("complementary");
+const header = page.getByRole("banner");
+const alert = page.getByRole("alert");
+const shows = (where: Locator, text: string | RegExp) => where.filter({ hasText: text }).first().waitFor();
+const focused = (what: Locator) => what.and(page.locator(":focus"));
+
+async function tabTo(target: Locator) {
+  await target.waitFor();
+  for (let presses = 0; (await focused(target).count()) === 0; presses++) {
+    assert(presses < 30, `Tab does not reach ${target}`);
+    await page.keyboard.press("Tab");
+  }
+}
+
+async function screenshot(name: string) {
+  const directory = process.env.DRYDOCK_SCREENSHOTS;
+  if (!directory) return;
+  for (const colorScheme of ["dark", "light"] as const) {
+    await page.emulateMedia({ colorScheme });
+    await page.screenshot({ path: `${directory}/${name}-${colorScheme}.png` });
+  }
+}
+
+async function aDrainAppearsLive() {
+  await shows(header, "Nothing is being drained");
+  await shows(region("Nodes"), "eu-west-1c 12 nodes");
+  await screenshot("idle");
+  await sh("kubectl cordon worker-b10");
+  await sh("kubectl drydock drain worker-a11 worker-a12 --name rack-7 --reason 'Replace a switch' --wait");
+  await sh(
+    "kubectl drydock drain -l pool=old --name kernel-upgrade --reason 'Upgrade the old pool to Linux 6.12'",
+  );
+  await shows(region("Evictions"), "rebalance.example.com");
+  await report("Moving partition leaders: 41 of 64.");
+  await shows(region("Evictions"), "41 of 64");
+  await link("shop/postgres-0").click();
+  await shows(details, /backup.example.com\s*active for.*Waiting for the backup/);
+  await sh("kubectl annotate -n shop pod postgres-0 example.com/backup=done");
+  await shows(details, /backup.example.com\s*done.*rejected/);
+  await shows(region("Blockers"), "shop/postgres-0");
+  for (const tile of ["a03: Blocked", "b03: Draining", "b10: Cordoned", "b11: Ready"])
+    await link(tile).waitFor();
+  await screenshot("drain");
+  await details.getByRole("button", { name: "Close" }).click();
+}
+
+async function markupStaysText() {
+  const markup = "<script>alert(1)</script><img src=x onerror=alert(2)>";
+  await sh(`kubectl patch nodemaintenance kernel-upgrade --type=merge -p '{"spec":{"reason":"${markup}"}}'`);
+  await report(markup);
+  await shows(region("Maintenances"), markup);
+  await shows(region("Evictions"), markup);
+  await link("shop/kafka-2").click();
+  await shows(details, `kernel-upgrade: ${markup}`);
+  await shows(details.getByRole("blockquote"), markup);
+  assert.equal(await page.locator("body script, img[onerror]").count(), 0);
+  await screenshot("markup");
+}
+
+async function missingPermissionsAreNamed() {
+  await page.goto(`${(await startUi("--as=nobody")).url}#pod/shop/kafka-2`);
+  await shows(alert, "no permission to watch nodes, nodemaintenances, evictionrequests.");
+  await shows(region("Blockers"), "missing permission");
+  await shows(details, "forbidden");
+  assert.doesNotMatch(await header.innerText(), /Nothing|Live/);
+  await page.goto((await startUi("--as=developer", "--namespace=shop")).url);
+  await shows(alert, "no permission to watch nodes, nodemaintenances.");
+  await link("shop/postgres-0").click();
+  await shows(details, "kubectl get pdb postgres");
+  await screenshot("forbidden");
+}
+
+async function theKeyboardReachesACommandThatUnblocks() {
+  await tabTo(link("worker-a01:"));
+  for (const key of ["End", "Home", "ArrowRight", "ArrowRight", "Enter"]) await page.keyboard.press(key);
+  await tabTo(details.getByRole("link", { name: "shop/postgres-0" }));
+  await screenshot("node");
+  await page.keyboard.press("Enter");
+  await tabTo(details.locator(".command", { hasText: "patch pdb" }).getByRole("button"));
+  await page.keyboard.press("Enter");
+  await shows(details, "Copied");
+  const command = await page.evaluate(() => navigator.clipboard.readText());
+  assert((await sh("kubectl drydock explain shop/postgres-0")).includes(command));
+  await page.keyboard.press("Escape");
+  await focused(link("worker-a03:")).waitFor();
+  await page.keyboard.type("/kernel-upgrade");
+  await shows(region("Nodes"), "eu-west-1c 3 nodes");
+  await sh(command);
+  await link("shop/postgres-0").waitFor({ state: "detached" });
+  await page.getByRole("searchbox").clear();
+}
+
+async function itCatchesUpAfterAnOutage() {
+  relay.setUp(false);
+  await shows(alert, /Disconnected.*the cluster cannot be reached/);
+  await link("worker-c03: Blocked").waitFor();
+  await screenshot("disconnected");
+  await sh("kubectl delete -n shop pod kafka-2 ledger-0 redis-0");
+  relay.setUp(true);
+  await shows(header, "Live");
+  await shows(region("Maintenances"), "9 of 9 nodes drained");
+  await shows(region("Blockers"), "Nothing is blocked");
+  await link("worker-a03: Drained").waitFor();
+  await sh("kubectl drydock complete kernel-upgrade");
+  await link("worker-a03: Ready").waitFor();
+}
+
+await populate();
+const relay = await startRelay();
+const ui = await startUi("--as=operator", `--server=${relay.url}`);
+try {
+  await page.goto(ui.url);
+  await aDrainAppearsLive();
+  await markupStaysText();
+  await missingPermissionsAreNamed();
+  await page.goto(ui.url);
+  await theKeyboardReachesACommandThatUnblocks();
+  await itCatchesUpAfterAnOutage();
+  ui.stop();
+  await shows(alert, "kubectl drydock ui does not respond");
+  assert.deepEqual(faults, []);
+} catch (error) {
+  console.error(faults, await page.locator("body").innerText());
+  throw error;
+} finally {
+  await browser.close();
+}
+console.log("done");
+process.exit();
