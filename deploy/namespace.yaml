@@ -1,4 +1,4 @@
-# The namespace of Drydock's two workloads, their service accounts, and the controller's Lease.
+# The namespace of Drydock's workloads, their service accounts, and the controller's Lease.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,10 +1,11 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # The Service through which kube-apiserver reaches drydock-apiserver. The serving certificate must be valid
 # for its DNS name, drydock-apiserver.drydock-system.svc.
 apiVersion: v1
 kind: Service
 metadata:
   name: drydock-apiserver
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock}
 spec:
   selector: {app.kubernetes.io/name: drydock-apiserver}

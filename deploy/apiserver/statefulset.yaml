@@ -1,10 +1,11 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # drydock-apiserver with its data. One replica: the store is embedded and can be opened by one process only.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: drydock-apiserver
-  namespace: drydock-system
-  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock}
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
 spec:
   replicas: 1
   serviceName: drydock-apiserver
@@ -12,12 +13,13 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock}
+      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
     spec:
       serviceAccountName: drydock-apiserver
-      priorityClassName: system-cluster-critical
       # After SIGTERM, writes end within 34 s; then watches end and the store is closed.
       terminationGracePeriodSeconds: 60
+      priorityClassName: "system-cluster-critical"
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -27,20 +29,24 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
       - name: drydock-apiserver
-        image: drydock-apiserver:0.1.0
+        image: "drydock-apiserver:0.1.1"
         args:
         - serve
         - --bind-address=0.0.0.0
         - --secure-port=8443
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key
-        # A folder below the volume, which the server creates for itself alone (mode 0700).
+        # A directory below the volume, which the server creates for itself alone (mode 0700).
         - --data-dir=/var/lib/drydock/data
         - --log-format=json
+        env:
+        # For the warning about a maintenance that selects the server's own node.
+        - name: NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         ports:
         - {name: https, containerPort: 8443}
         # Opening a large store replays its log, so it may take minutes until the first successful probe. An outage of a key
-        # service is no reason to restart: the server would read nothing then (docs/encryption.md).
+        # service is no reason to restart: the server would read nothing then (docs/operations/encryption.md).
         startupProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2
@@ -55,16 +61,21 @@ spec:
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 3
+        imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError
         resources:
-          requests: {cpu: 200m, memory: 512Mi}
-          limits: {memory: 4Gi}
+          limits:
+            memory: 4Gi
+          requests:
+            cpu: 200m
+            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
           capabilities: {drop: [ALL]}
         volumeMounts:
-        - {name: data, mountPath: /var/lib/drydock}
         - {name: serving, mountPath: /etc/drydock/serving, readOnly: true}
+        - {name: data, mountPath: /var/lib/drydock}
       volumes:
       - name: serving
         secret:
@@ -76,7 +87,6 @@ spec:
   - metadata:
       name: data
     spec:
-      # ReadWriteOnce would let a second pod on the same node mount the store.
       accessModes: [ReadWriteOncePod]
       resources:
         requests: {storage: 10Gi}

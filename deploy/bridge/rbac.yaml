@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # What drydock-controller may in addition with --eviction-bridge: annotate pods for the descheduler.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -21,4 +22,4 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"

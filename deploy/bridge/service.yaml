@@ -1,9 +1,10 @@
-# Where kube-apiserver reaches the eviction bridge: every ready replica of the controller.
+# Generated from deploy/chart by deploy/generate.sh.
+# Where kube-apiserver reaches the eviction bridge, and Prometheus the metrics: every ready replica of the controller.
 apiVersion: v1
 kind: Service
 metadata:
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock}
 spec:
   selector: {app.kubernetes.io/name: drydock-controller}

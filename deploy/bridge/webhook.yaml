@@ -1,21 +1,22 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # Registers the eviction bridge. Without an answer within 2 s an eviction goes on as without the bridge.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
   name: drydock-eviction-bridge
   labels: {app.kubernetes.io/part-of: drydock}
-  # Without cert-manager, put the authority into clientConfig.caBundle instead; see README.md.
-  annotations: {cert-manager.io/inject-ca-from: drydock-system/drydock-controller}
+  annotations:
+    cert-manager.io/inject-ca-from: drydock-system/drydock-controller
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:
-    service: {namespace: drydock-system, name: drydock-controller, port: 443, path: /admit/evictions}
+    service: {namespace: "drydock-system", name: drydock-controller, port: 443, path: /admit/evictions}
   rules:
   - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
   # Evictions of the control plane's own pods, and of Drydock's, must not depend on Drydock.
   namespaceSelector:
     matchExpressions:
-    - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, drydock-system]}
+    - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, "drydock-system"]}
   # The evictions of the controller itself need no review.
   matchConditions:
   - {name: by-others, expression: "request.userInfo.username != 'system:serviceaccount:drydock-system:drydock-controller'"}

@@ -1,4 +1,5 @@
-# drydock-controller. Two replicas: the leader acts, the other acquires the Lease when the leader fails.
+# Generated from deploy/chart by deploy/generate.sh.
+# drydock-controller. The leader acts, another replica acquires the Lease when the leader fails.
 #
 # It reaches drydock-apiserver by its Service and not through the aggregator, which would cost kube-apiserver as much again
 # as the evictions. To go through the aggregator, leave out --apiserver-kubeconfig.
@@ -6,8 +7,8 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: drydock-controller
-  namespace: drydock-system
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock}
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
 data:
   apiserver.kubeconfig: |
     apiVersion: v1
@@ -29,34 +30,52 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: drydock-controller
-  namespace: drydock-system
-  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock}
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
+  annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
 spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: drydock-controller}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock}
+      labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
     spec:
       serviceAccountName: drydock-controller
-      priorityClassName: system-cluster-critical
       terminationGracePeriodSeconds: 30
+      priorityClassName: "system-cluster-critical"
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # Replicas on the same node would fail together.
+      tolerations:
+      - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      - {key: node.kubernetes.io/unschedulable, operator: Exists, effect: NoSchedule}
+      - {key: nodemaintenance.coordination.k8s.io/drain, operator: Exists, effect: NoSchedule}
+      # It must run when every node is under maintenance, but prefers one that is not.
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            preference:
+              matchExpressions:
+              - {key: nodemaintenance.coordination.k8s.io/held, operator: DoesNotExist}
+      # Replicas on the same node would fail together. With a smaller maxSkew, spreading would outweigh the node affinity.
       topologySpreadConstraints:
-      - maxSkew: 1
+      - maxSkew: 3
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: ScheduleAnyway
+        matchLabelKeys: [pod-template-hash]
         labelSelector:
           matchLabels: {app.kubernetes.io/name: drydock-controller}
       containers:
       - name: drydock-controller
-        image: drydock-controller:0.1.0
+        image: "drydock-controller:0.1.1"
         args:
         - --leader-elect
         - --leader-elect-resource-namespace=drydock-system
@@ -74,9 +93,14 @@ spec:
           httpGet: {path: /readyz, port: https, scheme: HTTPS}
           periodSeconds: 5
           timeoutSeconds: 5
+        imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError
         resources:
-          requests: {cpu: 100m, memory: 128Mi}
-          limits: {memory: 2Gi}
+          limits:
+            memory: 2Gi
+          requests:
+            cpu: 100m
+            memory: 128Mi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true

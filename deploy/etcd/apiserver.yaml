@@ -1,25 +1,42 @@
+# Generated from deploy/chart by deploy/generate.sh.
+# A drain, ours or kubectl's, takes one server at a time and never the last ready one.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: drydock-apiserver
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app.kubernetes.io/name: drydock-apiserver}
+---
 # drydock-apiserver on etcd, instead of ../apiserver/statefulset.yaml: any number of servers, none of which has data.
 # Points to the etcd of etcd.yaml; for another one change --etcd-servers and the Secret drydock-etcd-client.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: drydock-apiserver
-  namespace: drydock-system
-  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock}
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
+  annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
 spec:
   replicas: 3
   strategy:
-    rollingUpdate: {maxUnavailable: 1, maxSurge: 1}
+    # With one server on every node, an additional pod could not be scheduled.
+    rollingUpdate: {maxUnavailable: 1, maxSurge: 0}
   selector:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock}
+      labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
     spec:
       serviceAccountName: drydock-apiserver
-      priorityClassName: system-cluster-critical
-      # After SIGTERM, writes end within 34 s; then watches end.
+      # After SIGTERM, writes end within 34 s; then watches end and the store is closed.
       terminationGracePeriodSeconds: 60
+      priorityClassName: "system-cluster-critical"
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -27,6 +44,9 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      tolerations:
+      - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -35,7 +55,7 @@ spec:
               matchLabels: {app.kubernetes.io/name: drydock-apiserver}
       containers:
       - name: drydock-apiserver
-        image: drydock-apiserver:0.1.0
+        image: "drydock-apiserver:0.1.1"
         args:
         - serve
         - --bind-address=0.0.0.0
@@ -48,9 +68,14 @@ spec:
         - --etcd-certfile=/etc/drydock/etcd/tls.crt
         - --etcd-keyfile=/etc/drydock/etcd/tls.key
         - --log-format=json
+        env:
+        # For the warning about a maintenance that selects the server's own node.
+        - name: NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         ports:
         - {name: https, containerPort: 8443}
-        # An outage of a key service is no reason to restart: the server would read nothing then (docs/encryption.md).
+        # Opening a large store replays its log, so it may take minutes until the first successful probe. An outage of a key
+        # service is no reason to restart: the server would read nothing then (docs/operations/encryption.md).
         startupProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2
@@ -60,15 +85,19 @@ spec:
           periodSeconds: 10
           timeoutSeconds: 10
           failureThreshold: 6
-        # Fails while no member of etcd serves.
         readinessProbe:
           httpGet: {path: "/readyz?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 3
+        imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError
         resources:
-          requests: {cpu: 200m, memory: 512Mi}
-          limits: {memory: 4Gi}
+          limits:
+            memory: 4Gi
+          requests:
+            cpu: 200m
+            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -86,16 +115,3 @@ spec:
         secret:
           secretName: drydock-etcd-client
           defaultMode: 0440
----
-# A drain, ours or kubectl's, takes one server at a time and never the last ready one.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: drydock-apiserver
-  namespace: drydock-system
-  labels: {app.kubernetes.io/name: drydock-apiserver, app.kubernetes.io/part-of: drydock}
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels: {app.kubernetes.io/name: drydock-apiserver}

@@ -1,9 +1,22 @@
-# An etcd of three members with certificates, for clusters that have none to offer. Each member has a volume of its own.
+# Generated from deploy/chart by deploy/generate.sh.
+# One member at a time, to keep the quorum.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: drydock-etcd
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-etcd, app.kubernetes.io/part-of: drydock}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: drydock-etcd}
+---
+# An etcd with certificates, for clusters that have none to offer. Each member has a volume of its own.
 apiVersion: v1
 kind: Service
 metadata:
   name: drydock-etcd
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/name: drydock-etcd, app.kubernetes.io/part-of: drydock}
 spec:
   clusterIP: None
@@ -18,7 +31,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: drydock-etcd
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/name: drydock-etcd, app.kubernetes.io/part-of: drydock}
 spec:
   replicas: 3
@@ -31,9 +44,10 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: drydock-etcd, app.kubernetes.io/part-of: drydock}
     spec:
-      priorityClassName: system-cluster-critical
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
+      priorityClassName: "system-cluster-critical"
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -49,7 +63,7 @@ spec:
               matchLabels: {app.kubernetes.io/name: drydock-etcd}
       containers:
       - name: etcd
-        image: etcd:3.7.3
+        image: "etcd:3.7.3"
         command: [etcd]
         args:
         - --name=$(POD_NAME)
@@ -90,9 +104,14 @@ spec:
           httpGet: {path: /readyz, port: metrics}
           periodSeconds: 5
           timeoutSeconds: 5
+        imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError
         resources:
-          requests: {cpu: 200m, memory: 512Mi}
-          limits: {memory: 4Gi}
+          limits:
+            memory: 4Gi
+          requests:
+            cpu: 200m
+            memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -113,15 +132,3 @@ spec:
       accessModes: [ReadWriteOncePod]
       resources:
         requests: {storage: 20Gi}
----
-# Two of three members are a quorum.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: drydock-etcd
-  namespace: drydock-system
-  labels: {app.kubernetes.io/name: drydock-etcd, app.kubernetes.io/part-of: drydock}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: drydock-etcd}

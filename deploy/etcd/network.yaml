@@ -1,10 +1,11 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # Optional, as ../network/policy.yaml: who may reach the members of the etcd of etcd.yaml, and what they may reach. Needs a network
 # plugin that enforces policies. Kubelets reach the probes of pods on their node under any policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: drydock-etcd
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 spec:
   podSelector:
@@ -28,7 +29,7 @@ spec:
   # Metrics.
   - from:
     - namespaceSelector:
-        matchLabels: {kubernetes.io/metadata.name: monitoring}
+        matchLabels: {kubernetes.io/metadata.name: "monitoring"}
     ports:
     - {protocol: TCP, port: 2381}
   egress:

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # drydock-apiserver on etcd reports members that are gone, slow or full as events about its APIService, which is cluster-scoped:
 # such events are in the namespace default.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -24,4 +25,4 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: drydock-apiserver
-  namespace: drydock-system
+  namespace: "drydock-system"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs the plugin for krew: an archive of bin/kubectl-drydock, and the manifest with its checksum.
+# Packs the plugin for krew: an archive of the stripped bin/kubectl-drydock, and the manifest with its checksum.
 #
 #   deploy/krew/package.sh FOLDER URL
 #
@@ -25,6 +25,7 @@ archive=$folder/kubectl-drydock-$version-$os-$arch.tar.gz
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cp "$bin/kubectl-drydock" "$root/cli/kubectl_complete-drydock" "$root/LICENSE" "$work"
+"${STRIP:-strip}" "$work/kubectl-drydock"
 tar --create --gzip --file "$archive" --directory "$work" --owner=0 --group=0 --sort=name --mtime=@0 \
   LICENSE kubectl-drydock kubectl_complete-drydock
 sum=$(sha256sum "$archive" | cut -d ' ' -f 1)

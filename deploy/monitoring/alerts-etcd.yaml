@@ -1,4 +1,4 @@
-# Prometheus rules for servers that store their objects in etcd, in addition to alerts.yaml. docs/etcd.md says what to do.
+# Prometheus rules for servers that store their objects in etcd, in addition to alerts.yaml. docs/operations/etcd.md says what to do.
 groups:
 - name: drydock-etcd
   rules:

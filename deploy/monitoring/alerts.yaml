@@ -1,4 +1,4 @@
-# Prometheus rules for Drydock. The jobs are named in scrape.yaml; docs/troubleshooting.md and docs/storage.md say what to do.
+# Prometheus rules for Drydock. The jobs are named in scrape.yaml; docs/operations/troubleshooting.md and docs/operations/storage.md say what to do.
 groups:
 - name: drydock-server
   rules:

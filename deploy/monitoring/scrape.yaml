@@ -16,5 +16,4 @@ scrape_configs:
   tls_config: {insecure_skip_verify: true}
   relabel_configs:
   - {source_labels: [__meta_kubernetes_pod_container_name], regex: drydock-controller, action: keep}
-  - {source_labels: [__meta_kubernetes_pod_ip], replacement: '$1:10258', target_label: __address__}
   - {source_labels: [__meta_kubernetes_pod_name], target_label: pod}

@@ -1,23 +1,30 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # Optional: who may reach Drydock's pods, and what they may reach. Needs a network plugin that enforces policies.
 #
-# kube-apiserver is not a pod, so its address must be filled in: replace 192.0.2.0/24 below by the addresses of your control
-# plane as pods see them. Kubelets reach the probes of pods on their node under any policy. Without these policies every
-# pod of the cluster reaches both ports; both authenticate and authorize all requests except health checks, and reviews of
-# evictions where the bridge is on without client certificates (../bridge/).
+# Any ipBlock below must be the addresses of your control plane as pods see them: see "NetworkPolicy" in docs/install/helm.md.
+# Kubelets reach the probes of pods on their node under any policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: drydock-apiserver
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   policyTypes: [Ingress, Egress]
   ingress:
-  # The aggregator of kube-apiserver.
+  # kube-apiserver, directly or through konnectivity agents.
   - from:
-    - ipBlock: {cidr: 192.0.2.0/24}
+    - ipBlock: {cidr: "192.0.2.0/24"}
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: kube-system}
+      podSelector:
+        matchLabels: {k8s-app: konnectivity-agent}
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: kube-system}
+      podSelector:
+        matchLabels: {app: konnectivity-agent}
     ports:
     - {protocol: TCP, port: 8443}
   # The controller.
@@ -29,7 +36,7 @@ spec:
   # Metrics.
   - from:
     - namespaceSelector:
-        matchLabels: {kubernetes.io/metadata.name: monitoring}
+        matchLabels: {kubernetes.io/metadata.name: "monitoring"}
     ports:
     - {protocol: TCP, port: 8443}
   egress:
@@ -38,30 +45,42 @@ spec:
   - ports:
     - {protocol: TCP, port: 443}
     - {protocol: TCP, port: 6443}
-  # Admission webhooks of the cluster and its DNS: pods on any port, since a Service may forward to any.
+  # Admission webhooks of the cluster: pods on any port, since a Service may forward to any.
   - to:
     - namespaceSelector: {}
+  # DNS, which may be a cache on the node.
+  - ports:
+    - {protocol: UDP, port: 53}
+    - {protocol: TCP, port: 53}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: drydock-controller}
   policyTypes: [Ingress, Egress]
   ingress:
-  # Reviews of evictions by kube-apiserver, with deploy/bridge.
+  # kube-apiserver, directly or through konnectivity agents.
   - from:
-    - ipBlock: {cidr: 192.0.2.0/24}
+    - ipBlock: {cidr: "192.0.2.0/24"}
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: kube-system}
+      podSelector:
+        matchLabels: {k8s-app: konnectivity-agent}
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: kube-system}
+      podSelector:
+        matchLabels: {app: konnectivity-agent}
     ports:
     - {protocol: TCP, port: 10258}
   # Metrics.
   - from:
     - namespaceSelector:
-        matchLabels: {kubernetes.io/metadata.name: monitoring}
+        matchLabels: {kubernetes.io/metadata.name: "monitoring"}
     ports:
     - {protocol: TCP, port: 10258}
   egress:

@@ -1,41 +1,11 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # The rights of drydock-apiserver in the host cluster. It writes nothing there but reviews and events.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: drydock-apiserver
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
----
-# Reads the client CAs and request headers by which the aggregator identifies users.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: drydock-apiserver-authentication-reader
-  namespace: kube-system
-  labels: {app.kubernetes.io/part-of: drydock}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: extension-apiserver-authentication-reader
-subjects:
-- kind: ServiceAccount
-  name: drydock-apiserver
-  namespace: drydock-system
----
-# Creates TokenReviews and SubjectAccessReviews.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: drydock-apiserver-auth-delegator
-  labels: {app.kubernetes.io/part-of: drydock}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
-  name: system:auth-delegator
-subjects:
-- kind: ServiceAccount
-  name: drydock-apiserver
-  namespace: drydock-system
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -74,20 +44,6 @@ rules:
   resources: [apiservices]
   verbs: [list]
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: drydock-apiserver
-  labels: {app.kubernetes.io/part-of: drydock}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
-  name: drydock-apiserver
-subjects:
-- kind: ServiceAccount
-  name: drydock-apiserver
-  namespace: drydock-system
----
 # The objects that policies read as `params`. It is empty here: who creates a policy with `paramKind` adds a ClusterRole with
 # this label that grants get, list and watch on that kind.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -98,7 +54,35 @@ metadata:
 aggregationRule:
   clusterRoleSelectors:
   - matchLabels: {drydock.dev/aggregate-to-policy-params: "true"}
-rules: []
+---
+# Creates TokenReviews and SubjectAccessReviews.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-apiserver-auth-delegator
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: system:auth-delegator
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-apiserver
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-apiserver
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: "drydock-system"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -112,4 +96,20 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: drydock-apiserver
-  namespace: drydock-system
+  namespace: "drydock-system"
+---
+# Reads the client CAs and request headers by which the aggregator identifies users.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: drydock-apiserver-authentication-reader
+  namespace: kube-system
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: extension-apiserver-authentication-reader
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: "drydock-system"

@@ -1,9 +1,10 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # The rights of drydock-controller: on pods and nodes of the host, and on Drydock's kinds.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -12,7 +13,7 @@ metadata:
   name: drydock-controller
   labels: {app.kubernetes.io/part-of: drydock}
 rules:
-# Creating an EvictionRequest requires the right to delete the pod; DaemonSet pods are deleted.
+# Creating an EvictionRequest requires the right to delete the pod, and so does bypassing its PDB.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch, delete]
@@ -22,12 +23,35 @@ rules:
 - apiGroups: [""]
   resources: [nodes]
   verbs: [list, watch, patch]
+# The conditions of nodes under maintenance. Drains work without this permission.
+- apiGroups: [""]
+  resources: [nodes/status]
+  verbs: [patch]
+# Which volumes are still attached to a drained node, and whether a pod that stays uses them.
+- apiGroups: [storage.k8s.io]
+  resources: [volumeattachments]
+  verbs: [list, watch]
+- apiGroups: [""]
+  resources: [persistentvolumeclaims]
+  verbs: [list, watch]
+# Finds Drydock's own pods, and whether their volumes can move.
+- apiGroups: [apiregistration.k8s.io]
+  resources: [apiservices]
+  resourceNames: [v1alpha3.coordination.k8s.io]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [persistentvolumes]
+  verbs: [get]
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [list, watch]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [list, watch]
+# Whether the pods of a group can only be disrupted together.
+- apiGroups: [scheduling.k8s.io]
+  resources: [podgroups]
+  verbs: [get]
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create]
@@ -37,7 +61,7 @@ rules:
   verbs: [get, list, watch, create, patch, delete, coordinate]
 - apiGroups: [coordination.k8s.io]
   resources: [nodemaintenances]
-  verbs: [list, watch, patch]
+  verbs: [list, watch, patch, delete]
 - apiGroups: [coordination.k8s.io]
   resources: [evictioninterceptors]
   verbs: [list, watch]
@@ -47,8 +71,38 @@ rules:
 # The interceptors that are part of the controller.
 - apiGroups: [coordination.k8s.io]
   resources: [evictioninterceptors]
-  resourceNames: [daemonset.apps.k8s.io, imperative-eviction.k8s.io]
+  resourceNames:
+  - daemonset.apps.k8s.io
+  - deployment.apps.k8s.io
+  - horizontalpodautoscaler.autoscaling.k8s.io
+  - imperative-eviction.k8s.io
+  - replicaset.apps.k8s.io
+  - statefulset.apps.k8s.io
   verbs: [intercept]
+---
+# The workload interceptors: docs/guides/surge.md. With --surge=off it is only used to undo their changes.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-surge
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [patch]
+- apiGroups: [apps]
+  resources: [deployments, statefulsets]
+  verbs: [list, watch]
+- apiGroups: [apps]
+  resources: [replicasets]
+  verbs: [get, list, watch]
+# The admission plugin OwnerReferencesPermissionEnforcement requires it to restore a pod's owner.
+- apiGroups: [apps]
+  resources: [replicasets/finalizers]
+  verbs: [update]
+- apiGroups: [autoscaling]
+  resources: [horizontalpodautoscalers]
+  verbs: [list, watch, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -62,7 +116,7 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"
 ---
 # Reviews who reads its metrics.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -77,25 +131,54 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-surge
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-surge
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"
 ---
 # Leader election.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: drydock-controller-leader-election
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [get, create, update]
 ---
+# Finds Drydock's own pods and their claims, and adds tolerations to one that a drain keeps Pending.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: drydock-controller-own-pods
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [""]
+  resources: [services, persistentvolumeclaims]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [patch]
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: drydock-controller-leader-election
-  namespace: drydock-system
+  namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -104,4 +187,19 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: drydock-controller
-  namespace: drydock-system
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: drydock-controller-own-pods
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: drydock-controller-own-pods
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"

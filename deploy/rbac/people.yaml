@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # Roles for users and for other programs. The first is aggregated into the built-in roles view, edit and
 # admin; the others must be bound where they are needed.
 #
@@ -84,6 +85,21 @@ rules:
 - nonResourceURLs: [/metrics]
   verbs: [get]
 ---
+# In addition to drydock-node-operator: overrides grace periods, interceptors and PDBs in a drain, and uncordons and
+# releases nodes without the controller. Bind it with a ClusterRoleBinding.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-node-admin
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [""]
+  resources: [nodes, nodes/status]
+  verbs: [patch]
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [delete]
+---
 # Creates NodeMaintenances and EvictionInterceptors. Bind it with a ClusterRoleBinding.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -106,3 +122,32 @@ rules:
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, watch, maintain]
+# What kubectl drydock reads to check, follow and explain a drain.
+- apiGroups: [""]
+  resources: [pods, namespaces, persistentvolumeclaims, persistentvolumes]
+  verbs: [get, list, watch]
+- apiGroups: [apps]
+  resources: [deployments, replicasets, statefulsets]
+  verbs: [get, list]
+- apiGroups: [autoscaling]
+  resources: [horizontalpodautoscalers]
+  verbs: [list]
+- apiGroups: [""]
+  resources: [resourcequotas]
+  verbs: [list]
+- apiGroups: [policy]
+  resources: [poddisruptionbudgets]
+  verbs: [get, list, watch]
+# How it finds Drydock's own pods, and whether the controller runs.
+- apiGroups: [apiregistration.k8s.io]
+  resources: [apiservices]
+  resourceNames: [v1alpha3.coordination.k8s.io, v1alpha1.coordination.k8s.io]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [services]
+  resourceNames: [drydock-apiserver]
+  verbs: [get]
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [drydock-controller]
+  verbs: [get]

@@ -1,10 +1,11 @@
+# Generated from deploy/chart by deploy/generate.sh.
 # The certificates of etcd.yaml and of its clients, issued and renewed by cert-manager with a CA that signs nothing else:
 # etcd lets in whoever has a certificate of it. Needs ../../certificates/cert-manager.yaml.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: drydock-etcd-ca
-  namespace: drydock-system
+  namespace: "drydock-system"
 spec:
   isCA: true
   commonName: drydock-etcd-ca
@@ -14,22 +15,17 @@ spec:
   issuerRef: {kind: Issuer, name: drydock-selfsigned}
 ---
 apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: drydock-etcd-ca
-  namespace: drydock-system
-spec:
-  ca: {secretName: drydock-etcd-ca}
----
-apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: drydock-etcd
-  namespace: drydock-system
+  namespace: "drydock-system"
 spec:
   secretName: drydock-etcd
+  # No wildcard: etcd matches one only against the reverse lookup of a peer, which ends in the cluster domain.
   dnsNames:
-  - "*.drydock-etcd.drydock-system.svc"
+  - drydock-etcd-0.drydock-etcd.drydock-system.svc
+  - drydock-etcd-1.drydock-etcd.drydock-system.svc
+  - drydock-etcd-2.drydock-etcd.drydock-system.svc
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   issuerRef: {kind: Issuer, name: drydock-etcd-ca}
@@ -38,10 +34,18 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: drydock-etcd-client
-  namespace: drydock-system
+  namespace: "drydock-system"
 spec:
   secretName: drydock-etcd-client
   commonName: drydock-apiserver
   usages: [client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   issuerRef: {kind: Issuer, name: drydock-etcd-ca}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: drydock-etcd-ca
+  namespace: "drydock-system"
+spec:
+  ca: {secretName: drydock-etcd-ca}

@@ -1,0 +1,14 @@
+# Generated from deploy/monitoring/alerts-backup.yaml by deploy/generate.sh.
+# Prometheus rules for a server with scheduled backups, in addition to alerts.yaml.
+groups:
+- name: drydock-backup
+  rules:
+  - alert: DrydockBackupOverdue
+    expr: >-
+      time() - drydock_backup_last_success_timestamp_seconds{job="drydock-apiserver"}
+      > 2 * drydock_backup_interval_seconds{job="drydock-apiserver"}
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.instance }} has missed two scheduled backups'
+      description: The server's log names the cause. Check the free space of the backup volume.

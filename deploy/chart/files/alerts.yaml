@@ -1,0 +1,125 @@
+# Generated from deploy/monitoring/alerts.yaml by deploy/generate.sh.
+# Prometheus rules for Drydock. The jobs are named in scrape.yaml; docs/operations/troubleshooting.md and docs/operations/storage.md say what to do.
+groups:
+- name: drydock-server
+  rules:
+  - alert: DrydockServerDown
+    expr: absent(up{job="drydock-apiserver"} == 1)
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: No drydock-apiserver can be scraped
+      description: >-
+        Requests for its kinds fail with 503 and every namespace deletion of the cluster waits. Start the server, or delete its
+        APIServices if it is not coming back.
+  - alert: DrydockStorageUnhealthy
+    expr: max by (instance) (drydock_storage_health{job="drydock-apiserver"}) > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: The store of {{ $labels.instance }} is read-only or has failed
+      description: Health is {{ $value }} (1 read-only, 2 failed). The server's log names the cause.
+  - alert: DrydockStorageDamaged
+    expr: >-
+      increase(drydock_storage_checksum_failures_total{job="drydock-apiserver"}[1h]) > 0
+      or increase(drydock_storage_value_check_failures_total{job="drydock-apiserver"}[1h]) > 0
+      or drydock_storage_cache_damaged{job="drydock-apiserver"} > 0
+    labels: {severity: critical}
+    annotations:
+      summary: '{{ $labels.instance }} cannot read some of its data'
+      description: The log names the keys. Restore a backup, write the objects again, or replace the disk.
+  - alert: DrydockDiskNearlyFull
+    expr: min by (instance) (drydock_storage_disk_free_bytes{job="drydock-apiserver"}) < 3 * 1024 * 1024 * 1024
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left'
+      description: Below 1 GiB it refuses writes that grow objects.
+  - alert: DrydockObjectsNearLimit
+    expr: >-
+      drydock_storage_object_bytes{job="drydock-apiserver"}
+      > 0.8 * drydock_storage_object_bytes_limit{job="drydock-apiserver"}
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: 'The objects of {{ $labels.instance }} use {{ $value | humanize1024 }}B, over 80 % of their limit'
+      description: At the limit, creates fail with 503. Look for users or controllers that leave requests behind.
+  - alert: DrydockHistoryTooShort
+    expr: min by (instance) (drydock_storage_window_seconds{job="drydock-apiserver"}) < 75
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: 'Watches at {{ $labels.instance }} can resume over {{ $value | humanizeDuration }} only'
+      description: Clients that are away for longer list everything again. The disk is nearly full, or writes are too many.
+  - alert: DrydockServerErrors
+    expr: >-
+      sum by (instance) (rate(apiserver_request_total{job="drydock-apiserver", code=~"5.."}[5m]))
+      > 0.05 * sum by (instance) (rate(apiserver_request_total{job="drydock-apiserver"}[5m]))
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.instance }} answers more than 5 % of its requests with 5xx'
+      description: Reviews at kube-apiserver that fail are the usual cause; apiserver_delegated_authz_request_total has their codes.
+  - alert: DrydockServingCertificateExpires
+    expr: >-
+      min by (instance) (apiserver_serving_certificate_expiration_timestamp_seconds{job="drydock-apiserver"}) - time()
+      < 7 * 24 * 3600
+    labels: {severity: warning}
+    annotations:
+      summary: The serving certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+      description: With an expired certificate kube-apiserver cannot reach the server.
+- name: drydock-controller
+  rules:
+  - alert: DrydockControllerHasNoLeader
+    expr: (sum(leader_election_master_status{job="drydock-controller"}) or vector(0)) < 1
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: No drydock-controller leads
+      description: No drain goes on, and no requested eviction is carried out. Look at the pods, and at the Lease.
+  - alert: DrydockControllerLags
+    expr: >-
+      histogram_quantile(0.99, sum by (name, le)
+      (rate(workqueue_queue_duration_seconds_bucket{job="drydock-controller"}[10m]))) > 5
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Keys of {{ $labels.name }} wait {{ $value | humanizeDuration }} for a worker
+      description: The host or the server is slow to answer the controller.
+  - alert: DrydockControllerWatchFails
+    expr: max by (instance, resource) (drydock_controller_watch_failing_seconds{job="drydock-controller"}) > 60
+    labels: {severity: warning}
+    annotations:
+      summary: The controller has not been able to watch {{ $labels.resource }} for {{ $value | humanizeDuration }}
+      description: >-
+        Its log has the error; most often a right is missing. Without budgets, evictions go on, and pods that a budget holds are
+        tried at growing intervals. Without anything else the controller gives up its lease.
+  - alert: DrydockControllerStuck
+    expr: max by (instance, name) (workqueue_longest_running_processor_seconds{job="drydock-controller"}) > 300
+    labels: {severity: warning}
+    annotations:
+      summary: A worker of {{ $labels.name }} has been busy for {{ $value | humanizeDuration }}
+      description: Every call has a deadline of seconds; restart the controller and report it.
+  - alert: DrydockNodesHeldByVanishedMaintenance
+    expr: max(nodemaintenance_controller_held_nodes{job="drydock-controller", cause="vanished"}) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $value }} nodes stay cordoned for maintenances that vanished'
+      description: Create the maintenance again, or give the node up with `kubectl drydock release NODE`.
+  - alert: DrydockEvictionsFail
+    expr: >-
+      sum by (result) (increase(evictionrequest_controller_imperative_evictions{job="drydock-controller",
+      result=~"failed|refused|throttled"}[30m])) > 20
+    for: 30m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $value }} evictions ended with {{ $labels.result }} in 30 minutes'
+      description: '`kubectl drydock status` and the conditions `Blocked` of the requests say why.'
+  - alert: DrydockClockSkew
+    expr: max by (instance) (abs(drydock_controller_clock_skew_seconds{job="drydock-controller"})) > 10
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The clocks of {{ $labels.instance }} and of drydock-apiserver differ by {{ $value | humanizeDuration }}
+      description: Deadlines follow the server's clock. Set the clocks by NTP.

@@ -1,0 +1,131 @@
+{{/* Object names are fixed: APIServices are cluster-wide, so a cluster has one release. */}}
+
+{{- define "drydock.tag" -}}
+{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{/* Takes (list ROOT NAME). */}}
+{{- define "drydock.image" -}}
+{{ printf "%s/%s:%s" (first .).Values.image.registry (last .) (include "drydock.tag" (first .)) | trimPrefix "/" | quote }}
+{{- end }}
+
+{{/* Takes (list ROOT NAME). */}}
+{{- define "drydock.labels" -}}
+{{- $version := include "drydock.tag" (first .) | trunc 63 | trimAll "-_." -}}
+{app.kubernetes.io/name: {{ last . }}, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: {{ quote $version }}}
+{{- end }}
+
+{{/* What all pod specs share. Takes a dict: root, component (its values), and the options stateless and onDrainedNodes. */}}
+{{- define "drydock.pod" -}}
+{{- $values := .root.Values -}}
+priorityClassName: {{ quote $values.priorityClassName }}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with $values.image.pullSecrets }}
+imagePullSecrets:
+{{- range . }}
+- name: {{ quote . }}
+{{- end }}
+{{- end }}
+{{- with .component.nodeSelector | default $values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- if or $values.tolerations .stateless .onDrainedNodes }}
+tolerations:
+{{- with $values.tolerations }}{{ toYaml . | nindent 0 }}{{ end }}
+{{- if .stateless }}
+{{- range list "not-ready" "unreachable" }}
+- {key: node.kubernetes.io/{{ . }}, operator: Exists, effect: NoExecute, tolerationSeconds: {{ int $values.nodeFailureTolerationSeconds }}}
+{{- end }}
+{{- end }}
+{{- if .onDrainedNodes }}
+- {key: node.kubernetes.io/unschedulable, operator: Exists, effect: NoSchedule}
+- {key: nodemaintenance.coordination.k8s.io/drain, operator: Exists, effect: NoSchedule}
+# It must run when every node is under maintenance, but prefers one that is not.
+affinity:
+  nodeAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+    - weight: 100
+      preference:
+        matchExpressions:
+        - {key: nodemaintenance.coordination.k8s.io/held, operator: DoesNotExist}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers share. Takes (list ROOT COMPONENT-VALUES). */}}
+{{- define "drydock.container" -}}
+imagePullPolicy: {{ (first .).Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+resources: {{- toYaml (last .).resources | nindent 2 }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* Takes (list ROOT SIZE). A claim template is immutable: any change here, even a label, breaks upgrades. */}}
+{{- define "drydock.dataClaim" -}}
+{{- $storage := (first .).Values.storage -}}
+persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+volumeClaimTemplates:
+- metadata:
+    name: data
+  spec:
+    accessModes: [{{ $storage.accessMode }}]
+    {{- with $storage.className }}
+    storageClassName: {{ quote . }}
+    {{- end }}
+    resources:
+      requests: {storage: {{ last . }}}
+{{- end }}
+
+{{/* Not empty if the chart runs etcd. */}}
+{{- define "drydock.ownEtcd" -}}
+{{ if and (eq .Values.storage.backend "etcd") (not .Values.etcd.endpoints) }}true{{ end }}
+{{- end }}
+
+{{/* The DNS names of the chart's etcd members, as a JSON array. */}}
+{{- define "drydock.etcdHosts" -}}
+{{- $hosts := list }}
+{{- range until (int .Values.etcd.members) }}
+{{- $hosts = append $hosts (printf "drydock-etcd-%d.drydock-etcd.%s.svc" . $.Release.Namespace) }}
+{{- end }}
+{{- toJson $hosts }}
+{{- end }}
+
+{{- define "drydock.etcdEndpoints" -}}
+{{- $own := list }}
+{{- range include "drydock.etcdHosts" . | fromJsonArray }}
+{{- $own = append $own (printf "https://%s:2379" .) }}
+{{- end }}
+{{- .Values.etcd.endpoints | default $own | join "," }}
+{{- end }}
+
+{{/* An ingress rule, or none: a rule without peers would allow everyone. Takes (list ROOT PORT). */}}
+{{- define "drydock.fromControlPlane" -}}
+{{- $from := (first .).Values.networkPolicy.controlPlane }}
+{{- if or $from.cidrs $from.konnectivity }}
+  # kube-apiserver, directly or through konnectivity agents.
+  - from:
+    {{- range $from.cidrs }}
+    - ipBlock: {cidr: {{ quote . }}}
+    {{- end }}
+    {{- if $from.konnectivity }}
+    {{- range list "k8s-app" "app" }}
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: kube-system}
+      podSelector:
+        matchLabels: { {{- . }}: konnectivity-agent}
+    {{- end }}
+    {{- end }}
+    ports:
+    - {protocol: TCP, port: {{ last . }}}
+{{- end }}
+{{- end }}

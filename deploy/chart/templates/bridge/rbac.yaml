@@ -1,0 +1,26 @@
+{{- if .Values.bridge.enabled }}
+# What drydock-controller may in addition with --eviction-bridge: annotate pods for the descheduler.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-bridge
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-bridge
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-bridge
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: {{ .Release.Namespace | quote }}
+{{- end }}

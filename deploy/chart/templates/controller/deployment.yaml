@@ -1,0 +1,106 @@
+# drydock-controller. The leader acts, another replica acquires the Lease when the leader fails.
+#
+# It reaches drydock-apiserver by its Service and not through the aggregator, which would cost kube-apiserver as much again
+# as the evictions. To go through the aggregator, leave out --apiserver-kubeconfig.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: drydock-controller
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "drydock.labels" (list . "drydock-controller") }}
+data:
+  apiserver.kubeconfig: |
+    apiVersion: v1
+    kind: Config
+    clusters:
+    - name: drydock-apiserver
+      cluster:
+        server: https://drydock-apiserver.{{ .Release.Namespace }}.svc
+        certificate-authority: /etc/drydock/authority/ca.crt
+    users:
+    - name: drydock-controller
+      user: {tokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token}
+    contexts:
+    - name: drydock-apiserver
+      context: {cluster: drydock-apiserver, user: drydock-controller}
+    current-context: drydock-apiserver
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: drydock-controller
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "drydock.labels" (list . "drydock-controller") }}
+  annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
+spec:
+  replicas: {{ .Values.controller.replicas }}
+  selector:
+    matchLabels: {app.kubernetes.io/name: drydock-controller}
+  template:
+    metadata:
+      labels: {{ include "drydock.labels" (list . "drydock-controller") }}
+    spec:
+      serviceAccountName: drydock-controller
+      terminationGracePeriodSeconds: 30
+      {{- include "drydock.pod" (dict "root" . "component" .Values.controller "stateless" true "onDrainedNodes" true) | nindent 6 }}
+      # Replicas on the same node would fail together. With a smaller maxSkew, spreading would outweigh the node affinity.
+      topologySpreadConstraints:
+      - maxSkew: 3
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+        matchLabelKeys: [pod-template-hash]
+        labelSelector:
+          matchLabels: {app.kubernetes.io/name: drydock-controller}
+      containers:
+      - name: drydock-controller
+        image: {{ include "drydock.image" (list . "drydock-controller") }}
+        args:
+        - --leader-elect
+        - --leader-elect-resource-namespace={{ .Release.Namespace }}
+        - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
+        - --bind-address=0.0.0.0
+        - --secure-port=10258
+        {{- /* Without the value, as after helm upgrade --reuse-values, the flag's default applies. */}}
+        {{- $surge := dig "surge" "mode" "annotated" .Values.AsMap | default "off" }}
+        {{- if ne $surge "annotated" }}
+        - --surge={{ $surge }}
+        {{- end }}
+        {{- if .Values.bridge.enabled }}
+        - --eviction-bridge
+        - --tls-cert-file=/etc/drydock/serving/tls.crt
+        - --tls-private-key-file=/etc/drydock/serving/tls.key
+        {{- end }}
+        {{- with .Values.controller.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
+        ports:
+        - {name: https, containerPort: 10258}
+        livenessProbe:
+          httpGet: {path: /livez, port: https, scheme: HTTPS}
+          periodSeconds: 10
+          timeoutSeconds: 10
+          failureThreshold: 6
+        readinessProbe:
+          httpGet: {path: /readyz, port: https, scheme: HTTPS}
+          periodSeconds: 5
+          timeoutSeconds: 5
+        {{- include "drydock.container" (list . .Values.controller) | nindent 8 }}
+        volumeMounts:
+        - {name: config, mountPath: /etc/drydock/config, readOnly: true}
+        - {name: authority, mountPath: /etc/drydock/authority, readOnly: true}
+        {{- if .Values.bridge.enabled }}
+        - {name: serving, mountPath: /etc/drydock/serving, readOnly: true}
+        {{- end }}
+        {{- with .Values.controller.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
+      volumes:
+      - name: config
+        configMap: {name: drydock-controller}
+      # The certificate authority alone: the key is for drydock-apiserver.
+      - name: authority
+        secret:
+          secretName: drydock-apiserver-serving
+          items:
+          - {key: ca.crt, path: ca.crt}
+      {{- if .Values.bridge.enabled }}
+      - name: serving
+        secret: {secretName: drydock-controller-serving}
+      {{- end }}
+      {{- with .Values.controller.extraVolumes }}{{ toYaml . | nindent 6 }}{{ end }}

@@ -1,0 +1,54 @@
+# drydock-installer keeps the certificates, and registers the APIServices once a server is ready. It is ready when they are
+# available, so waiting for it means waiting until Drydock is usable.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: drydock-installer
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "drydock.labels" (list . "drydock-installer") }}
+  annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: drydock-installer}
+  template:
+    metadata:
+      labels: {{ include "drydock.labels" (list . "drydock-installer") }}
+    spec:
+      serviceAccountName: drydock-installer
+      {{- include "drydock.pod" (dict "root" . "component" .Values.installer "stateless" true) | nindent 6 }}
+      containers:
+      - name: drydock-installer
+        image: {{ include "drydock.image" (list . "drydock-controller") }}
+        command: [drydock-installer]
+        args:
+        - run
+        - --namespace={{ .Release.Namespace }}
+        - --certificates={{ eq .Values.certificates.mode "self-managed" | ternary "self-managed" "external" }}
+        {{- with .Values.certificates.lifetime }}
+        - --certificate-lifetime={{ . }}
+        {{- end }}
+        {{- with .Values.certificates.caLifetime }}
+        - --ca-lifetime={{ . }}
+        {{- end }}
+        {{- if .Values.bridge.enabled }}
+        - --bridge
+        {{- end }}
+        {{- if include "drydock.ownEtcd" . }}
+        - --etcd-members={{ .Values.etcd.members }}
+        {{- end }}
+        - --owner-cluster-role=drydock-installer
+        - --health-port=8081
+        {{- with .Values.installer.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
+        ports:
+        - {name: health, containerPort: 8081}
+        livenessProbe:
+          httpGet: {path: /livez, port: health}
+          periodSeconds: 10
+          timeoutSeconds: 10
+          failureThreshold: 6
+        readinessProbe:
+          httpGet: {path: /readyz, port: health}
+          periodSeconds: 2
+          timeoutSeconds: 5
+        {{- include "drydock.container" (list . .Values.installer) | nindent 8 }}

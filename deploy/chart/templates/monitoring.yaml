@@ -1,0 +1,59 @@
+{{- if .Values.monitoring.enabled }}
+{{- $labels := merge (dict "app.kubernetes.io/part-of" "drydock") .Values.monitoring.labels }}
+{{- $groups := (.Files.Get "files/alerts.yaml" | fromYaml).groups }}
+{{- if eq .Values.storage.backend "etcd" }}
+{{- $groups = concat $groups (.Files.Get "files/alerts-etcd.yaml" | fromYaml).groups }}
+{{- else if .Values.backup.enabled }}
+{{- $groups = concat $groups (.Files.Get "files/alerts-backup.yaml" | fromYaml).groups }}
+{{- end }}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: drydock
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  groups: {{- toYaml $groups | nindent 2 }}
+{{- range list "drydock-apiserver" "drydock-controller" }}
+---
+# The job label, which the alerts select, is the name of the Service.
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ . }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ . }}}
+  endpoints:
+  - port: https
+    scheme: https
+    bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
+    tlsConfig:
+      {{- if or (eq . "drydock-apiserver") $.Values.bridge.enabled }}
+      serverName: {{ . }}.{{ $.Release.Namespace }}.svc
+      ca:
+        secret: {name: {{ . }}-serving, key: ca.crt}
+      {{- else }}
+      # Without the bridge the controller's certificate is self-signed.
+      insecureSkipVerify: true
+      {{- end }}
+{{- end }}
+{{- with .Values.monitoring.serviceAccount }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-metrics-reader
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-metrics-reader
+subjects:
+- kind: ServiceAccount
+  name: {{ quote . }}
+  namespace: {{ quote $.Values.monitoring.namespace }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,114 @@
+# The rights of drydock-apiserver in the host cluster. It writes nothing there but reviews and events.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: drydock-apiserver
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {app.kubernetes.io/part-of: drydock}
+---
+# Reads the client CAs and request headers by which the aggregator identifies users.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: drydock-apiserver-authentication-reader
+  namespace: kube-system
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: extension-apiserver-authentication-reader
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: {{ .Release.Namespace | quote }}
+---
+# Creates TokenReviews and SubjectAccessReviews.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-apiserver-auth-delegator
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: system:auth-delegator
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: {{ .Release.Namespace | quote }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-apiserver
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+# No new objects in namespaces that are missing or being deleted.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [get, list, watch]
+# A request that is created in v1alpha1 must name an existing pod.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [get]
+# Warnings about maintenances that select every node.
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [list, watch]
+# Webhooks and policies of the cluster, which this server applies to its kinds. Without these rights every write is refused.
+- apiGroups: [admissionregistration.k8s.io]
+  resources:
+  - mutatingadmissionpolicies
+  - mutatingadmissionpolicybindings
+  - mutatingwebhookconfigurations
+  - validatingadmissionpolicies
+  - validatingadmissionpolicybindings
+  - validatingwebhookconfigurations
+  verbs: [list, watch]
+# Events about policies that it cannot compile.
+- apiGroups: [events.k8s.io]
+  resources: [events]
+  verbs: [create]
+# At startup it refuses to serve a group-version that the host already serves.
+- apiGroups: [apiregistration.k8s.io]
+  resources: [apiservices]
+  verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-apiserver
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-apiserver
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: {{ .Release.Namespace | quote }}
+---
+# The objects that policies read as `params`. It is empty here: who creates a policy with `paramKind` adds a ClusterRole with
+# this label that grants get, list and watch on that kind.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-apiserver-policy-params
+  labels: {app.kubernetes.io/part-of: drydock}
+aggregationRule:
+  clusterRoleSelectors:
+  - matchLabels: {drydock.dev/aggregate-to-policy-params: "true"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-apiserver-policy-params
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-apiserver-policy-params
+subjects:
+- kind: ServiceAccount
+  name: drydock-apiserver
+  namespace: {{ .Release.Namespace | quote }}

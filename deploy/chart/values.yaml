@@ -1,0 +1,149 @@
+# values.schema.json rejects unknown keys. The guide is docs/install/helm.md.
+
+image:
+  # Prefix of all images, such as registry.example.com/drydock. Empty: images that were loaded onto the nodes.
+  registry: ""
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets in the release namespace.
+  pullSecrets: []
+
+# Choose these before installing: a claim template is immutable, and changing the backend moves no data.
+storage:
+  # rocksdb: one server with a volume. etcd: several stateless servers.
+  backend: rocksdb
+  # Class and access mode also apply to the chart's etcd. Empty: the default StorageClass.
+  className: ""
+  # Or ReadWriteOncePod, which needs a CSI driver.
+  accessMode: ReadWriteOnce
+  size: 10Gi
+
+# With storage.backend=etcd.
+etcd:
+  # https://HOST:PORT of each member of an existing etcd; create the Secret drydock-etcd-client too. Empty: the chart runs etcd.
+  endpoints: []
+  # 1, 3 or 5, each on its own node. It cannot change after the installation.
+  members: 3
+  # A full image reference. Empty: etcd:3.7.3 in image.registry.
+  image: ""
+  size: 20Gi
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 200m, memory: 512Mi}
+    limits: {memory: 4Gi}
+
+certificates:
+  # self-managed, cert-manager or existing: docs/install/certificates.md.
+  mode: self-managed
+  # Of self-managed certificates and their CA, in h, m or s. Empty: 2160h and 87600h.
+  lifetime: ""
+  caLifetime: ""
+
+# Scheduled backups of the embedded store to a second volume: docs/operations/backup-restore.md.
+backup:
+  enabled: false
+  # In h, m or s.
+  interval: 1h
+  keep: 24
+  # Empty: the chart creates the claim drydock-backups, and keeps it at uninstall.
+  existingClaim: ""
+  # Empty: storage.className. Prefer a class that survives the loss of a node.
+  storageClass: ""
+  size: 10Gi
+
+# Replaces the store by a backup before the server starts.
+restore:
+  # A name of your choice; each restores once. Empty: no restore.
+  id: ""
+  # The number of the backup. 0: the newest.
+  backup: 0
+
+# ValidatingAdmissionPolicies that warn about faulty interceptor annotations, and about uncordoning a node under maintenance.
+admissionPolicies:
+  enabled: true
+  # Rejects a workload with a new faulty annotation instead.
+  denyFaultyAnnotations: false
+  # The names that you pass to --allowed-reserved-names.
+  allowedReservedNames: []
+
+# Which Deployments get a replacement pod before an eviction: all, annotated or off.
+surge:
+  mode: all
+
+# Makes evictions by kubectl drain, autoscalers and the descheduler wait for interceptors.
+bridge:
+  enabled: false
+  # Of the ValidatingWebhookConfiguration.
+  annotations: {}
+
+# ServiceMonitors and alerts for the Prometheus Operator.
+monitoring:
+  enabled: false
+  # The labels by which your Prometheus selects them.
+  labels: {}
+  # Where Prometheus runs. NetworkPolicies allow scrapes from there.
+  namespace: monitoring
+  # Its ServiceAccount, to bind drydock-metrics-reader to. Empty: it may already get /metrics.
+  serviceAccount: ""
+
+networkPolicy:
+  enabled: false
+  # Where calls of kube-apiserver come from: set at least one of cidrs, konnectivity and cilium.
+  controlPlane:
+    cidrs: []
+    konnectivity: false
+    cilium: false
+    # The ports of the Service "kubernetes" and of its endpoints.
+    ports: [443, 6443]
+  # More egress rules for the server: an audit webhook or a trace collector outside the cluster.
+  extraEgress: []
+
+# What helm uninstall does: docs/install/uninstall.md.
+uninstall:
+  # Return nodes that are under maintenance to service, instead of refusing.
+  returnNodes: false
+  # Release them without server or controller, even while interceptors are active.
+  force: false
+  # Time to schedule the hook and pull its image.
+  startTimeoutSeconds: 45
+  # Also render the hooks under helm template. Only for tools that honour pre-delete hooks: kubectl would run them at once.
+  templateHooks: false
+
+# For all pods. A component's own nodeSelector replaces this one.
+nodeSelector: {}
+tolerations: []
+priorityClassName: system-cluster-critical
+# How long pods without a volume stay on a node that is not ready or unreachable. Kubernetes' default is 300.
+nodeFailureTolerationSeconds: 30
+
+apiserver:
+  # Default: 1 with rocksdb, 3 with etcd, each on its own node.
+  replicas: null
+  # Each as --flag or --flag=value.
+  extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  # Such as a KMS plugin, as a sidecar with restartPolicy: Always.
+  extraInitContainers: []
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 200m, memory: 512Mi}
+    limits: {memory: 4Gi}
+
+controller:
+  replicas: 2
+  extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 2Gi}
+
+installer:
+  extraArgs: []
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 512Mi}

@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# Packs Drydock's two images from built programs, under the names that the manifests use.
+#
+#   build.sh PROGRAM-DIRECTORY ARCHIVE-DIRECTORY
+set -euo pipefail
+
+[ $# -eq 2 ] || { echo "usage: build.sh PROGRAM-DIRECTORY ARCHIVE-DIRECTORY" >&2; exit 2; }
+pack=$(dirname "${BASH_SOURCE[0]}")/pack.sh
+version=$("$1/drydock-apiserver" --version | cut -d ' ' -f 2)
+"$pack" "$2/drydock-apiserver.tar" "drydock-apiserver:$version" "$1/drydock-apiserver"
+"$pack" "$2/drydock-controller.tar" "drydock-controller:$version" "$1"/drydock-{controller,installer}
+du -h "$2"/drydock-{apiserver,controller}.tar >&2

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Writes the file system of an image: stripped programs, the libraries they link, CA certificates and a non-root user.
+#
+#   rootfs.sh DIRECTORY PROGRAM...
+set -euo pipefail
+umask 022
+
+[ $# -ge 2 ] || { echo "usage: rootfs.sh DIRECTORY PROGRAM..." >&2; exit 2; }
+rootfs=$1
+shift
+install -d "$rootfs"/{etc/ssl/certs,usr/local/bin}
+for program in "$@"; do
+  install --strip "$program" "$rootfs/usr/local/bin/"
+  # ldd fails for a static program.
+  { ldd "$program" 2>/dev/null || true; } | sed -n 's#^[^/]*\(/[^ ]*\) (0x.*#\1#p' | while read -r library; do
+    install -D "$library" "$rootfs$library"
+  done
+done
+# Not the bundle in /etc/ssl, which also has the private CAs of the build machine.
+awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$rootfs/etc/ssl/certs/ca-certificates.crt"
+echo 'nonroot:x:65532:65532::/:/sbin/nologin' >"$rootfs/etc/passwd"
+echo 'nonroot:x:65532:' >"$rootfs/etc/group"
+echo 'hosts: files dns' >"$rootfs/etc/nsswitch.conf"
+for package in libc6 libgcc-s1 libstdc++6 ca-certificates; do
+  notice=/usr/share/doc/$package/copyright
+  [ ! -f "$notice" ] || install -D --mode=644 "$notice" "$rootfs$notice"
+done
+install -D --mode=644 "$(dirname "${BASH_SOURCE[0]}")/../../LICENSE" "$rootfs/usr/share/doc/drydock/LICENSE"

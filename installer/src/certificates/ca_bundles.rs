@@ -1,0 +1,76 @@
+//! The objects whose `caBundle` tells kube-apiserver which CAs to trust.
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use kube::ResourceExt;
+use kube::api::Patch;
+use serde_json::json;
+
+use super::domain::Purpose;
+use crate::host::{self, Host};
+use crate::{Error, registration};
+
+pub(super) enum Holder {
+    ApiService(Box<APIService>),
+    Webhook(Box<ValidatingWebhookConfiguration>),
+}
+
+impl Holder {
+    pub(super) async fn read(host: &Host, purpose: Purpose) -> Result<Vec<Self>, Error> {
+        Ok(match purpose {
+            Purpose::Server => {
+                let services = registration::own_api_services(host).await?;
+                services.into_iter().map(Box::new).map(Self::ApiService).collect()
+            }
+            Purpose::Bridge => {
+                let webhook = registration::own_webhook(host).await?;
+                webhook.into_iter().map(Box::new).map(Self::Webhook).collect()
+            }
+            Purpose::Etcd => Vec::new(),
+        })
+    }
+
+    pub(super) fn ca_bundle(&self) -> &[u8] {
+        let bundle = match self {
+            Self::ApiService(service) => service.spec.as_ref().and_then(|spec| spec.ca_bundle.as_ref()),
+            Self::Webhook(configuration) => {
+                let first = configuration.webhooks.iter().flatten().next();
+                first.and_then(|webhook| webhook.client_config.ca_bundle.as_ref())
+            }
+        };
+        bundle.map_or(&[], |bundle| &bundle.0)
+    }
+
+    pub(super) fn has_injector(&self) -> bool {
+        let annotations = match self {
+            Self::ApiService(service) => service.annotations(),
+            Self::Webhook(configuration) => configuration.annotations(),
+        };
+        annotations.contains_key("cert-manager.io/inject-ca-from")
+    }
+
+    /// Fails with a conflict if the object has changed since it was read.
+    pub(super) async fn write(&self, host: &Host, bundle: &ByteString) -> Result<(), Error> {
+        match self {
+            Self::ApiService(service) => {
+                let fields = json!({ "spec": { "caBundle": bundle, "insecureSkipTLSVerify": null } });
+                host::update(&host.all(), service.as_ref(), fields).await
+            }
+            Self::Webhook(configuration) => {
+                let webhooks: Vec<_> = configuration
+                    .webhooks
+                    .iter()
+                    .flatten()
+                    .map(|webhook| json!({ "name": webhook.name, "clientConfig": { "caBundle": bundle } }))
+                    .collect();
+                let patch = json!({
+                    "metadata": { "resourceVersion": configuration.resource_version() },
+                    "webhooks": webhooks,
+                });
+                let api = host.all::<ValidatingWebhookConfiguration>();
+                host::patch(&api, &configuration.name_any(), Patch::Strategic(patch)).await
+            }
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! What manifests cannot do for an installation: issue and rotate certificates, register the API once it works, and clean up.
+//!
+//! It is a program of its own so that neither the server nor the controller has permissions on Secrets or API registration.
+
+mod args;
+mod certificates;
+mod error;
+mod health;
+mod host;
+mod registration;
+mod run;
+mod uninstall;
+
+pub use self::args::Arguments;
+use self::args::Command;
+pub use self::error::Error;
+use self::host::Host;
+
+// The names of the workloads, and of their Services and Lease.
+const SERVER: &str = "drydock-apiserver";
+const CONTROLLER: &str = "drydock-controller";
+const INSTALLER: &str = "drydock-installer";
+
+/// Runs a command to its end.
+///
+/// # Errors
+/// Why it failed or was refused.
+pub async fn execute(arguments: &Arguments) -> Result<(), Error> {
+    let connect = |namespace| Host::connect(arguments.kubeconfig.as_deref(), namespace);
+    match &arguments.command {
+        Command::Run(flags) => run::run(&connect(&flags.namespace).await?, flags).await,
+        Command::Uninstall(flags) => Box::pin(uninstall::run(&connect(&flags.namespace).await?, flags)).await,
+    }
+}

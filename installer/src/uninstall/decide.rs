@@ -1,0 +1,106 @@
+//! Whether an uninstall may go ahead.
+
+/// How many names a message lists.
+const MAX_NAMED: usize = 10;
+
+/// What the server has in progress.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    pub(super) maintenances: Vec<String>,
+    /// Unfinished EvictionRequests whose interceptor forbids cancellation.
+    pub(super) uncancelable: Vec<String>,
+}
+
+impl Activity {
+    /// One line for each kind of activity; empty if there is none.
+    pub(super) fn describe(&self) -> String {
+        line("active maintenances", &self.maintenances)
+            + &line("eviction requests that cannot be canceled", &self.uncancelable)
+    }
+}
+
+fn line(what: &str, names: &[String]) -> String {
+    match names.split_at(names.len().min(MAX_NAMED)) {
+        ([], _) => String::new(),
+        (first, []) => format!("  {what}: {}\n", first.join(", ")),
+        (first, more) => format!("  {what}: {} and {} more\n", first.join(", "), more.len()),
+    }
+}
+
+/// How to repeat the uninstall with an option.
+fn again_with(flag: &str, value: &str, namespace: &str) -> String {
+    format!(
+        "with Helm (REVISION is the last one in helm history):\n  \
+         helm -n {namespace} rollback drydock REVISION\n  \
+         helm -n {namespace} upgrade drydock deploy/chart --reuse-values --set uninstall.{value}=true\n  \
+         helm -n {namespace} uninstall drydock\n\
+         or with kustomize, which also deletes the data:\n  deploy/uninstall.sh {flag}"
+    )
+}
+
+pub(super) fn again_with_force(namespace: &str) -> String {
+    again_with("--force", "force", namespace)
+}
+
+/// Why an uninstall without `--force` must not start. `activity` is an error if the server is unavailable.
+pub(super) fn refusal(
+    activity: Result<&Activity, &crate::Error>,
+    held_nodes: &[String],
+    return_nodes: bool,
+    namespace: &str,
+) -> Option<String> {
+    let nodes = line("nodes under maintenance", held_nodes);
+    let explanation = match activity.map(Activity::describe) {
+        Err(_) if nodes.is_empty() => return None,
+        Ok(active) if return_nodes || (active.is_empty() && nodes.is_empty()) => return None,
+        Err(error) => format!(
+            "{nodes}  the server is unavailable: {error}\nRepair it (kubectl drydock doctor), or release each node \
+             (kubectl drydock release NODE --force), and uninstall again. To release them all:\n{}",
+            again_with_force(namespace)
+        ),
+        Ok(active) => format!(
+            "{active}{nodes}End each maintenance (kubectl drydock complete NAME; if it no longer exists, kubectl drydock \
+             release NODE), let the requests finish, and uninstall again. To do all of that in one step:\n{}",
+            again_with("--return-nodes", "returnNodes", namespace)
+        ),
+    };
+    Some(format!(
+        "refusing to uninstall; nothing was changed:\n{explanation}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_what_is_in_progress_and_the_option_that_helps() {
+        let nodes: Vec<String> = (0..12).map(|number| format!("n{number}")).collect();
+        let (some, none) = (nodes.as_slice(), [].as_slice());
+        let idle = Activity::default();
+        let draining = Activity {
+            maintenances: vec!["kernel".to_owned()],
+            ..Activity::default()
+        };
+        let migrating = Activity {
+            uncancelable: vec!["db/1".to_owned()],
+            ..Activity::default()
+        };
+        let down = crate::Error::Blocked("503".to_owned());
+        for (activity, held, return_nodes, expected) in [
+            (Ok(&idle), none, false, None),
+            (Err(&down), none, false, None),
+            (Ok(&draining), some, true, None),
+            (Ok(&draining), none, false, Some(["kernel", "--return-nodes"])),
+            (Ok(&migrating), none, false, Some(["db/1", "--return-nodes"])),
+            (Ok(&idle), some, false, Some(["n9 and 2 more", "--return-nodes"])),
+            (Err(&down), some, true, Some(["503", "uninstall.force"])),
+        ] {
+            let message = refusal(activity, held, return_nodes, "ns");
+            assert_eq!(message.is_some(), expected.is_some(), "{activity:?}: {message:?}");
+            for part in expected.into_iter().flatten() {
+                assert!(message.as_ref().unwrap().contains(part), "{message:?}");
+            }
+        }
+    }
+}

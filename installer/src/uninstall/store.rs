@@ -1,0 +1,128 @@
+//! Ends what is in progress in Drydock's store, which outlives an uninstall on its volume.
+
+use drydock_client::evictionrequest::{self, EvictionRequest};
+use drydock_client::nodemaintenance::{self, COMPLETION_FINALIZER, NodeMaintenance, Stage};
+use jiff::Timestamp;
+use kube::ResourceExt;
+use kube::api::{ObjectMeta, Patch};
+use serde_json::json;
+
+use super::decide::Activity;
+use super::for_each;
+use crate::Error;
+use crate::host::{self, Host};
+
+async fn active_maintenances(host: &Host) -> Result<Vec<NodeMaintenance>, Error> {
+    host::list(&host.all(), |maintenance: NodeMaintenance| {
+        let is_active = !matches!(maintenance.spec.stage, Stage::Idle | Stage::Complete)
+            || maintenance
+                .finalizers()
+                .iter()
+                .any(|name| name == COMPLETION_FINALIZER);
+        is_active.then_some(maintenance)
+    })
+    .await
+}
+
+pub(super) async fn activity(host: &Host) -> Result<Activity, Error> {
+    let uncancelable = |request: EvictionRequest| {
+        (!request.is_finished() && request.is_cancellation_forbidden()).then(|| {
+            format!(
+                "{}/{}",
+                request.namespace().unwrap_or_default(),
+                request.name_any()
+            )
+        })
+    };
+    Ok(Activity {
+        maintenances: active_maintenances(host)
+            .await?
+            .iter()
+            .map(ResourceExt::name_any)
+            .collect(),
+        uncancelable: host::list(&host.all(), uncancelable).await?,
+    })
+}
+
+/// Asks the controller to return the nodes of these maintenances.
+pub(super) async fn complete(host: &Host, names: &[String]) -> Result<(), Error> {
+    for_each(names, async |name| {
+        let patch = Patch::Merge(json!({ "spec": { "stage": Stage::Complete.as_str() } }));
+        host::patch(&host.all::<NodeMaintenance>(), name, patch).await
+    })
+    .await
+}
+
+/// Deletes the selected maintenances and requests that are in progress. No controller may be leading.
+pub(super) async fn purge(
+    host: &Host,
+    now: Timestamp,
+    select: impl Fn(&ObjectMeta) -> bool,
+) -> Result<(), Error> {
+    let mut maintenances = active_maintenances(host).await?;
+    maintenances.retain(|maintenance| select(&maintenance.metadata));
+    for_each(&maintenances, async |maintenance| {
+        let others: Vec<_> = maintenance
+            .finalizers()
+            .iter()
+            .filter(|name| *name != COMPLETION_FINALIZER)
+            .collect();
+        let fields =
+            json!({ "metadata": { "finalizers": others }, "spec": { "stage": Stage::Complete.as_str() } });
+        host::update(&host.all(), maintenance, fields).await?;
+        host::delete(&host.all(), maintenance).await
+    })
+    .await?;
+
+    let unfinished =
+        |request: EvictionRequest| (!request.is_finished() && select(&request.metadata)).then_some(request);
+    for_each(&host::list(&host.all(), unfinished).await?, async |request| {
+        let api = host.of(request);
+        if !request.is_cancellation_forbidden() && request.finalizers().is_empty() {
+            return host::delete(&api, request).await;
+        }
+        // It cannot be deleted, so it waits for confirmation as after a restore.
+        let patch = json!({ "metadata": { "annotations": { evictionrequest::RESTORED_ANNOTATION: now.to_string() } } });
+        host::patch(&api, &request.name_any(), Patch::Merge(patch)).await
+    })
+    .await
+}
+
+/// Whether an object is from before an uninstall and would act without being confirmed.
+pub(super) fn is_left_over(metadata: &ObjectMeta, uninstalled: Timestamp) -> bool {
+    let restored = [
+        nodemaintenance::RESTORED_ANNOTATION,
+        evictionrequest::RESTORED_ANNOTATION,
+    ];
+    metadata
+        .creation_timestamp
+        .as_ref()
+        .is_none_or(|created| created.0 <= uninstalled)
+        && !metadata
+            .annotations
+            .iter()
+            .flatten()
+            .any(|(key, _)| restored.contains(&key.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_and_restored_objects_survive_a_reinstall() {
+        let check = |created: &str, annotation: &str| {
+            let metadata = json!({ "creationTimestamp": created, "annotations": { annotation: "" } });
+            is_left_over(
+                &serde_json::from_value(metadata).unwrap(),
+                "2030-01-02T00:00:00Z".parse().unwrap(),
+            )
+        };
+        assert!(check("2030-01-01T00:00:00Z", "other"));
+        assert!(!check("2030-01-03T00:00:00Z", "other"));
+        assert!(!check(
+            "2030-01-01T00:00:00Z",
+            nodemaintenance::RESTORED_ANNOTATION
+        ));
+    }
+}
