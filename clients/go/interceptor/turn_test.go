@@ -1,0 +1,121 @@
+package interceptor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	jsonpatch "gopkg.in/evanphx/json-patch.v4"
+	"k8s.io/client-go/rest"
+
+	"drydock.example.com/clients/go/coordination/v1alpha3"
+)
+
+const skew = 3 * time.Hour
+
+// server stores one request. Its clock is ahead by skew.
+type server struct {
+	sync.Mutex
+	request  v1alpha3.EvictionRequest
+	afterGet func(*v1alpha3.EvictionRequest)
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func (s *server) RoundTrip(call *http.Request) (*http.Response, error) {
+	s.Lock()
+	defer s.Unlock()
+	response := httptest.NewRecorder()
+	response.Header().Set("Content-Type", "application/json")
+	response.Header().Set("Date", time.Now().Add(skew).UTC().Format(http.TimeFormat))
+	body := must(json.Marshal(s.request))
+	if call.Method == http.MethodPatch {
+		var patched v1alpha3.EvictionRequest
+		body = must(must(jsonpatch.DecodePatch(must(io.ReadAll(call.Body)))).Apply(body))
+		must(0, json.Unmarshal(body, &patched))
+		if patched.ResourceVersion == s.request.ResourceVersion {
+			s.request = patched
+			s.request.ResourceVersion += "1"
+		} else {
+			response.WriteHeader(http.StatusConflict)
+		}
+	} else if s.afterGet != nil {
+		s.afterGet(&s.request)
+		s.request.ResourceVersion += "1"
+	}
+	must(response.Write(body))
+	return response.Result(), nil
+}
+
+// run runs one turn, for at most an hour of the fake clock.
+func (s *server) run(intercept Func) {
+	must(0, json.Unmarshal([]byte(`{
+		"apiVersion": "coordination.k8s.io/v1alpha3", "kind": "EvictionRequest",
+		"metadata": {"namespace": "shop", "name": "a", "uid": "b", "resourceVersion": "1"},
+		"spec": {"requesters": [{"name": "admin.example.com"}]},
+		"status": {"activeInterceptors": ["b.example.com"], "interceptors": [{"name": "a.example.com"}, {"name": "b.example.com"}]}
+	}`), &s.request))
+	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+	defer cancel()
+	i := must(New(&rest.Config{Host: "http://127.0.0.1", Transport: s}, "", "b.example.com", intercept))
+	(&Turn{Request: s.request.DeepCopy(), interceptor: i}).run(ctx)
+}
+
+func TestLongWorkSendsHeartbeatsInTheServersTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := &server{}, time.Now().Add(skew)
+		s.run(func(ctx context.Context, turn *Turn) (string, error) {
+			time.Sleep(140 * time.Second)
+			return "done", turn.ForbidCancellation(ctx)
+		})
+		entry := s.request.Status.Interceptors[1]
+		if entry.StartTime.Sub(start) != 0 || entry.HeartbeatTime.Sub(start) != 130*time.Second ||
+			entry.CompletionTime.Sub(start) != 140*time.Second || entry.Message != "done" ||
+			s.request.Status.EvictionRequestCancellationPolicy != "Forbid" {
+			t.Fatalf("%+v", s.request.Status)
+		}
+	})
+}
+
+func TestAnErrorIsReportedAndRetriedWithoutCompleting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, calls := &server{}, 0
+		s.run(func(context.Context, *Turn) (string, error) {
+			calls++
+			return "", errors.New("disk full")
+		})
+		entry := s.request.Status.Interceptors[1]
+		if calls != 65 || entry.CompletionTime != nil || !strings.Contains(entry.Message, "disk full") {
+			t.Fatalf("%d calls: %+v", calls, entry)
+		}
+	})
+}
+
+func TestNothingRunsIfTheTurnEndsBeforeTheFence(t *testing.T) {
+	for name, end := range map[string]func(*v1alpha3.EvictionRequest){
+		"canceled": func(r *v1alpha3.EvictionRequest) { r.Spec.Requesters = nil },
+		"skipped":  func(r *v1alpha3.EvictionRequest) { r.Status.ActiveInterceptors = nil },
+		"replaced": func(r *v1alpha3.EvictionRequest) { r.UID = "other" },
+		"restored": func(r *v1alpha3.EvictionRequest) { r.Annotations = map[string]string{restoredAnnotation: "now"} },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			(&server{afterGet: end}).run(func(context.Context, *Turn) (string, error) {
+				t.Errorf("called for a request that was %s", name)
+				return "", nil
+			})
+		})
+	}
+}
