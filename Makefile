@@ -11,24 +11,65 @@ CARGO := env ROCKSDB_LIB_DIR="$$(storage/rocksdb/build.sh)" ROCKSDB_STATIC=1 car
 
 .PHONY: help
 help: ## Lists the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 20
 
 .PHONY: tools
 tools: ## Installs the Debian packages that a build needs
 	@.ci/tools.sh
 
+# A profile of Cargo.toml. Demos use dev, which builds soonest; images use dist, which runs fastest.
+PROFILE := release
+PROGRAMS := drydock-apiserver drydock-controller drydock-installer kubectl-drydock
+IMAGES := dist/images
+define build_programs
+@$(CARGO) build --locked --profile $(PROFILE) --workspace $(addprefix --bin ,$(PROGRAMS))
+@install -D -t bin $(addprefix "$(CARGO_TARGET_DIR)"/$(PROFILE:dev=debug)/,$(PROGRAMS)) cli/kubectl_complete-drydock
+endef
+
 .PHONY: build
-build: tools ## Builds drydock-apiserver, drydock-controller and kubectl-drydock into bin/
-	@$(CARGO) build --locked --profile dist -p drydock-server -p drydock-controller -p drydock-cli
-	@mkdir -p bin && cp "$(CARGO_TARGET_DIR)"/dist/{drydock-apiserver,drydock-controller,kubectl-drydock} cli/kubectl_complete-drydock bin/
+build: tools ## Builds the programs into bin/
+	$(build_programs)
 
 .PHONY: run
-run: build ## Runs server and controller without a cluster, with demo objects; Ctrl-C stops it
+run: PROFILE := dev
+run demo: PROGRAMS += backup-interceptor
+run: tools ## Runs server and controller without a cluster, with demo objects; Ctrl-C stops it
+	$(build_programs)
 	@deploy/demo/run.sh run
 
 .PHONY: demo
-demo: build ## Runs a drain from start to end in that setup and checks the outcome
+demo: PROFILE := dev
+demo: tools ## Runs a drain from start to end in that setup and checks the outcome
+	$(build_programs)
 	@deploy/demo/run.sh demo
+
+.PHONY: demo-cluster
+demo-cluster: root images ## Installs the images with Helm on real nodes and drains each under load; needs root
+	@DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) tests/nodes/scenario.sh demo bin $(IMAGES)
+
+.PHONY: root
+root:
+	@[ "$$(id -u)" -eq 0 ] || { echo "real nodes need root" >&2; exit 1; }
+
+.PHONY: image-tools
+image-tools:
+	@.ci/tools.sh binutils ca-certificates skopeo umoci
+
+.PHONY: images
+images: PROFILE := dist
+images: tools image-tools ## Writes the container images to dist/images, and the programs to bin/
+	$(build_programs)
+	@deploy/images/build.sh bin $(IMAGES)
+
+.PHONY: push
+push: image-tools ## Pushes the images of make images to REGISTRY
+	@deploy/images/push.sh "$(IMAGES)" "$(REGISTRY)" $(PUSH_FLAGS)
+
+GENERATE := HELM="$$(tests/cluster/build.sh helm)/helm" deploy/generate.sh
+
+.PHONY: manifests
+manifests: ## Generates the plain manifests and the kustomization's resources from the chart
+	@$(GENERATE)
 
 .PHONY: cluster-binaries
 cluster-binaries: ## Builds etcd, Kubernetes and kwok from Go modules, once per machine
@@ -49,7 +90,7 @@ peer-binaries: ## Builds the aggregated server in Go for the benchmarks, once pe
 
 .PHONY: cluster
 cluster: tools cluster-binaries ## Starts a real control plane on loopback with Drydock; ETCD=1: three servers over its etcd
-	@$(CARGO) build --locked -p drydock-server -p drydock-controller -p drydock-cli -p drydock-tests
+	@$(CARGO) build --locked -p drydock-server -p drydock-controller -p drydock-cli -p drydock-installer -p drydock-tests
 	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" "$(CARGO_TARGET_DIR)"/debug/drydock-cluster up --kubernetes-version $(KUBERNETES_VERSION) $(if $(ETCD),--etcd-servers 3)
 
 .PHONY: cluster-down
@@ -57,17 +98,43 @@ cluster-down: ## Stops the control plane of make cluster
 	@"$(CARGO_TARGET_DIR)"/debug/drydock-cluster down
 
 .PHONY: lint
-lint: tools ## Checks formatting, clippy with warnings as errors, and licences, sources and bans of dependencies
+lint: tools ## Checks formatting, clippy, shell scripts, the chart and its manifests, and dependencies
 	@cargo fmt --check
+	@.ci/lint-scripts.sh
+	@"$$(tests/cluster/build.sh helm)/helm" lint --strict --quiet deploy/chart
+	@$(GENERATE) --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	@.ci/cargo-deny.sh
 
-.PHONY: test
-test: tools ## Runs all tests: unit, property, crash, standalone and real-cluster suites
-	@if [ "$${DRYDOCK_TEST_CLUSTER:-}" != skip ]; then $(MAKE) --no-print-directory cluster-binaries neighbour-binaries; tests/clients/gitops/build.sh >/dev/null; fi
+TEST := DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
+	$(CARGO) test --locked --workspace --no-fail-fast
+
+.PHONY: test-programs
+test-programs: tools
+	@if [ "$${DRYDOCK_TEST_CLUSTER:-}" != skip ]; then $(MAKE) --no-print-directory cluster-binaries; tests/cluster/build.sh helm >/dev/null; fi
 	@$(CARGO) build --locked --workspace --lib --bins --tests
-	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
-		$(CARGO) test --locked --workspace
+
+.PHONY: test
+test: test-programs ## Runs the unit, property, crash, standalone, cluster and real-node suites
+	@CGO_ENABLED=0 go -C clients/go test -trimpath ./interceptor
+	@$(TEST)
+
+.PHONY: docs
+docs: test-programs ## Regenerates the reference pages from the code
+	@UPDATE_GOLDEN=1 $(TEST) --test architecture manual
+
+.PHONY: test-nodes
+test-nodes: test-programs ## Runs only the real-node suite, or its tests that match ONLY
+	@$(TEST) --test nodes -- --include-ignored $(ONLY)
+
+.PHONY: test-integrations
+test-integrations: test-programs neighbour-binaries ## Runs the slowest tests, and those that need third-party programs or an earlier release
+	@tests/clients/gitops/build.sh >/dev/null
+	@$(TEST) --test cluster --test nodes -- --ignored
+	@tests/plugin-install.sh
+
+.PHONY: test-all
+test-all: test test-integrations ## Runs test and test-integrations
 
 .PHONY: crash
 crash: tools ## Runs 1000 rounds of kill -9 against the storage engine
@@ -118,24 +185,25 @@ oracle: tools cluster-binaries ## Compares 10,000 random writes with those of a 
 
 .PHONY: refusals
 refusals: export DRYDOCK_REFUSALS ?= 100000
-refusals: tools cluster-binaries ## Sends 100,000 requests that are refused beside another user's watch
+refusals: export DRYDOCK_ANONYMOUS_CLIENTS ?= 450
+refusals: tools cluster-binaries ## Sends 100,000 rejected requests, and those of 450 anonymous clients, while another user works
 	@$(CARGO) build --locked --workspace --lib --bins --tests
 	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
-		$(CARGO) test --locked -p drydock-tests --test cluster -- abuse::refusals --nocapture
+		$(CARGO) test --locked -p drydock-tests --test cluster -- abuse::refusals abuse::strangers --nocapture
 
-NIGHTLY := crash histories moving faults drains oracle refusals soak abuse fuzz
+NIGHTLY := test-all crash histories moving faults drains oracle refusals soak abuse fuzz
 
 .PHONY: nightly
 nightly: export DRYDOCK_SOAK_SECONDS ?= 600
 nightly: export DRYDOCK_SOAK_ABUSERS ?= 20
-nightly: ## Runs crash, histories, moving, faults, drains, oracle, refusals, 10 min of soak, abuse and fuzz; continues after a failure
+nightly: ## Runs test-all, crash, histories, moving, faults, drains, oracle, refusals, 10 min of soak, abuse and fuzz; continues after a failure
 	@failed=; for job in $(NIGHTLY); do \
 		echo "nightly: $$job" >&2; $(MAKE) --no-print-directory "$$job" || failed+=" $$job"; \
 	done; [ -z "$$failed" ] || { echo "nightly: failed:$$failed" >&2; exit 1; }
 
 FUZZ_SECONDS ?= 60
 FUZZ_TARGETS := $(notdir $(wildcard tests/fuzz/corpus/*))
-HOST := $(shell rustc -vV | sed -n 's/^host: //p')
+HOST = $(shell rustc -vV | sed -n 's/^host: //p')
 
 .PHONY: fuzz
 fuzz: export CARGO_TARGET_DIR := $(CACHE)/fuzz
@@ -148,6 +216,21 @@ fuzz: tools ## Fuzzes every parser of untrusted input for FUZZ_SECONDS each
 			-artifact_prefix=tests/fuzz/ "$(CACHE)/fuzz/corpus/$$target" "tests/fuzz/corpus/$$target"; \
 	done
 
+BENCH := DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO) bench --locked --workspace --profile $(PROFILE)
+
+.NOTPARALLEL:
 .PHONY: bench
-bench: build cluster-binaries peer-binaries ## Runs the benchmarks; options in tests/benches/{http,drain}/main.rs
-	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO) bench --locked -p drydock-tests --bench commit_path --bench http --bench drain
+bench: bench-server bench-drain bench-traffic ## Runs the three benchmarks below
+
+.PHONY: bench-server
+bench-server: build cluster-binaries peer-binaries ## Measures the API server; options in tests/benches/http/main.rs
+	@$(BENCH) --bench commit_path --bench http
+
+.PHONY: bench-drain
+bench-drain: build cluster-binaries ## Measures drains of kwok nodes; options in tests/benches/drain/main.rs
+	@$(BENCH) --bench drain
+
+.PHONY: bench-traffic
+bench-traffic: root build image-tools ## Counts the requests that fail in drains of real nodes; needs root
+	@deploy/images/build.sh bin "$(CARGO_TARGET_DIR)/bench-images"
+	@DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) tests/nodes/scenario.sh lost-requests bin "$(CARGO_TARGET_DIR)/bench-images" 4

@@ -10,7 +10,7 @@ root=$cache/tools/cargo-deny-$version
 
 if [ ! -x "$root/bin/cargo-deny" ]; then
   echo "lint: building cargo-deny $version into $root, once per machine; this takes some minutes" >&2
-  if ! CARGO_TARGET_DIR="$cache/tools/build" cargo install --quiet --locked --root "$root" "cargo-deny@$version"; then
+  if ! CARGO_TARGET_DIR="$cache/tools/build" CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --debug --locked --root "$root" "cargo-deny@$version"; then
     echo "lint: cargo-deny $version cannot be built; it is needed from crates.io, or as $root/bin/cargo-deny" >&2
     exit 1
   fi

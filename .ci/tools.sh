@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
-# Installs the Debian packages for building and testing that are missing.
+# Installs the Debian packages that are missing: those named, or those that a build needs.
+#
+#   tools.sh [PACKAGE...]
 set -euo pipefail
 
+[ $# -gt 0 ] || set -- libclang-dev cmake ninja-build g++ make protobuf-compiler libprotobuf-dev python3
 missing=()
-for package in libclang-dev cmake ninja-build g++ make protobuf-compiler libprotobuf-dev python3; do
+for package in "$@"; do
   dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null | grep -qx installed || missing+=("$package")
 done
 command -v cargo >/dev/null || { echo "tools: cargo is missing: install Rust 1.95 with rustup" >&2; exit 1; }

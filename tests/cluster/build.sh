@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Builds a Kubernetes control plane from Go modules, once per machine, and prints its folder: kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, etcd, etcdctl, etcdutl, kwok and
+# Builds a Kubernetes control plane from Go modules, once per machine, and prints its folder: kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, kubelet, kube-proxy, etcd, etcdctl, etcdutl, kwok and
 # kwok's stage files (stages/).
 #
 #   build.sh [kubernetes version]   default: $DRYDOCK_KUBERNETES_VERSION, then 1.37.2
 #   build.sh sample-apiserver       only an aggregated server in Go, for benchmarks
 #   build.sh etcd                   only etcd, etcdctl and etcdutl, for tests of the storage
 #   build.sh kubectl VERSION        only kubectl of a Kubernetes release
+#   build.sh helm                   only Helm
+#   build.sh coredns                only CoreDNS, for real nodes
 #   build.sh descheduler            only the descheduler
 #   build.sh prometheus             only Prometheus and promtool
 #
@@ -21,7 +23,7 @@ cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/cluster
 version=${1:-${DRYDOCK_KUBERNETES_VERSION:-1.37.2}}
 only=
 case $version in
-  sample-apiserver | etcd | descheduler | prometheus) only=$version ;;
+  sample-apiserver | etcd | helm | coredns | descheduler | prometheus) only=$version ;;
   kubectl) only=kubectl version=${2:?the Kubernetes release} ;;
 esac
 version=${version#v}
@@ -34,7 +36,8 @@ fail() { say "$*"; exit 1; }
 command -v go >/dev/null || fail "Go is missing: the test cluster is built from Go modules; install Go 1.26 or newer (https://go.dev/dl)"
 [ -d "$here/kubernetes/v$version" ] || [ "$only" = "$version" ] || fail "no Go module for Kubernetes $version: there are $(cd "$here/kubernetes" && echo v*/ | tr -d /); write one with tests/cluster/kubernetes/add-version.sh $version"
 
-export GOWORK=off CGO_ENABLED=0
+# The compiler collects garbage less often: memory for time.
+export GOWORK=off CGO_ENABLED=0 GOGC=${GOGC:-400}
 build_flags=(-mod=readonly -trimpath -buildvcs=false)
 
 # key MODULE LDFLAGS: 12 digits of a hash of everything that determines the binaries.
@@ -126,6 +129,14 @@ if [ "$only" = sample-apiserver ]; then
     "$here/sample-apiserver" "" "2 minutes" k8s.io/sample-apiserver
 fi
 
+if [ "$only" = helm ]; then
+  only "$cache/helm-$(key "$here/../clients/gitops" "")" "$here/../clients/gitops" "" "2 minutes" helm.sh/helm/v4/cmd/helm
+fi
+
+if [ "$only" = coredns ]; then
+  only "$cache/coredns-$(key "$here/coredns" "$(cat "$here/coredns/main.go")")" "$here/coredns" "" "a minute" .
+fi
+
 if [ "$only" = descheduler ]; then
   only "$cache/descheduler-$descheduler_version-$(key "$here/descheduler" "")" \
     "$here/descheduler" "" "3 minutes" sigs.k8s.io/descheduler/cmd/descheduler
@@ -177,9 +188,10 @@ lock
 if [ ! -d "$cluster" ]; then
   build_etcd
   build "$kwok" "$here/kwok" "" "a minute" sigs.k8s.io/kwok/cmd/kwok
-  build "$kubernetes" "$here/kubernetes/v$version" "$kubernetes_ldflags" "7 minutes" \
+  build "$kubernetes" "$here/kubernetes/v$version" "$kubernetes_ldflags" "9 minutes" \
     k8s.io/kubernetes/cmd/kube-apiserver k8s.io/kubernetes/cmd/kube-controller-manager \
-    k8s.io/kubernetes/cmd/kube-scheduler k8s.io/kubernetes/cmd/kubectl
+    k8s.io/kubernetes/cmd/kube-scheduler k8s.io/kubernetes/cmd/kubectl \
+    k8s.io/kubernetes/cmd/kubelet k8s.io/kubernetes/cmd/kube-proxy
   work=$(mktemp -d "$cache/.build-XXXXXX")
   leftovers+=("$work")
   # Hard links: independent of the families' folders, without copies.

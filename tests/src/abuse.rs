@@ -5,6 +5,7 @@
 
 pub mod heavy;
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -29,6 +30,10 @@ const REFUSED_BYTES: usize = 20_000;
 const TARGET_BYTES: usize = 100_000;
 /// Terms of a long selector.
 const TERMS: usize = 5000;
+
+/// Built once: it blocks the task for a second or two, and meanwhile the TLS handshakes of other abusers time out.
+static HEAVY_CALLS: LazyLock<Vec<Call>> =
+    LazyLock::new(|| heavy::calls("default", "00000000-0000-4000-ab05-00000000beef"));
 
 /// How often an abuser does what it does.
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,8 +88,8 @@ impl Abuser {
             self.exceed().await?;
         }
         for _ in 0..volume.heavy {
-            for call in heavy::calls("default", "00000000-0000-4000-ab05-00000000beef") {
-                self.send(1, &call).await?;
+            for call in HEAVY_CALLS.iter() {
+                self.send(1, call).await?;
             }
         }
         Ok(())

@@ -12,9 +12,10 @@ use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::Command;
@@ -216,14 +217,9 @@ impl RawClient {
         let mut tls = match identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
-                let chain = CertificateDer::pem_slice_iter(identity.certificate.as_bytes())
-                    .collect::<Result<Vec<_>, _>>()
-                    .context("read the client certificate")?;
-                let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())
-                    .context("read the client certificate's key")?;
-                builder
-                    .with_client_auth_cert(chain, key)
-                    .context("use the client certificate")?
+                let identity =
+                    drydock_connect::tls::identity(identity.certificate.as_bytes(), identity.key.as_bytes())?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
         };
         tls.alpn_protocols = protocol.names();

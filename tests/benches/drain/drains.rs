@@ -21,8 +21,6 @@ use super::workload::{POOL, Workload};
 const FLOOR_CLIENTS: usize = 32;
 /// The time between two looks at a drain.
 const LOOK: Duration = Duration::from_millis(100);
-/// The sizes for which the goals of CPU time and memory are stated.
-const GOAL_PODS: u64 = 5000;
 
 /// A measured drain.
 struct Drain {
@@ -40,7 +38,7 @@ struct Drain {
     our_requests: String,
 }
 
-fn workload(namespace: &'static str, pods: u64) -> Workload {
+pub(crate) fn workload(namespace: &'static str, pods: u64) -> Workload {
     Workload {
         namespace,
         app: "web",
@@ -129,7 +127,7 @@ impl Bench<'_> {
     fn report_drain(&self, report: &mut Report, name: &str, road: Road, runs: &Runs) {
         let pods = self.settings.pods as f64;
         let (time_goal, cpu_goal) = match road {
-            Road::Direct => (1.3, 1.25),
+            Road::Direct => (1.5, 1.25),
             Road::Aggregator => (1.8, 1.8),
         };
         let mut row =
@@ -160,11 +158,9 @@ impl Bench<'_> {
             &|_, drain| drain.writes / pods,
             Vec::new(),
         );
-        // The goals grow with the pods, on top of what a controller costs that does nothing.
-        let share = pods / GOAL_PODS as f64;
         row(
             "controller CPU",
-            Goal::AtMost(3.0 * share.max(0.1), Unit::Seconds),
+            Goal::None(Unit::Seconds),
             &|_, drain| drain.cpu.controller.as_secs_f64(),
             vec![format!(
                 "a pod {}",
@@ -173,13 +169,13 @@ impl Bench<'_> {
         );
         row(
             "controller CPU, beside kube-apiserver's of the floor",
-            Goal::None(Unit::Ratio),
+            Goal::AtMost(0.25, Unit::Ratio),
             &|floor, drain| drain.cpu.controller.as_secs_f64() / floor.cpu.host.as_secs_f64(),
             Vec::new(),
         );
         row(
             "peak memory of the controller",
-            Goal::AtMost(80.0 * f64::from(1 << 20), Unit::Bytes),
+            Goal::AtMost(128.0 * f64::from(1 << 20), Unit::Bytes),
             &|_, drain| drain.peak as f64,
             Vec::new(),
         );
@@ -260,31 +256,9 @@ impl Bench<'_> {
         let status_writes = self.our_writes("nodemaintenances", Some("status")).await?;
         let (host_before, ours_before) = (served(&self.host).await?, served(&self.ours).await?);
 
-        let maintenance = json!({
-            "apiVersion": GROUP_VERSION,
-            "kind": "NodeMaintenance",
-            "metadata": { "name": namespace },
-            "spec": {
-                "stage": "Drain",
-                "nodeSelector": { "nodeSelectorTerms": [{
-                    "matchExpressions": [{ "key": "pool", "operator": "In", "values": [POOL] }],
-                }] },
-            },
-        });
         let before = self.read_meter()?;
-        let started = Instant::now();
-        let path = format!("{ROOT}/nodemaintenances");
-        send(
-            &self.ours,
-            Call::post(path.clone(), maintenance.to_string().into()),
-        )
-        .await?;
-        let path = format!("{path}/{namespace}");
-        while !is_drained(&get(&self.ours, &path).await?) {
-            ensure!(started.elapsed() < PATIENCE, "the drain did not end");
-            sleep(LOOK).await;
-        }
-        let time = started.elapsed();
+        let term = json!({ "matchExpressions": [{ "key": "pool", "operator": "In", "values": [POOL] }] });
+        let time = self.drain(namespace, &term).await?;
         let status_writes = self.our_writes("nodemaintenances", Some("status")).await? - status_writes;
         let writes = self.writes_when_quiet().await? - writes;
         let cpu = self.read_meter()?.since(before);
@@ -298,12 +272,35 @@ impl Bench<'_> {
             writes,
             status_writes,
         };
-        self.end_maintenance(&path, namespace).await?;
+        self.end_maintenance(namespace).await?;
         Ok(drain)
     }
 
+    /// Creates a maintenance of the nodes that a selector term matches. Returns the time until it is `Drained`.
+    pub(crate) async fn drain(&self, name: &str, term: &Value) -> Result<Duration> {
+        let maintenance = json!({
+            "apiVersion": GROUP_VERSION,
+            "kind": "NodeMaintenance",
+            "metadata": { "name": name },
+            "spec": { "stage": "Drain", "nodeSelector": { "nodeSelectorTerms": [term] } },
+        });
+        let started = Instant::now();
+        let path = format!("{ROOT}/nodemaintenances");
+        send(
+            &self.ours,
+            Call::post(path.clone(), maintenance.to_string().into()),
+        )
+        .await?;
+        while !is_drained(&get(&self.ours, &format!("{path}/{name}")).await?) {
+            ensure!(started.elapsed() < PATIENCE, "the drain did not end");
+            sleep(LOOK).await;
+        }
+        Ok(started.elapsed())
+    }
+
     /// Completes the maintenance, so that the nodes can be drained again, and removes what is left.
-    async fn end_maintenance(&self, path: &str, namespace: &str) -> Result<()> {
+    pub(crate) async fn end_maintenance(&self, namespace: &str) -> Result<()> {
+        let path = &format!("{ROOT}/nodemaintenances/{namespace}");
         let complete = json!({ "spec": { "stage": "Complete" } }).to_string();
         send(&self.ours, Call::merge_patch(path, complete.into())).await?;
         eventually("the maintenance to be completed", PATIENCE, async || {

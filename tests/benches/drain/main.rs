@@ -6,6 +6,8 @@
 //!
 //! | scenario | measures |
 //! | --- | --- |
+//! | `small` | one pod compared with a bare eviction, one node compared with `kubectl drain` |
+//! | `surge` | writes, CPU and memory per pod for 100 and 1,000 Deployments |
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
 //! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
@@ -35,6 +37,8 @@ mod drains;
 mod herd;
 mod rest;
 mod settings;
+mod small;
+mod surge;
 mod usage;
 mod workload;
 
@@ -100,11 +104,20 @@ impl Bench<'_> {
             load.trim(),
             self.settings
         ));
-        if self.settings.wants("drain") || self.settings.wants("herd") {
+        if ["small", "drain", "surge", "herd"]
+            .iter()
+            .any(|scenario| self.settings.wants(scenario))
+        {
             self.create_nodes().await?;
+        }
+        if self.settings.wants("small") {
+            self.measure_small(report).await?;
         }
         if self.settings.wants("drain") {
             self.measure_drains(report).await?;
+        }
+        if self.settings.wants("surge") {
+            self.measure_surge(report).await?;
         }
         if self.settings.wants("herd") {
             self.measure_herd(report).await?;

@@ -8,7 +8,7 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 3] = ["drain", "rest", "herd"];
+const SCENARIOS: [&str; 5] = ["small", "drain", "surge", "rest", "herd"];
 /// The roads that `DRYDOCK_DRAIN_ROADS` can select.
 const ROADS: [(&str, Road); 2] = [("direct", Road::Direct), ("aggregator", Road::Aggregator)];
 

@@ -131,8 +131,16 @@ impl Bench<'_> {
 
     /// Creates the pods, and waits until they run. Returns their names and UIDs.
     pub(crate) async fn create_pods(&self, workload: Workload) -> Result<Vec<(String, String)>> {
+        self.create_pods_on(workload, self.settings.nodes).await
+    }
+
+    /// As [`Self::create_pods`], on the first `nodes` nodes.
+    pub(crate) async fn create_pods_on(
+        &self,
+        workload: Workload,
+        nodes: u64,
+    ) -> Result<Vec<(String, String)>> {
         let path = workload.pods_path();
-        let nodes = self.settings.nodes;
         let create = |number| {
             Call::post(
                 path.clone(),

@@ -10,7 +10,7 @@ cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/clients
 command -v go >/dev/null || { echo "clients: Go is missing; install Go 1.26 or newer (https://go.dev/dl)" >&2; exit 1; }
 
 export GOWORK=off CGO_ENABLED=0
-key=$({ cat "$here"/{,argo-cd/}{go.mod,go.sum} "$here"/*/main.go; go version; } | sha256sum | cut -c1-12)
+key=$({ cat "$here"/{,argo-cd/}{go.mod,go.sum} "$here"/*/main.go "$here"/../../../clients/go/coordination/*/*.go; go version; } | sha256sum | cut -c1-12)
 folder=$cache/gitops-$key
 if [ ! -d "$folder" ]; then
   mkdir -p "$cache"

@@ -19,6 +19,7 @@ if [ ! -e "$environment/.complete" ]; then
     echo "clients: creating a Python environment in $environment (half a minute)" >&2
     # Environments contain their own path, so it is created in place and marked when complete.
     rm -rf "$environment"
+    python3 -c "import ensurepip" 2>/dev/null || "$here/../../../.ci/tools.sh" python3-venv
     python3 -m venv "$environment"
     "$environment/bin/pip" install --quiet --disable-pip-version-check --require-virtualenv -r "$here/requirements.txt" >&2
     touch "$environment/.complete"

@@ -26,7 +26,7 @@ mkdir -p "$module"
   grep '^go ' "$upstream"
   echo
   echo "tool ("
-  printf '\tk8s.io/kubernetes/cmd/%s\n' kube-apiserver kube-controller-manager kube-scheduler kubectl
+  printf '\tk8s.io/kubernetes/cmd/%s\n' kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubectl kubelet
   echo ")"
   echo
   echo "require k8s.io/kubernetes v$version"

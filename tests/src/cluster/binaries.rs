@@ -90,6 +90,16 @@ pub async fn kubectl(kubernetes_version: &str) -> Result<PathBuf> {
     Ok(folder.join("kubectl"))
 }
 
+/// Helm, built if this machine has none.
+///
+/// # Errors
+/// The build failed; the script's message is on standard error.
+pub async fn helm() -> Result<PathBuf> {
+    let script = repository().join("tests/cluster/build.sh");
+    let folder = built_by(&script, &["helm"]).await.context("build Helm")?;
+    Ok(folder.join("helm"))
+}
+
 /// The descheduler, built if this machine has none.
 ///
 /// # Errors
@@ -157,6 +167,10 @@ async fn build_own() -> Result<PathBuf> {
             "drydock-controller",
             "-p",
             "drydock-cli",
+            "-p",
+            "drydock-installer",
+            "-p",
+            "drydock-example",
             "-p",
             "drydock-tests",
             "--bins",

@@ -11,9 +11,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context as _, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, SanType, date_time_ymd,
+    KeyUsagePurpose, SanType, SigningKey as _, date_time_ymd,
 };
 
 /// The common name of the aggregator's client certificate, as in kubeadm.
@@ -109,6 +111,37 @@ impl Authority {
         self.sign(&params)
     }
 
+    /// Client certificates that Go accepts and webpki does not: X.509 v1, `CA:TRUE`, and `anyExtendedKeyUsage`.
+    ///
+    /// # Errors
+    /// A key cannot be generated.
+    pub fn unusual_clients(&self, common_name: &str, validity: Validity) -> Result<[Credential; 3]> {
+        let [mut bare, mut ca, mut any] = [(); 3].map(|()| params(common_name, None, validity));
+        bare.use_authority_key_identifier_extension = false;
+        bare.key_usages.clear();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        any.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
+        Ok([self.sign_v1(&bare)?, self.sign(&ca)?, self.sign(&any)?])
+    }
+
+    /// rcgen writes only v3, so this removes the version field and signs again.
+    fn sign_v1(&self, params: &CertificateParams) -> Result<Credential> {
+        const SEQUENCE: u8 = 0x30;
+        const BIT_STRING: u8 = 0x03;
+        let key = KeyPair::generate()?;
+        let v3 = params.signed_by(&key, &self.issuer)?;
+        let (fields, rest) = read_der(read_der(v3.der())?.0)?;
+        let (_version, fields) = read_der(fields)?;
+        let signed = write_der(SEQUENCE, fields);
+        let algorithm = write_der(SEQUENCE, read_der(rest)?.0);
+        let signature = write_der(BIT_STRING, &[vec![0], self.issuer.key().sign(&signed)?].concat());
+        let text = STANDARD.encode(write_der(SEQUENCE, &[signed, algorithm, signature].concat()));
+        Ok(Credential {
+            certificate: format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n"),
+            key: key.serialize_pem(),
+        })
+    }
+
     fn sign(&self, params: &CertificateParams) -> Result<Credential> {
         let key = KeyPair::generate().context("generate a key")?;
         let certificate = params
@@ -119,6 +152,26 @@ impl Authority {
             key: key.serialize_pem(),
         })
     }
+}
+
+/// The content of the first DER value, and what follows it.
+fn read_der(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
+    let (length, rest) = match bytes {
+        [_, 0x82, high, low, rest @ ..] => ([*high, *low], rest),
+        [_, 0x81, low, rest @ ..] | [_, low, rest @ ..] => ([0, *low], rest),
+        _ => anyhow::bail!("truncated DER"),
+    };
+    rest.split_at_checked(u16::from_be_bytes(length).into())
+        .context("truncated DER")
+}
+
+fn write_der(tag: u8, content: &[u8]) -> Vec<u8> {
+    let header = match content.len().to_be_bytes() {
+        [.., 0, low @ ..0x80] => vec![tag, low],
+        [.., 0, low] => vec![tag, 0x81, low],
+        [.., high, low] => vec![tag, 0x82, high, low],
+    };
+    [&header, content].concat()
 }
 
 fn params(common_name: &str, organization: Option<&str>, validity: Validity) -> CertificateParams {

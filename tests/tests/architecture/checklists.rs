@@ -65,6 +65,8 @@ fn faults(text: &str, known: &BTreeSet<String>) -> Vec<String> {
 fn every_statement_of_a_checklist_names_tests_that_exist() {
     let mut known = BTreeSet::new();
     for folder in [
+        "client",
+        "drain",
         "proto",
         "machinery",
         "storage",

@@ -158,3 +158,58 @@ fn probes_leave_the_key_services_out() {
         }
     }
 }
+
+/// etcd rejects a peer whose certificate has only a wildcard without the cluster domain.
+#[test]
+fn the_certificate_of_etcd_names_every_member() {
+    let certificates = documents("deploy/etcd/certificates/cert-manager.yaml");
+    let names = certificates
+        .iter()
+        .find_map(|it| it.pointer("/spec/dnsNames")?.as_array());
+    let peers: Vec<String> = names
+        .expect("names")
+        .iter()
+        .filter_map(Value::as_str)
+        .enumerate()
+        .map(|(number, name)| format!("drydock-etcd-{number}=https://{name}:2380"))
+        .collect();
+    let flag = format!("--initial-cluster={}\n", peers.join(","));
+    let etcd = fs::read_to_string(root().join("deploy/etcd/etcd.yaml")).expect("the manifest");
+    assert!(etcd.contains(&flag), "{flag}");
+}
+
+/// Kubernetes rejects any change of these fields, so the manifests could not be applied over an existing installation.
+#[test]
+fn immutable_fields_of_the_plain_manifests_stay_as_released() {
+    for (manifest, name, size, policy) in [
+        (
+            "deploy/apiserver/statefulset.yaml",
+            "drydock-apiserver",
+            "10Gi",
+            None,
+        ),
+        ("deploy/etcd/etcd.yaml", "drydock-etcd", "20Gi", Some("Parallel")),
+    ] {
+        let documents = documents(manifest);
+        let set = documents.iter().find(|it| it["kind"] == "StatefulSet");
+        let spec = at(set.expect(manifest), "/spec");
+        let claim =
+            json!({ "accessModes": ["ReadWriteOncePod"], "resources": { "requests": { "storage": size } } });
+        assert_eq!(
+            spec["volumeClaimTemplates"],
+            json!([{ "metadata": { "name": "data" }, "spec": claim }])
+        );
+        assert_eq!(
+            spec["selector"],
+            json!({ "matchLabels": { "app.kubernetes.io/name": name } })
+        );
+        assert_eq!(spec["serviceName"], name);
+        assert_eq!(spec["podManagementPolicy"].as_str(), policy);
+    }
+}
+
+#[test]
+fn the_chart_has_the_version_of_the_programs() {
+    let chart = &documents("deploy/chart/Chart.yaml")[0];
+    assert_eq!(chart["appVersion"], env!("CARGO_PKG_VERSION"));
+}

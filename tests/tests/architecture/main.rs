@@ -10,8 +10,12 @@
 )]
 
 mod checklists;
+mod client;
+mod controller;
 mod deploy;
 mod imports;
+mod links;
+mod manual;
 mod modules;
 
 use std::collections::BTreeSet;
@@ -22,19 +26,33 @@ use self::imports::rust_files;
 
 /// Crate → crates of the workspace that its library may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
-    ("proto", &[]),
-    ("machinery", &["proto"]),
+    ("client", &[]),
+    ("proto", &["client"]),
+    ("machinery", &["client", "proto"]),
+    ("drain", &["client", "machinery"]),
+    ("connect", &["machinery"]),
     ("storage", &["proto"]),
-    ("apiserver", &["proto", "machinery", "storage"]),
-    ("standalone", &["proto", "machinery", "storage", "apiserver"]),
+    (
+        "apiserver",
+        &["client", "proto", "machinery", "storage", "connect"],
+    ),
+    (
+        "standalone",
+        &["client", "proto", "machinery", "storage", "apiserver"],
+    ),
     ("apiserver/cmd", &["apiserver", "standalone"]),
-    ("controller", &["proto", "machinery"]),
-    ("cli", &["proto", "machinery"]),
+    ("controller", &["client", "machinery", "drain", "connect"]),
+    ("cli", &["client", "proto", "machinery", "drain", "connect"]),
+    ("installer", &["client", "proto", "machinery", "drain", "connect"]),
+    ("examples/rust", &["client"]),
 ];
 
 /// A crate, or a module of one, that only these folders and files may name.
 const NAMED_ONLY_UNDER: &[(&str, &[&str])] = &[
     ("rocksdb", &["storage/src/rocks"]),
+    // One crate reads kubeconfigs and builds clients.
+    ("kube::config", &["connect/src", "standalone/src/kubeconfig.rs"]),
+    ("hyper_rustls", &["connect/src"]),
     ("etcd_client", &["storage/src/etcd"]),
     (
         "tonic",
@@ -47,7 +65,10 @@ const NAMED_ONLY_UNDER: &[(&str, &[&str])] = &[
         "hyper",
         &[
             "apiserver/src/http",
+            "cli/src/ui/server.rs",
+            "connect/src",
             "controller/src",
+            "installer/src/health.rs",
             "storage/src/etcd/clocks.rs",
         ],
     ),
@@ -61,7 +82,7 @@ const NAMED_ONLY_UNDER: &[(&str, &[&str])] = &[
         &[
             "apiserver/src/backend",
             "apiserver/src/storage_command.rs",
-            "apiserver/src/backups.rs",
+            "apiserver/src/backups",
             "apiserver/src/cache/tests",
             "apiserver/src/handlers/tests",
         ],
@@ -84,6 +105,10 @@ fn root() -> PathBuf {
         .parent()
         .expect("the tests are a crate of the workspace")
         .to_path_buf()
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).expect("the file can be read")
 }
 
 /// The names under `[dependencies]` of a manifest.
@@ -135,9 +160,10 @@ fn crates_depend_only_on_the_crates_they_may() {
 
 #[test]
 fn pure_crates_do_no_io() {
-    for crate_name in ["proto", "machinery"] {
+    for crate_name in ["proto", "machinery", "drain"] {
         let manifest = fs::read_to_string(root().join(crate_name).join("Cargo.toml"))
             .expect("every crate has a manifest");
+        assert!(!manifest.contains("\"sdk\""), "{crate_name} uses the SDK");
         for impure in IMPURE {
             assert!(
                 !dependencies(&manifest).contains(*impure),

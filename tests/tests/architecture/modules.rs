@@ -9,6 +9,7 @@ use super::root;
 /// Folders whose files must not import each other in a circle.
 const WITHOUT_CIRCLES: &[(&str, &[&str])] = &[
     ("apiserver", &["admission"]),
+    ("apiserver", &["audit"]),
     ("apiserver", &["cache"]),
     ("apiserver", &["config"]),
     ("apiserver", &["discovery"]),
@@ -22,6 +23,10 @@ const WITHOUT_CIRCLES: &[(&str, &[&str])] = &[
     ("apiserver", &["registry"]),
     ("apiserver", &["request"]),
     ("cli", &[]),
+    ("client", &[]),
+    ("drain", &[]),
+    ("machinery", &["apply"]),
+    ("machinery", &["policy_expression"]),
     ("storage", &["etcd"]),
     ("storage", &["rocks"]),
 ];

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::actor::Actor;
 use crate::plugin::Plugin;
-use crate::plugin_page::{blocks, commands, repository};
+use crate::plugin_page::{blocks, commands};
 use crate::stage::{
     PATIENCE, ROOT, Stage, alone, condition, interceptor, is_true, requests_of, text, together,
 };
@@ -54,6 +54,8 @@ pub(crate) fn webhook(cluster: &ControlPlane, port: u16, label: &str) -> Result<
     let one = &mut webhook["webhooks"][0];
     one["clientConfig"]["caBundle"] = json!(STANDARD.encode(authority));
     one["clientConfig"]["service"]["port"] = json!(port);
+    // On a loaded machine the shipped timeout would let evictions through.
+    one["timeoutSeconds"] = json!(10);
     one["namespaceSelector"]["matchLabels"] = json!({ label: "yes" });
     let service = json!({
         "apiVersion": "v1", "kind": "Service",
@@ -155,10 +157,11 @@ async fn names(host: &Caller, path: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// A running `kubectl drain` of the node.
-async fn drain(kubectl: &Kubectl, node: &str) -> Result<Output> {
+/// A running `kubectl drain`.
+pub(crate) async fn drain(kubectl: &Kubectl, arguments: &[&str]) -> Result<Output> {
     let output = Command::new(&kubectl.binary)
-        .args(["drain", node, "--force", "--ignore-daemonsets", "--timeout=110s"])
+        .args(["drain", "--force", "--ignore-daemonsets", "--timeout=110s"])
+        .args(arguments)
         .env("KUBECONFIG", &kubectl.kubeconfig)
         .env("HOME", &kubectl.home)
         .stdin(Stdio::null())
@@ -232,7 +235,8 @@ async fn drains(stage: &Stage, binary: PathBuf, namespace: String) -> Result<()>
             .ok(&["delete", "pdb", "keep", "-n", &namespace])
             .await
     };
-    let (drained, steps) = tokio::join!(drain(&kubectl, &namespace), steps);
+    let node = [namespace.as_str()];
+    let (drained, steps) = tokio::join!(drain(&kubectl, &node), steps);
     steps?;
     let drained = drained?;
     let error = String::from_utf8_lossy(&drained.stderr);
@@ -243,6 +247,7 @@ async fn drains(stage: &Stage, binary: PathBuf, namespace: String) -> Result<()>
 }
 
 #[tokio::test]
+#[ignore = "needs another release of kubectl: make test-all"]
 async fn drains_by_kubectl_of_two_releases_wait_for_interceptors_and_budgets() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -278,7 +283,10 @@ async fn requests_end_when_nobody_asks_again_and_begin_anew_when_somebody_does()
     let evict = async || {
         let eviction = json!({ "metadata": { "name": "web" } });
         let answer = host.post(&format!("{web}/eviction"), &eviction).await?;
-        ensure!(!answer.header("retry-after").is_empty(), "no Retry-After");
+        ensure!(
+            answer.header("retry-after").is_empty(),
+            "Retry-After stalls client-go"
+        );
         let status = answer.expect(429)?;
         let message = status["message"].as_str().context("a message")?;
         ensure!(
@@ -321,12 +329,13 @@ async fn requests_end_when_nobody_asks_again_and_begin_anew_when_somebody_does()
 }
 
 #[tokio::test]
-async fn the_page_about_other_programs_can_be_followed() -> Result<()> {
+async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
     };
-    let page = repository()?.join("docs/neighbours.md");
-    let page = std::fs::read_to_string(page).context("read the page")?;
+    let pages = ["eviction-bridge", "cluster-api", "descheduler"]
+        .map(|name| crate::pages::page(&format!("docs/integrations/{name}.md")));
+    let page = pages.into_iter().collect::<Result<String>>()?;
     let namespace = bridged_namespace(&stage, "billing").await?;
     let host = stage.host()?;
     let pods = format!("/api/v1/namespaces/{namespace}/pods");

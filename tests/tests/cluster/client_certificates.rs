@@ -1,4 +1,4 @@
-//! kube-apiserver presents a client certificate to the eviction bridge, as docs/neighbours.md says, on a control plane of its own.
+//! kube-apiserver presents a client certificate to the eviction bridge, as docs/integrations/eviction-bridge.md says, on a control plane of its own.
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::calls::{Caller, Response};
@@ -26,8 +26,8 @@ struct Files {
 impl Files {
     /// The configuration, which names no user yet, and the certificates.
     fn new() -> Result<Self> {
-        let page =
-            std::fs::read_to_string(repository()?.join("docs/neighbours.md")).context("read the page")?;
+        let page = std::fs::read_to_string(repository()?.join("docs/integrations/eviction-bridge.md"))
+            .context("read the page")?;
         let folder = tempfile::tempdir().context("a folder")?;
         let files = Self { folder, page };
         let authority = Authority::new("webhook-clients")?;
@@ -126,7 +126,9 @@ async fn kube_apiserver_presents_a_client_certificate_as_the_page_says() -> Resu
     let mut command = drydock.command_of(Part::Controller);
     command
         .args(["--eviction-bridge-client-ca-file", &files.path("client-ca.crt")])
-        .arg("--eviction-bridge-client-names=kube-apiserver");
+        .arg("--eviction-bridge-client-names=kube-apiserver")
+        // A slow restart of kube-apiserver would cost the Lease, and so end the process.
+        .arg("--leader-elect=false");
     let folder = files.folder.path();
     let _controller = Process::spawn(command, "with-a-client-authority", folder, Lifetime::WithParent)?;
     let port = drydock.controller_address().port();

@@ -1,14 +1,15 @@
 //! Pods of DaemonSets on a drained node, on a real control plane.
 
 use anyhow::{Result, ensure};
-use drydock_tests::clients::Kubectl;
+use drydock_tests::clients::{Kubectl, eventually};
 use serde_json::{Value, json};
 
-use crate::stage::{Stage, together};
+use crate::stage::{PATIENCE, ROOT, Stage, is_true, together};
 
 /// The name of the node, of its pool and of the maintenance.
 const NAME: &str = "drain-tolerant";
 
+/// It runs in the pool that has the name of its namespace.
 fn daemon_set(namespace: &str, name: &str, tolerations: &Value) -> Value {
     json!({
         "apiVersion": "apps/v1",
@@ -19,7 +20,7 @@ fn daemon_set(namespace: &str, name: &str, tolerations: &Value) -> Value {
             "template": {
                 "metadata": { "labels": { "app": name } },
                 "spec": {
-                    "nodeSelector": { "pool": NAME },
+                    "nodeSelector": { "pool": namespace },
                     "tolerations": tolerations,
                     "terminationGracePeriodSeconds": 1,
                     "containers": [{ "name": "main", "image": "main" }],
@@ -29,12 +30,12 @@ fn daemon_set(namespace: &str, name: &str, tolerations: &Value) -> Value {
     })
 }
 
-fn maintenance() -> Value {
-    let requirement = json!({ "key": "pool", "operator": "In", "values": [NAME] });
+fn maintenance(name: &str) -> Value {
+    let requirement = json!({ "key": "pool", "operator": "In", "values": [name] });
     json!({
         "apiVersion": "coordination.k8s.io/v1alpha3",
         "kind": "NodeMaintenance",
-        "metadata": { "name": NAME },
+        "metadata": { "name": name },
         "spec": {
             "stage": "Drain",
             "nodeSelector": { "nodeSelectorTerms": [{ "matchExpressions": [requirement] }] },
@@ -78,7 +79,7 @@ async fn pods_that_tolerate_every_taint_are_left_alone() -> Result<()> {
     let kubectl = stage.kubectl();
     let proxy = uids(&kubectl, &namespace, "proxy").await?;
     ensure!(!proxy.is_empty(), "the DaemonSet has a pod");
-    kubectl.apply(&maintenance().to_string()).await?;
+    kubectl.apply(&maintenance(NAME).to_string()).await?;
     let name = format!("nm/{NAME}");
     kubectl.wait(&name, "", "condition=Drained").await?;
 
@@ -99,5 +100,96 @@ async fn pods_that_tolerate_every_taint_are_left_alone() -> Result<()> {
     let patch = "{\"spec\":{\"stage\":\"Complete\"}}";
     kubectl.ok(&["patch", &name, "--type=merge", "-p", patch]).await?;
     kubectl.ok(&["delete", &name, "--timeout=50s"]).await?;
+    Ok(())
+}
+
+/// Drains both nodes of a DaemonSet whose PDB has `field: 1`, until this many pods are left as blockers. Then escalates.
+async fn drain_under_budget(
+    stage: &Stage,
+    field: &str,
+    reason: &str,
+    left: usize,
+    is_drained: bool,
+) -> Result<()> {
+    let name = stage
+        .namespace(&format!("daemons-{}", field.to_lowercase()))
+        .await?;
+    let (kubectl, host) = (stage.kubectl(), stage.host()?);
+    for node in ["a", "b"] {
+        stage
+            .control_plane()
+            .add_node(&format!("{name}-{node}"), &[("pool", &name)])
+            .await?;
+    }
+    kubectl
+        .apply(&daemon_set(&name, "ingress", &json!([])).to_string())
+        .await?;
+    kubectl
+        .wait("daemonset/ingress", &name, "jsonpath={.status.numberReady}=2")
+        .await?;
+    let budget = json!({
+        "apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
+        "metadata": { "name": "ingress", "namespace": name },
+        "spec": { field: 1, "selector": { "matchLabels": { "app": "ingress" } } },
+    });
+    kubectl.apply(&budget.to_string()).await?;
+    let mut drain = maintenance(&name);
+    // Skipping interceptors must neither bypass the PDB, nor skip the only one that evicts these pods.
+    drain["spec"]["escalation"] = json!({ "skipInterceptorsAfterSeconds": 0 });
+    kubectl.apply(&drain.to_string()).await?;
+    let settles = async |left: usize, is_drained: bool| {
+        eventually(&format!("{left} pods under {reason}"), PATIENCE, async || {
+            let drain = host
+                .get(&format!("{ROOT}/nodemaintenances/{name}"))
+                .await?
+                .expect(200)?;
+            let blockers = drain["status"]["blockers"].as_array().into_iter().flatten();
+            let named = blockers.filter(|blocker| blocker["reason"] == reason).count();
+            ensure!(
+                named == left && is_true(&drain, "Drained") == is_drained,
+                "{}",
+                drain["status"]
+            );
+            let pods = uids(&kubectl, &name, "ingress").await?;
+            Ok((pods.split_whitespace().count() == left).then_some(()))
+        })
+        .await
+    };
+    settles(left, is_drained).await?;
+    let escalation = json!({ "spec": { "escalation": { "ignoreBudgetsAfterSeconds": 0 } } });
+    kubectl
+        .ok(&[
+            "patch",
+            "nm",
+            &name,
+            "--type=merge",
+            "-p",
+            &escalation.to_string(),
+        ])
+        .await?;
+    settles(0, true).await?;
+    kubectl
+        .ok(&["delete", "daemonset,pdb", "ingress", "-n", &name])
+        .await?;
+    kubectl.ok(&["delete", "nm", &name, "--timeout=50s"]).await?;
+    Ok(())
+}
+
+/// `maxUnavailable` needs a scale subresource, which a DaemonSet lacks.
+#[tokio::test]
+async fn the_pdb_of_a_daemon_set_applies_until_the_drain_escalates() -> Result<()> {
+    let Some(stage) = together().await? else {
+        return Ok(());
+    };
+    tokio::try_join!(
+        Box::pin(drain_under_budget(&stage, "minAvailable", "Budget", 1, false)),
+        Box::pin(drain_under_budget(
+            &stage,
+            "maxUnavailable",
+            "BudgetNotComputable",
+            2,
+            true
+        )),
+    )?;
     Ok(())
 }

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use crate::actor::Actor;
 use crate::bridge::{INTERCEPTOR, REQUESTER, bridged_namespace};
+use crate::bridged_drains::Workload;
 use crate::stage::{PATIENCE, Stage, is_true, requests_of, together};
 
 const IN_PROGRESS: &str = "descheduler.alpha.kubernetes.io/eviction-in-progress";
@@ -243,6 +244,7 @@ impl<'a> Scene<'a> {
 }
 
 #[tokio::test]
+#[ignore = "needs the descheduler: make test-all"]
 async fn limits_of_the_descheduler_hold_across_restarts() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -305,6 +307,7 @@ async fn limits_of_the_descheduler_hold_across_restarts() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs the descheduler: make test-all"]
 async fn the_limit_of_the_descheduler_per_node_counts_what_is_in_progress() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -339,6 +342,7 @@ async fn the_limit_of_the_descheduler_per_node_counts_what_is_in_progress() -> R
 }
 
 #[tokio::test]
+#[ignore = "needs the descheduler: make test-all"]
 async fn without_the_feature_gate_the_descheduler_evicts_no_intercepted_pod_either() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -354,4 +358,33 @@ async fn without_the_feature_gate_the_descheduler_evicts_no_intercepted_pod_eith
         assert_eq!([live, scene.pods().await?[0].clone()], [all.clone(), all.clone()]);
     }
     scene.remove().await
+}
+
+#[tokio::test]
+#[ignore = "needs the descheduler: make test-all"]
+async fn the_descheduler_gets_a_ready_replacement_first() -> Result<()> {
+    let Some(stage) = together().await? else {
+        return Ok(());
+    };
+    for gate in [false, true] {
+        let web = Workload::new(&stage, &format!("descheduler-surge-{gate}"), "Deployment").await?;
+        let node = format!("{}-a", web.name);
+        stage
+            .kubectl()
+            .ok(&["taint", "node", &node, "old=yes:NoSchedule"])
+            .await?;
+        let scene = Scene {
+            stage: &stage,
+            host: stage.host()?,
+            name: web.name.clone(),
+        };
+        let pass = async { scene.pass(Strategy::Taints, &json!({}), gate).await.map(drop) };
+        assert_eq!(
+            web.deletion_by(pass).await?.1,
+            1,
+            "ready replacements when the pod was evicted"
+        );
+        web.remove().await?;
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The runbook of `docs/encryption.md`, step by step, on a cluster of its own.
+//! The runbook of `docs/operations/encryption.md`, step by step, on a cluster of its own.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -17,7 +17,7 @@ use tokio::process::Command;
 const PATIENCE: Duration = Duration::from_mins(2);
 /// What must not be on any disk.
 const MARKER: &str = "qZx9vKw2-marker-7Hd3pLs8";
-const PAGE: &str = include_str!("../../../docs/encryption.md");
+const PAGE: &str = include_str!("../../../docs/operations/encryption.md");
 
 /// The code block of the page that begins with this comment.
 fn block(comment: &str) -> Result<String> {
@@ -102,6 +102,7 @@ async fn in_force(server: &Caller, times: u64) -> Result<()> {
 /// Behind the aggregator: what clients of kube-apiserver write is sealed, and stays readable for them while the key is replaced
 /// and after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn the_runbook_replaces_a_key() -> Result<()> {
     if shared().await?.is_none() {
         return Ok(());

@@ -6,6 +6,7 @@ use anyhow::Result;
 use crate::stage::{ends_with_done, go_client, together};
 
 #[tokio::test]
+#[ignore = "needs Kubernetes' code generators: make test-all"]
 async fn generated_go_clients_create_update_patch_apply_watch_and_delete() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());

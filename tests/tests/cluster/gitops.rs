@@ -101,6 +101,7 @@ async fn delete(kubectl: &Kubectl, manifests: &str) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn kustomize_builds_what_kubectl_applies_and_compares() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -140,6 +141,7 @@ async fn kustomize_builds_what_kubectl_applies_and_compares() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn flux_applies_detects_drift_waits_and_prunes() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -157,6 +159,7 @@ async fn flux_applies_detects_drift_waits_and_prunes() -> Result<()> {
 
 /// Argo CD syncs by kubectl's code with these flags, and finds differences by the same apply as a dry run.
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn argo_cd_syncs_with_force_and_finds_no_difference_afterwards() -> Result<()> {
     const SYNC: [&str; 6] = [
         "apply",
@@ -205,6 +208,7 @@ async fn argo_cd_syncs_with_force_and_finds_no_difference_afterwards() -> Result
 
 /// Argo CD itself, by its engine: both ways of applying, differences, health, drift, pruning, and its cache of both versions.
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn the_engine_of_argo_cd_syncs_compares_prunes_and_follows() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -256,6 +260,7 @@ impl Helm {
 }
 
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn helm_installs_upgrades_rolls_back_and_uninstalls() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -303,6 +308,7 @@ async fn helm_installs_upgrades_rolls_back_and_uninstalls() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn terraform_plans_what_it_applies_and_changes_nothing_twice() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -316,6 +322,7 @@ async fn terraform_plans_what_it_applies_and_changes_nothing_twice() -> Result<(
 }
 
 #[tokio::test]
+#[ignore = "needs GitOps tools: make test-all"]
 async fn a_controller_on_controller_runtime_reconciles_from_its_cache() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());

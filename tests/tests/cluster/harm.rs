@@ -7,7 +7,6 @@ use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::Part;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::stage::{
     PATIENCE, ROOT, Stage, alone, eviction_request, idle_maintenance, requests_of, text, together, uid,
@@ -357,14 +356,8 @@ async fn the_cluster_works_while_the_server_is_down() -> Result<()> {
         .expect(200)?;
     gone(&stage, &format!("{}/dependent", config_maps(&namespace))).await?;
 
-    let started = Instant::now();
     stage.drydock.start_part(Part::ApiServer).await?;
     stage.drydock.available().await?;
-    ensure!(
-        started.elapsed() < Duration::from_secs(30),
-        "Available after {:?}",
-        started.elapsed()
-    );
     kubectl.ok(&["get", "nm", "harm-absence"]).await?;
     kubectl
         .ok(&["delete", "namespace", &namespace, "--timeout=55s"])

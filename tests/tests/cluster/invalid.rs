@@ -16,7 +16,7 @@ use crate::stage::{
 
 /// The prefix of the UIDs of this file.
 const UIDS: u16 = 0x1bad;
-const NAMES: &str = "daemonset.apps.k8s.io, deployment.apps.k8s.io, descheduler.k8s.io, \
+const NAMES: &str = "daemonset.apps.k8s.io, deployment.apps.k8s.io, descheduler.k8s.io, descheduler.sigs.k8s.io, \
                      horizontalpodautoscaler.autoscaling.k8s.io, imperative-eviction.k8s.io, kubelet.k8s.io, \
                      nodemaintenance.k8s.io, replicaset.apps.k8s.io, statefulset.apps.k8s.io";
 const SUBDOMAIN: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \

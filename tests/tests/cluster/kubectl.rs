@@ -424,6 +424,7 @@ async fn objects_are_changed() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs another release of kubectl: make test-all"]
 async fn kubectl_of_another_release_changes_objects() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());

@@ -18,7 +18,8 @@ const UIDS: u16 = 0x4a51;
 const PATIENCE: Duration = Duration::from_mins(3);
 
 /// Rights that the log of this host cannot show, and why they are granted. Written `VERB GROUP/RESOURCE`.
-const UNSEEN: [(&str, &str); 17] = [
+const UNSEEN: [(&str, &str); 21] = [
+    ("get /persistentvolumes", "only for Drydock's own pods"),
     (
         "create coordination.k8s.io/evictionrequests",
         "drydock-apiserver reviews it for an apply that creates, which the log calls a patch",
@@ -52,6 +53,12 @@ const UNSEEN: [(&str, &str); 17] = [
         "list admissionregistration.k8s.io/validatingadmissionpolicybindings",
         "hosts without streaming lists",
     ),
+    ("list /persistentvolumeclaims", "hosts without streaming lists"),
+    (
+        "list storage.k8s.io/volumeattachments",
+        "hosts without streaming lists",
+    ),
+    ("get scheduling.k8s.io/podgroups", "only for pods of a group"),
     ("list /nodes", "hosts without streaming lists"),
     ("list /namespaces", "hosts without streaming lists"),
     (
@@ -221,7 +228,7 @@ async fn act(stage: &Stage, namespace: &str) -> Result<()> {
     let maintenance = json!({
         "metadata": { "name": NAME },
         "spec": {
-            "stage": "Drain",
+            "stage": "Drain", "ttlSecondsAfterComplete": 0,
             "nodeSelector": { "nodeSelectorTerms": [{ "matchExpressions": [requirement] }] },
         },
     });
@@ -231,8 +238,9 @@ async fn act(stage: &Stage, namespace: &str) -> Result<()> {
     kubectl
         .wait(&format!("nm/{NAME}"), "", "condition=Drained")
         .await?;
+    let complete = r#"{"spec":{"stage":"Complete"}}"#;
     kubectl
-        .ok(&["delete", &format!("nm/{NAME}"), "--timeout=50s"])
+        .ok(&["patch", "nm", NAME, "--type=merge", "-p", complete])
         .await?;
     Ok(())
 }

@@ -234,6 +234,7 @@ async fn evict_and_nominate(stage: &Stage) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus: make test-all"]
 async fn dashboards_and_alerts_show_what_both_programs_measure() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
@@ -276,6 +277,7 @@ async fn dashboards_and_alerts_show_what_both_programs_measure() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus: make test-all"]
 async fn alerts_fire_for_their_causes_and_the_scrape_jobs_are_valid() -> Result<()> {
     if shared().await?.is_none() {
         return Ok(());
@@ -289,6 +291,7 @@ async fn alerts_fire_for_their_causes_and_the_scrape_jobs_are_valid() -> Result<
     for (arguments, file) in [
         (["check", "rules", "--lint=all"], deployed("alerts.yaml")),
         (["check", "rules", "--lint=all"], deployed("alerts-etcd.yaml")),
+        (["check", "rules", "--lint=all"], deployed("alerts-backup.yaml")),
         (["check", "config", "--syntax-only"], deployed("scrape.yaml")),
         (["test", "rules", "--diff"], cases("alerts_test.yaml")),
         (["test", "rules", "--diff"], cases("alerts_etcd_test.yaml")),

@@ -1,7 +1,6 @@
 //! The pages for people: their commands are run, their manifests and files are used. `plugin_page` and `bridge` follow two more.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
@@ -14,92 +13,28 @@ use tokio::time::timeout;
 use crate::plugin_page::{blocks, repository};
 use crate::stage::{PATIENCE, is_true, requests_of, together};
 
-/// Each page that has commands, manifests or files, and what uses them.
-const PAGES: &[(&str, &str)] = &[
-    (
-        "deploy/README.md",
-        "pages::drydock_is_installed_operated_and_removed_as_the_pages_say",
-    ),
-    (
-        "docs/admission.md",
-        "pages::files_and_manifests_of_the_pages_are_accepted",
-    ),
-    (
-        "docs/audit.md",
-        "pages::files_and_manifests_of_the_pages_are_accepted",
-    ),
-    ("docs/encryption.md", "encryption"),
-    ("docs/etcd.md", "standalone: etcd::runbooks"),
-    (
-        "docs/kinds/evictioninterceptor.md",
-        "plugin_page, pages::the_worked_examples_of_the_kinds_can_be_followed",
-    ),
-    (
-        "docs/kinds/evictionrequest.md",
-        "plugin_page, pages::the_worked_examples_of_the_kinds_can_be_followed",
-    ),
-    (
-        "docs/kinds/nodemaintenance.md",
-        "plugin_page, pages::the_worked_examples_of_the_kinds_can_be_followed",
-    ),
-    ("docs/kubectl-drydock.md", "plugin_page"),
-    ("docs/neighbours.md", "bridge, client_certificates"),
-    (
-        "docs/operating.md",
-        "pages::drydock_is_installed_operated_and_removed_as_the_pages_say",
-    ),
-    (
-        "docs/storage.md",
-        "pages::drydock_is_installed_operated_and_removed_as_the_pages_say",
-    ),
-    (
-        "docs/tracing.md",
-        "pages::files_and_manifests_of_the_pages_are_accepted",
-    ),
-    (
-        "docs/writing-an-interceptor.md",
-        "pages::an_interceptor_can_be_written_as_the_page_says",
-    ),
-];
-
-fn page(name: &str) -> Result<String> {
+pub(crate) fn page(name: &str) -> Result<String> {
     let path = repository()?.join(name);
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
-/// The Markdown files of a folder.
-fn markdown(folder: &Path) -> Result<Vec<PathBuf>> {
-    let entries = std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
-    let paths = entries.map(|entry| Ok(entry?.path()));
-    let mut paths = paths.collect::<Result<Vec<_>>>()?;
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
-    Ok(paths)
+/// The text below a second-level heading of a page in `docs/install`.
+pub(crate) fn install_section(name: &str, heading: &str) -> Result<String> {
+    section(&format!("docs/install/{name}.md"), heading)
 }
 
-#[test]
-fn every_page_with_commands_is_followed_by_a_test() -> Result<()> {
-    let repository = repository()?;
-    let mut found = vec![repository.join("deploy/README.md")];
-    for folder in ["docs", "docs/kinds"] {
-        found.extend(markdown(&repository.join(folder))?);
-    }
-    let known: BTreeMap<&str, &str> = PAGES.iter().copied().collect();
-    for path in found {
-        let text = std::fs::read_to_string(&path)?;
-        let has_code = ["sh", "yaml", "json"]
-            .iter()
-            .any(|language| !blocks(&text, language).is_empty());
-        let name = path.strip_prefix(&repository)?.display().to_string();
-        ensure!(
-            has_code == known.contains_key(name.as_str()),
-            "{name} is not followed, or has nothing to follow"
-        );
-    }
-    Ok(())
+fn section(name: &str, heading: &str) -> Result<String> {
+    let page = page(name)?;
+    let section = page
+        .split("\n## ")
+        .find(|section| section.lines().next() == Some(heading));
+    Ok(section
+        .with_context(|| format!("{name} lacks {heading}"))?
+        .to_owned())
 }
 
 /// A shell with kubectl and the plugin of a cluster, in a folder.
-struct Shell {
+pub(crate) struct Shell {
     kubectl: Kubectl,
     path: String,
     folder: tempfile::TempDir,
@@ -108,8 +43,12 @@ struct Shell {
 
 impl Shell {
     /// In a new folder that has `deploy/` as the repository does.
-    async fn new(cluster: &ControlPlane) -> Result<Self> {
-        let kubectl = cluster.admin();
+    pub(crate) async fn new(cluster: &ControlPlane) -> Result<Self> {
+        Self::with(cluster.admin()).await
+    }
+
+    /// The same for any server.
+    pub(crate) async fn with(kubectl: Kubectl) -> Result<Self> {
         let folder = tempfile::tempdir().context("a folder")?;
         std::os::unix::fs::symlink(repository()?.join("deploy"), folder.path().join("deploy"))?;
         // The command is called kubectl, and nothing else that is beside it is found.
@@ -126,8 +65,16 @@ impl Shell {
         })
     }
 
+    /// Puts a program on the `PATH`.
+    pub(crate) fn link(&self, name: &str, program: &Path) -> Result<()> {
+        Ok(std::os::unix::fs::symlink(
+            program,
+            self.folder.path().join(name),
+        )?)
+    }
+
     /// Writes the YAML blocks of a page that begin with the name of a file.
-    fn write_files(&self, page: &str) -> Result<()> {
+    pub(crate) fn write_files(&self, page: &str) -> Result<()> {
         for block in blocks(page, "yaml") {
             if let Some(name) = block.lines().next().and_then(|line| line.strip_prefix("# "))
                 && Path::new(name)
@@ -142,12 +89,12 @@ impl Shell {
     }
 
     /// Runs a script that succeeds. Returns what it printed.
-    async fn run(&self, script: &str) -> Result<String> {
+    pub(crate) async fn run(&self, script: &str) -> Result<String> {
         self.ends(script, 0).await
     }
 
     /// Runs a script that ends with this code. Returns what it printed.
-    async fn ends(&self, script: &str, code: i32) -> Result<String> {
+    pub(crate) async fn ends(&self, script: &str, code: i32) -> Result<String> {
         let output = Command::new("/usr/bin/bash")
             .args(["-euo", "pipefail", "-c", script])
             .current_dir(self.folder.path())
@@ -180,7 +127,7 @@ async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
     };
-    let page = page("docs/writing-an-interceptor.md")?;
+    let page = page("docs/guides/write-an-interceptor.md")?;
     let namespace = stage.namespace("accounts").await?;
     let ledger = json!({
         "apiVersion": "v1", "kind": "Pod",
@@ -204,7 +151,7 @@ async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
     ensure!(is_true(request, "Evicted"), "{request}");
     assert_eq!(
         request["status"]["processedInterceptors"],
-        json!(["backup.example.com"]),
+        json!(["backup.example.com", "imperative-eviction.k8s.io"]),
         "{request}"
     );
     shell.run("kubectl delete ei backup.example.com").await?;
@@ -250,7 +197,7 @@ async fn the_worked_examples_of_the_kinds_can_be_followed() -> Result<()> {
         ("evictioninterceptor", 2),
         ("nodemaintenance", 3),
     ] {
-        let page = page(&format!("docs/kinds/{name}.md"))?;
+        let page = page(&format!("docs/reference/kinds/{name}.md"))?;
         let scripts = blocks(&page, "sh");
         ensure!(scripts.len() == count, "{name}: {scripts:?}");
         let mut printed = String::new();
@@ -281,7 +228,7 @@ async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());
     };
-    let admission = page("docs/admission.md")?;
+    let admission = page("docs/reference/admission.md")?;
     let (files, manifests): (Vec<_>, Vec<_>) = blocks(&admission, "yaml")
         .into_iter()
         .partition(|block| block.contains("kind: AdmissionConfiguration"));
@@ -297,8 +244,8 @@ async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
         folder.path().join("audit.log").display()
     )];
     for (name, flag) in [
-        ("docs/audit.md", "audit-policy-file"),
-        ("docs/tracing.md", "tracing-config-file"),
+        ("docs/operations/audit.md", "audit-policy-file"),
+        ("docs/operations/tracing.md", "tracing-config-file"),
     ] {
         let page = page(name)?;
         let files = blocks(&page, "yaml");
@@ -321,57 +268,67 @@ async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
         .map(drop)
 }
 
-/// What cert-manager would serve: enough for its manifests to be accepted.
-fn cert_manager() -> Value {
-    let kind = |plural: &str, kind: &str| {
+/// Serves kinds of other programs, without a schema: enough for their manifests to be accepted.
+async fn serve_foreign_kinds(kubectl: &Kubectl) -> Result<()> {
+    for (group, version, plural, kind) in [
+        ("cert-manager.io", "v1", "certificates", "Certificate"),
+        ("cert-manager.io", "v1", "issuers", "Issuer"),
+        ("cilium.io", "v2", "ciliumnetworkpolicies", "CiliumNetworkPolicy"),
+        ("monitoring.coreos.com", "v1", "prometheusrules", "PrometheusRule"),
+        ("monitoring.coreos.com", "v1", "servicemonitors", "ServiceMonitor"),
+    ] {
         let any = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
-        json!({
+        let definition = json!({
             "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-            "metadata": { "name": format!("{plural}.cert-manager.io") },
+            "metadata": { "name": format!("{plural}.{group}") },
             "spec": {
-                "group": "cert-manager.io", "scope": "Namespaced",
+                "group": group, "scope": "Namespaced",
                 "names": { "plural": plural, "singular": kind.to_lowercase(), "kind": kind },
-                "versions": [{ "name": "v1", "served": true, "storage": true, "schema": { "openAPIV3Schema": any } }],
+                "versions": [{ "name": version, "served": true, "storage": true, "schema": { "openAPIV3Schema": any } }],
             },
-        })
-    };
-    let kinds = [kind("certificates", "Certificate"), kind("issuers", "Issuer")];
-    json!({ "apiVersion": "v1", "kind": "List", "items": kinds })
+        });
+        kubectl.apply(&definition.to_string()).await?;
+        kubectl
+            .wait(&format!("crd/{plural}.{group}"), "", "condition=Established")
+            .await?;
+    }
+    Ok(())
 }
 
-/// The volume of the server's claim, for which this cluster has no provisioner.
-fn volume() -> Value {
+/// The volume of a claim, for which this cluster has no provisioner.
+pub(crate) fn volume(claim: &str, access_mode: &str) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": "drydock-data" },
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": claim },
         "spec": {
-            "capacity": { "storage": "100Gi" }, "accessModes": ["ReadWriteOncePod"],
+            "capacity": { "storage": "100Gi" }, "accessModes": [access_mode],
             "hostPath": { "path": "/var/lib/drydock" },
-            "claimRef": { "namespace": "drydock-system", "name": "data-drydock-apiserver-0" },
+            "claimRef": { "namespace": "drydock-system", "name": claim },
         },
     })
 }
 
-/// The commands of README.md for its application, with the plugin and without it.
-async fn follow_readme(shell: &Shell) -> Result<()> {
+/// The commands of `docs/getting-started.md` for its application, with the plugin and without it.
+async fn get_started(shell: &Shell) -> Result<()> {
     shell
         .run(
             "kubectl apply -f deploy/demo/application.yaml
              kubectl wait --for=condition=Ready --timeout=50s pod/web-1 pod/web-2 pod/web-3 pod/database-0",
         )
         .await?;
-    let readme = page("README.md")?;
-    let scripts = blocks(&readme, "sh");
+    let page = page("docs/getting-started.md")?;
+    let scripts = blocks(&page, "sh");
     let with_plugin = scripts
         .iter()
         .find(|script| script.contains("kubectl drydock drain"));
     let lines: Vec<&str> = with_plugin.context("commands of the plugin")?.lines().collect();
-    let [preflight, drain, explain, delete, complete] = lines.as_slice() else {
+    let [preflight, drain, explain, annotate, delete, complete] = lines.as_slice() else {
         anyhow::bail!("{lines:?}");
     };
     shell.ends(preflight, 8).await?;
     let beside = async {
         let explained = shell.run(explain).await?;
         ensure!(explained.contains("database-0"), "{explained}");
+        shell.run(annotate).await?;
         shell.run(delete).await
     };
     tokio::try_join!(shell.run(drain), beside)?;
@@ -384,29 +341,22 @@ async fn follow_readme(shell: &Shell) -> Result<()> {
 }
 
 /// A control plane with what the pages take for granted: two nodes, cert-manager, and a volume.
-async fn bare_cluster() -> Result<ControlPlane> {
+pub(crate) async fn bare_cluster(access_mode: &str) -> Result<ControlPlane> {
     let cluster = ControlPlane::start(Options::default()).await?;
     for node in ["node-a", "node-b"] {
         cluster.add_node(node, &[]).await?;
     }
     let kubectl = cluster.admin();
-    kubectl.apply(&cert_manager().to_string()).await?;
-    kubectl.apply(&volume().to_string()).await?;
-    for kind in ["certificates", "issuers"] {
-        kubectl
-            .wait(
-                &format!("crd/{kind}.cert-manager.io"),
-                "",
-                "condition=Established",
-            )
-            .await?;
-    }
+    serve_foreign_kinds(&kubectl).await?;
+    kubectl
+        .apply(&volume("data-drydock-apiserver-0", access_mode).to_string())
+        .await?;
     Ok(cluster)
 }
 
-/// Installs Drydock as deploy/README.md says, in every way.
+/// Installs Drydock from the plain manifests, in every way.
 async fn install<'a>(shell: &Shell, cluster: &'a ControlPlane) -> Result<Drydock<'a>> {
-    let page = page("deploy/README.md")?;
+    let page = install_section("manifests", "Plain manifests")?;
     let scripts = blocks(&page, "sh");
     let [
         with_manager,
@@ -442,7 +392,7 @@ async fn install<'a>(shell: &Shell, cluster: &'a ControlPlane) -> Result<Drydock
     Ok(drydock)
 }
 
-/// Operates and removes it as docs/operating.md says. Returns what the commands printed.
+/// Operates, upgrades and removes it as the pages say. Returns what the commands printed.
 async fn operate(shell: &mut Shell, drydock: &Drydock<'_>) -> Result<String> {
     let cluster = drydock.control_plane();
     let authority = cluster.pki().drydock.certificate();
@@ -459,7 +409,15 @@ async fn operate(shell: &mut Shell, drydock: &Drydock<'_>) -> Result<String> {
         let lines: Vec<String> = lines.map(|line| line.replace("8443", &port)).collect();
         lines.join("\n")
     };
-    let (operating, storage) = (page("docs/operating.md")?, page("docs/storage.md")?);
+    let storage = page("docs/operations/storage.md")?;
+    let operating = [
+        page("docs/operations/monitoring.md")?,
+        page("docs/operations/rbac.md")?,
+        section("docs/operations/backup-restore.md", "Back up on demand")?,
+        install_section("upgrade", "Plain manifests")?,
+        install_section("uninstall", "Plain manifests")?,
+    ]
+    .concat();
     let scripts = blocks(&operating, "sh");
     ensure!(scripts.len() == 6, "{scripts:?}");
     let mut printed = String::new();
@@ -481,10 +439,10 @@ async fn drydock_is_installed_operated_and_removed_as_the_pages_say() -> Result<
     if shared().await?.is_none() {
         return Ok(());
     }
-    let cluster = bare_cluster().await?;
+    let cluster = bare_cluster("ReadWriteOncePod").await?;
     let mut shell = Shell::new(&cluster).await?;
     let drydock = install(&shell, &cluster).await?;
-    follow_readme(&shell).await?;
+    get_started(&shell).await?;
     let printed = operate(&mut shell, &drydock).await?;
     for expected in [
         "v1alpha3.coordination.k8s.io",

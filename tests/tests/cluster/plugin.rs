@@ -1,7 +1,8 @@
 //! The kubectl plugin on a real control plane, as a person runs it: through kubectl, in a terminal or in a pipe.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::calls::MERGE_PATCH;
@@ -11,19 +12,61 @@ use drydock_tests::pseudo_terminal::{PseudoTerminal, frames};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::stage::{PATIENCE, ROOT, Stage, alone, requests_of, text, together};
+
+/// One command may wait for the controller several times.
+pub(crate) const COMMAND_DEADLINE: Duration = PATIENCE.saturating_mul(4);
+
+const OPERATOR: &str = "plugin-operator";
+pub(crate) const NODE_ADMIN: &str = "plugin-node-admin";
+pub(crate) const REQUESTER: &str = "plugin-requester";
+pub(crate) const VIEWER: &str = "plugin-viewer";
+/// Users, the shipped roles that they have, and a permission that shows that the role is in effect.
+const BINDINGS: [(&str, &str, &str); 5] = [
+    (OPERATOR, "drydock-node-operator", "list nodes"),
+    (NODE_ADMIN, "drydock-node-operator", "list nodes"),
+    (NODE_ADMIN, "drydock-node-admin", "delete pods"),
+    (REQUESTER, "drydock-requester", "delete pods"),
+    (VIEWER, "view", "list evictionrequests.coordination.k8s.io"),
+];
+
+static BOUND: OnceCell<()> = OnceCell::const_new();
 
 /// kubectl with the plugin on its path.
 pub(crate) struct Plugin {
     pub(crate) kubectl: Kubectl,
     path: String,
+    has_users: bool,
 }
 
 impl Plugin {
+    /// Each command of the plugin runs with only the roles that the docs give it, unless it has `--as`.
     pub(crate) async fn new(stage: &Stage) -> Result<Self> {
-        let kubectl = stage.kubectl();
+        let plugin = Self::with(stage.kubectl()).await?;
+        BOUND.get_or_try_init(|| plugin.bind_roles()).await?;
+        Ok(Self {
+            has_users: true,
+            ..plugin
+        })
+    }
+
+    async fn bind_roles(&self) -> Result<()> {
+        for (user, role, permission) in BINDINGS {
+            let bind = format!("create clusterrolebinding {user}-{role} --clusterrole={role} --user={user}");
+            self.kubectl_ends(&bind, 0).await?;
+            let check = format!("auth can-i {permission} --as={user}");
+            eventually(&check, PATIENCE, async || {
+                self.kubectl_ends(&check, 0).await.map(Some)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn with(kubectl: Kubectl) -> Result<Self> {
         let repository = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
         let completion = repository.parent().context("the repository")?.join("cli");
         let folders = [
@@ -37,19 +80,32 @@ impl Plugin {
             .collect();
         Ok(Self {
             kubectl,
+            has_users: false,
             path: format!("{}:/usr/bin:/bin", folders.join(":")),
         })
     }
 
     /// The command of `kubectl drydock` with these words.
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         self.kubectl_command(&format!("drydock {line}"))
     }
 
     pub(crate) fn kubectl_command(&self, line: &str) -> Command {
-        let mut command = Command::new(&self.kubectl.binary);
+        let mut command = self.program(&self.kubectl.binary);
+        let words = words(line);
+        command.args(&words);
+        if self.has_users
+            && let Some(user) = user_for(&words)
+        {
+            command.arg(format!("--as={user}"));
+        }
         command
-            .args(words(line))
+    }
+
+    /// A program that finds kubectl, the plugin and the cluster.
+    pub(crate) fn program(&self, path: &Path) -> Command {
+        let mut command = Command::new(path);
+        command
             .env_clear()
             .env("PATH", &self.path)
             .env("KUBECONFIG", &self.kubectl.kubeconfig)
@@ -61,15 +117,20 @@ impl Plugin {
     }
 
     async fn output(&self, line: &str) -> Result<Output> {
-        let output = self.command(line).output();
-        timeout(PATIENCE, output)
+        let output = self.kubectl_command(line).output();
+        timeout(COMMAND_DEADLINE, output)
             .await
             .with_context(|| format!("{line} did not end"))?
             .context("run the plugin")
     }
 
     /// Runs a command that must end with this code; returns both outputs.
-    async fn ends(&self, line: &str, code: i32) -> Result<(String, String)> {
+    pub(crate) async fn ends(&self, line: &str, code: i32) -> Result<(String, String)> {
+        self.kubectl_ends(&format!("drydock {line}"), code).await
+    }
+
+    /// The same for any command of kubectl.
+    pub(crate) async fn kubectl_ends(&self, line: &str, code: i32) -> Result<(String, String)> {
         let output = self.output(line).await?;
         let (out, error) = (string(output.stdout)?, string(output.stderr)?);
         ensure!(
@@ -81,8 +142,21 @@ impl Plugin {
     }
 
     /// Runs a command that must succeed; returns its standard output.
-    async fn ok(&self, line: &str) -> Result<String> {
+    pub(crate) async fn ok(&self, line: &str) -> Result<String> {
         Ok(self.ends(line, 0).await?.0)
+    }
+}
+
+/// Who runs a command line; `None` for the admin.
+fn user_for(words: &[String]) -> Option<&'static str> {
+    if words.first()? != "drydock" || words.iter().any(|word| word.split('=').next() == Some("--as")) {
+        return None;
+    }
+    match words.get(1)?.as_str() {
+        "doctor" => None,
+        "evict" => Some(REQUESTER),
+        "release" => Some(NODE_ADMIN),
+        _ => Some(OPERATOR),
     }
 }
 
@@ -293,7 +367,7 @@ async fn a_drain_is_shown_in_a_terminal_until_its_end() -> Result<()> {
     })
     .await?;
 
-    terminal.shows("Held, the oldest first", PATIENCE).await?;
+    terminal.shows("Blockers, oldest first", PATIENCE).await?;
     others_see(&plugin, name, &maintenance).await?;
     stage
         .kubectl()
@@ -311,7 +385,7 @@ async fn a_drain_is_shown_in_a_terminal_until_its_end() -> Result<()> {
     ensure!(
         frames
             .iter()
-            .any(|frame| frame.contains("Held, the oldest first") && frame.contains("Budget")),
+            .any(|frame| frame.contains("Blockers, oldest first") && frame.contains("Budget")),
         "{frames:#?}"
     );
     let last = frames.last().context("a frame")?;
@@ -480,7 +554,7 @@ async fn interceptors_are_shown_as_the_controller_orders_them() -> Result<()> {
     );
     let explained = plugin.ok(&format!("explain one -n {namespace}")).await?;
     ensure!(
-        explained.contains("1. first.example.com") && explained.contains("its turn for"),
+        explained.contains("1. first.example.com") && explained.contains("active for"),
         "{explained}"
     );
 
@@ -545,7 +619,7 @@ async fn failures_have_exit_codes_and_words() -> Result<()> {
 /// A maintenance that vanished: its record is given up, and not while another maintenance holds the node.
 #[tokio::test]
 async fn a_node_is_released_from_a_maintenance_that_vanished() -> Result<()> {
-    let Some(stage) = together().await? else {
+    let Some(stage) = alone().await? else {
         return Ok(());
     };
     let name = "plugin-release";
@@ -566,7 +640,8 @@ async fn a_node_is_released_from_a_maintenance_that_vanished() -> Result<()> {
     plugin.ok(&format!("drain {name} --wait --timeout 50s")).await?;
     let host = stage.host()?;
     let path = format!("{ROOT}/nodemaintenances/drain-{name}");
-    // Deleted and without finalizers in one go, faster than any controller.
+    // A running controller could complete it between the deletion and the patch.
+    stage.drydock.stop_part(Part::Controller).await?;
     eventually("the maintenance to vanish", PATIENCE, async || {
         let response = host.delete(&path).await?;
         let bare = json!({ "metadata": { "finalizers": null } });
@@ -574,6 +649,7 @@ async fn a_node_is_released_from_a_maintenance_that_vanished() -> Result<()> {
         Ok((response.status == 404).then_some(()))
     })
     .await?;
+    stage.drydock.start_part(Part::Controller).await?;
     let node = format!("/api/v1/nodes/{name}");
     let record = async || -> Result<Option<String>> {
         let object = host.get(&node).await?.expect(200)?;
@@ -585,6 +661,8 @@ async fn a_node_is_released_from_a_maintenance_that_vanished() -> Result<()> {
         Ok(record.contains("\"vanished\":[").then_some(()))
     })
     .await?;
+    let explained = plugin.ok(&format!("explain node/{name}")).await?;
+    ensure!(explained.contains(&format!("release {name}")), "{explained}");
     let released = plugin.ok(&format!("release {name}")).await?;
     assert_eq!(
         released,

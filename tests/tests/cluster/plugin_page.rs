@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/kubectl-drydock.md` in their order, and checks the exit codes that the page states.
+//! Runs the commands of `docs/reference/plugin.md` in their order, and checks the exit codes that the page states.
 
 use std::path::{Path, PathBuf};
 
@@ -58,7 +58,7 @@ async fn the_page_of_the_plugin_can_be_followed() -> Result<()> {
         return Ok(());
     };
     let page =
-        std::fs::read_to_string(repository()?.join("docs/kubectl-drydock.md")).context("read the page")?;
+        std::fs::read_to_string(repository()?.join("docs/reference/plugin.md")).context("read the page")?;
     let namespace = stage.namespace("shop").await?;
     // All pods are on the first node: the second one joins later.
     stage
@@ -99,7 +99,7 @@ async fn the_page_of_the_plugin_can_be_followed() -> Result<()> {
 /// Every manifest in the pages about the kinds is accepted by the server.
 async fn manifests_are_accepted(plugin: &Plugin) -> Result<()> {
     let mut count = 0;
-    for entry in std::fs::read_dir(repository()?.join("docs/kinds")).context("read the pages")? {
+    for entry in std::fs::read_dir(repository()?.join("docs/reference/kinds")).context("read the pages")? {
         let path = entry.context("a page")?.path();
         let page = std::fs::read_to_string(&path).context("read a page")?;
         for manifest in blocks(&page, "yaml") {

@@ -9,6 +9,7 @@ use tokio::process::Command;
 use crate::stage::{ends_with_done, together};
 
 #[tokio::test]
+#[ignore = "needs the Python client: make test-all"]
 async fn the_python_client_creates_patches_watches_and_deletes() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());

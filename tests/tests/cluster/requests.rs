@@ -1,7 +1,7 @@
 //! Single EvictionRequests: the order of interceptors, requesters that withdraw, and how requests end.
 
 use anyhow::{Result, ensure};
-use drydock_tests::calls::MERGE_PATCH;
+use drydock_tests::calls::{JSON_PATCH, MERGE_PATCH, STRATEGIC_PATCH};
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
@@ -76,10 +76,11 @@ const RULES: [(&str, u32, &str); 3] = [
 ];
 
 /// The interceptors of the pod, sorted by name.
-const INTERCEPTORS: [&str; 6] = [
+const INTERCEPTORS: [&str; 7] = [
     "imperative-eviction.k8s.io",
     "listed.example.com",
     "middle.example.com",
+    "odd.example.com",
     "owner.example.com",
     "rule-high.example.com",
     "rule-low.example.com",
@@ -127,8 +128,8 @@ async fn interceptors_of_all_sources_are_merged_into_one_order() -> Result<()> {
     for (position, name) in [
         (0, "rule-high.example.com"),
         (1, "middle.example.com"),
-        (4, "rule-low.example.com"),
-        (5, "imperative-eviction.k8s.io"),
+        (5, "rule-low.example.com"),
+        (6, "imperative-eviction.k8s.io"),
     ] {
         assert_eq!(order.get(position).map(String::as_str), Some(name), "{order:?}");
     }
@@ -236,4 +237,117 @@ async fn a_request_continues_until_its_last_requester_withdraws() -> Result<()> 
         .await?
         .expect(200)?;
     Ok(())
+}
+
+fn is_blocked_by(request: &Value, reason: &str) -> bool {
+    condition(request, "Blocked").is_ok_and(|blocked| blocked["reason"] == reason)
+}
+
+#[tokio::test]
+async fn a_misspelled_annotation_blocks_the_request_until_it_is_corrected() -> Result<()> {
+    let Some(stage) = together().await? else {
+        return Ok(());
+    };
+    let namespace = stage.namespace("requests-typo").await?;
+    let typo = "evictionrequest.coordination.k8s.io/interceptor";
+    let pod = pod("typo", &json!({}), &json!({ typo: "guard.example.com" }));
+    let path = request(&stage, &namespace, &pod, |_| {}).await?;
+    becomes(&stage, &path, "Blocked", |request| {
+        is_blocked_by(request, "InterceptorAnnotation")
+    })
+    .await?;
+    let patch =
+        json!({"metadata": {"annotations": {typo: null, format!("{typo}s"): " guard.example.com\n"}}});
+    let pod = format!("/api/v1/namespaces/{namespace}/pods/typo");
+    stage
+        .host()?
+        .patch(&pod, MERGE_PATCH, &patch)
+        .await?
+        .expect(200)?;
+    becomes(&stage, &path, "the guard to be active", |request| {
+        request["status"]["activeInterceptors"] == json!(["guard.example.com"])
+            && !is_true(request, "Blocked")
+    })
+    .await
+    .map(drop)
+}
+
+#[tokio::test]
+async fn a_requester_escalates_past_interceptors_and_a_broken_budget() -> Result<()> {
+    let Some(stage) = together().await? else {
+        return Ok(());
+    };
+    let (host, namespace) = (stage.host()?, stage.namespace("requests-escalate").await?);
+    let core = format!("/api/v1/namespaces/{namespace}");
+    // An owner without a scale subresource makes the PDB fail its first sync.
+    let owner = host
+        .post(
+            &format!("{core}/configmaps"),
+            &json!({"metadata": {"name": "owner"}}),
+        )
+        .await?
+        .expect(201)?;
+    let list = json!({"evictionrequest.coordination.k8s.io/interceptors": "a.example.com b.example.com"});
+    let mut pod = pod("held", &json!({}), &list);
+    pod["metadata"]["ownerReferences"] = json!([
+        {"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner["metadata"]["uid"], "controller": true},
+    ]);
+    let path = request(&stage, &namespace, &pod, |_| {}).await?;
+    let running =
+        json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
+    host.patch(&format!("{core}/pods/held/status"), MERGE_PATCH, &running)
+        .await?
+        .expect(200)?;
+    let budgets = format!("/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets");
+    let budget = json!({"metadata": {"name": "all"}, "spec": {"selector": {}, "maxUnavailable": 1}});
+    host.post(&budgets, &budget).await?.expect(201)?;
+    becomes(&stage, &format!("{budgets}/all"), "SyncFailed", |budget| {
+        budget.to_string().contains("SyncFailed")
+    })
+    .await?;
+
+    becomes(&stage, &path, "the order", |request| !targets(request).is_empty()).await?;
+    let past = "2020-01-01T00:00:00Z";
+    let report = json!({"status": {"evictionRequestCancellationPolicy": "Forbid", "conditions": [{
+        "type": "InterceptorBlocked", "status": "True", "reason": "ReplacementNotReady", "message": "", "lastTransitionTime": past,
+    }]}});
+    host.patch(&format!("{path}/status"), STRATEGIC_PATCH, &report)
+        .await?
+        .expect(200)?;
+    becomes(&stage, &path, "the report", |request| {
+        is_blocked_by(request, "ReplacementNotReady")
+    })
+    .await?;
+
+    let set =
+        |field: &str| json!([{"op": "add", "path": format!("/spec/requesters/0/{field}"), "value": past}]);
+    host.patch(&path, JSON_PATCH, &set("deadline"))
+        .await?
+        .expect(200)?;
+    becomes(&stage, &path, "the PDB", |request| {
+        is_blocked_by(request, "BudgetNotComputable")
+    })
+    .await?;
+    host.patch(&path, JSON_PATCH, &set("ignoreBudgetsAfter"))
+        .await?
+        .expect(200)?;
+    let ended = becomes(&stage, &path, "Evicted", |request| is_true(request, "Evicted")).await?;
+    assert_eq!(ended["status"]["activeInterceptors"][0], Value::Null);
+    assert_eq!(
+        ended["status"]["processedInterceptors"],
+        json!(["a.example.com", "imperative-eviction.k8s.io"])
+    );
+    ensure!(condition(&ended, "InterceptorBlocked").is_err(), "{ended}");
+    becomes(
+        &stage,
+        &format!("{core}/events?fieldSelector=type=Warning"),
+        "the events",
+        |events| {
+            ["InterceptorsSkipped", "BudgetsIgnored"]
+                .iter()
+                .all(|reason| events.to_string().contains(reason))
+        },
+    )
+    .await
+    .map(drop)
 }

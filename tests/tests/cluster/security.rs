@@ -209,6 +209,38 @@ async fn metrics_and_backups_are_for_operators() -> Result<()> {
 }
 
 #[tokio::test]
+async fn unusual_front_proxy_certificates_count_as_they_do_for_kube_apiserver() -> Result<()> {
+    let Some(stage) = together().await? else {
+        return Ok(());
+    };
+    let ca = &stage.control_plane().pki().front_proxy;
+    for (ca, name, validity, code) in [
+        (ca, FRONT_PROXY_NAME, Validity::Current, 200),
+        (ca, FRONT_PROXY_NAME, Validity::Expired, 401),
+        (ca, "impostor", Validity::Current, 401),
+        (
+            &Authority::new("front-proxy")?,
+            FRONT_PROXY_NAME,
+            Validity::Current,
+            401,
+        ),
+    ] {
+        for identity in &ca.unusual_clients(name, validity)? {
+            for caller in [
+                stage.host_as(Some(identity))?,
+                stage.direct_as(Some(identity), Protocol::Http2)?,
+            ] {
+                let caller = caller
+                    .with_header("x-remote-user", "admin")?
+                    .with_header("x-remote-group", "system:masters")?;
+                caller.get(MAINTENANCES).await?.expect(code)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn identity_headers_need_a_front_proxy_certificate() -> Result<()> {
     let Some(stage) = together().await? else {
         return Ok(());

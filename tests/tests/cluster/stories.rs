@@ -241,8 +241,8 @@ type RunningPod = (String, String, String, bool);
 
 impl Surge {
     const NAME: &'static str = "story-surge";
-    const DEPLOYMENT: &'static str = "deployment.apps.k8s.io";
-    const REPLICA_SET: &'static str = "replicaset.apps.k8s.io";
+    const DEPLOYMENT: &'static str = "deployment.example.com";
+    const REPLICA_SET: &'static str = "replicaset.example.com";
 
     /// Each pod that is not being deleted.
     async fn pods(&self) -> Result<Vec<RunningPod>> {

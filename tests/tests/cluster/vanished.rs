@@ -221,12 +221,21 @@ async fn nodes_of_a_maintenance_that_vanished_stay_until_their_annotation_is_rem
         return Ok(());
     };
     let drain = MidDrain::start(&stage, "vanished").await?;
-    // Deleted and without finalizers in one go, faster than any controller.
+    // Deleted only while it has no finalizer, so that the controller never gets to complete it.
     eventually("the maintenance to vanish", PATIENCE, async || {
-        let response = drain.host.delete(&drain.maintenance).await?;
+        let (host, path) = (&drain.host, &drain.maintenance);
         let bare = json!({ "metadata": { "finalizers": null } });
-        drain.host.patch(&drain.maintenance, MERGE_PATCH, &bare).await?;
-        Ok((response.status == 404).then_some(()))
+        let bare = host.patch(path, MERGE_PATCH, &bare).await?.expect(200)?;
+        let options = json!({ "preconditions": { "resourceVersion": bare["metadata"]["resourceVersion"] } });
+        host.call(
+            http::Method::DELETE,
+            path,
+            "application/json",
+            options.to_string(),
+        )
+        .await?
+        .expect(200)?;
+        Ok(Some(()))
     })
     .await?;
     drain.told(&drain.nodes[0], "MaintenanceVanished").await?;

@@ -14,6 +14,8 @@ const OLD: &str = "/apis/coordination.k8s.io/v1alpha1";
 const OLD_VERSION: &str = "coordination.k8s.io/v1alpha1";
 const PRIORITY: &str = "evacuation.coordination.k8s.io/priority_";
 const INSTIGATOR: &str = "evacuation.coordination.k8s.io/instigator_drainer.example.com";
+/// Keeps an Evacuation that has ended until the test has seen it.
+const OBSERVER: &str = "example.com/observer";
 
 fn old_requests(namespace: &str) -> String {
     format!("{OLD}/namespaces/{namespace}/evictionrequests")
@@ -420,7 +422,7 @@ async fn an_interceptor_of_the_first_revision_moves_a_pod() -> Result<()> {
 }
 
 /// The ancestor: an instigator and an evacuator that know only Evacuations. The evacuator withdraws, so that the pod is
-/// evicted, and the deleted Evacuation waits until its instigator has seen the end.
+/// evicted, and the Evacuation is deleted although its instigator remains.
 #[tokio::test]
 async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
     let Some(stage) = together().await? else {
@@ -434,7 +436,8 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
     ];
     let uid = pod(&stage, &namespace, "evacuated", &evacuators).await?;
     let collection = evacuations(&namespace);
-    let object = evacuation("evacuated", &uid);
+    let mut object = evacuation("evacuated", &uid);
+    object["metadata"]["finalizers"] = json!([OBSERVER, INSTIGATOR]);
     host.post(&collection, &object).await?.expect(201)?;
     let path = format!("{collection}/{}", text(&object["metadata"]["name"])?);
     for evacuator in ["operator.example.com", "owner.example.com"] {
@@ -465,12 +468,16 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
     })
     .await?;
     let listed = host.get(&collection).await?.expect(200)?;
-    assert_eq!(listed["items"][0]["metadata"]["finalizers"], json!([INSTIGATOR]));
-    host.delete(&path).await?.expect(200)?;
+    assert_eq!(
+        listed["items"][0]["metadata"]["finalizers"],
+        json!([OBSERVER, INSTIGATOR])
+    );
+    let seen = json!({ "metadata": { "finalizers": [INSTIGATOR] } });
+    host.patch(&path, MERGE_PATCH, &seen).await?.expect(200)?;
     vanishes(&host, &path).await
 }
 
-/// An instigator cancels: it deletes the Evacuation and removes its finalizer; the pod stays.
+/// An instigator cancels: it removes its finalizer. The Evacuation is deleted and can be created again; the pod stays.
 #[tokio::test]
 async fn an_instigator_cancels_an_evacuation() -> Result<()> {
     let Some(stage) = together().await? else {
@@ -488,15 +495,19 @@ async fn an_instigator_cancels_an_evacuation() -> Result<()> {
         object["status"]["activeEvacuatorClass"] == "guard.example.com"
     })
     .await?;
-    let without = json!({ "metadata": { "finalizers": null } });
+    let without = json!({ "metadata": { "finalizers": [OBSERVER] } });
     host.patch(&path, MERGE_PATCH, &without).await?.expect(200)?;
     let ended = becomes(&host, &path, "the cancellation", |object| {
         is_true(object, "Canceled")
     })
     .await?;
     ensure!(ended["status"].get("activeEvacuatorClass").is_none(), "{ended}");
-    host.delete(&path).await?.expect(200)?;
+    let seen = json!({ "metadata": { "finalizers": null } });
+    host.patch(&path, MERGE_PATCH, &seen).await?.expect(200)?;
     vanishes(&host, &path).await?;
+    host.post(&format!("{collection}?dryRun=All"), &evacuation("stays", &uid))
+        .await?
+        .expect(201)?;
     let pod = format!("/api/v1/namespaces/{namespace}/pods/stays");
     host.get(&pod).await?.expect(200)?;
     Ok(())

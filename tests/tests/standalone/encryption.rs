@@ -200,7 +200,7 @@ async fn a_key_of_values_in_etcd_is_replaced_lost_and_found() -> Result<()> {
     .await
 }
 
-async fn storage(arguments: &[&str], data: &Path, configuration: Option<&Path>) -> Result<Value> {
+pub(crate) async fn storage(arguments: &[&str], data: &Path, configuration: Option<&Path>) -> Result<Value> {
     let mut command = Command::new(own_binaries().await?.join("drydock-apiserver"));
     command
         .arg("storage")
@@ -252,8 +252,7 @@ async fn sealed_stores_are_rewritten_verified_exported_and_imported() -> Result<
         let refused = storage(&["remove-damaged", sealed], &data, configuration.as_deref()).await;
         let refused = format!("{:#}", refused.unwrap_err());
         ensure!(
-            refused.contains("is sealed and does not open")
-                && refused.contains("--encryption-provider-config"),
+            refused.contains("cannot be decrypted") && refused.contains("--encryption-provider-config"),
             "{refused}"
         );
     }

@@ -6,6 +6,7 @@
 )]
 
 mod abuse;
+mod backups;
 mod conformance;
 mod drain;
 mod encryption;
@@ -14,6 +15,7 @@ mod folders;
 mod full;
 mod large;
 mod probes;
+mod released;
 mod restart;
 mod soak;
 mod watches;

@@ -18,7 +18,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/clientcmd"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -26,6 +25,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 	"sigs.k8s.io/controller-runtime/pkg/log/zap"
 	metricsserver "sigs.k8s.io/controller-runtime/pkg/metrics/server"
+
+	"drydock.example.com/clients/go/coordination/v1alpha3"
 )
 
 const (
@@ -36,63 +37,6 @@ const (
 	applied    = "suite.example.com/Applied"
 )
 
-var version = schema.GroupVersion{Group: "coordination.k8s.io", Version: "v1alpha3"}
-
-// NodeMaintenance has the fields that this controller uses.
-type NodeMaintenance struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata,omitempty"`
-	Spec              Spec   `json:"spec"`
-	Status            Status `json:"status,omitempty"`
-}
-
-// Spec has all that this controller sets.
-type Spec struct {
-	NodeSelector *corev1.NodeSelector `json:"nodeSelector"`
-	Stage        string               `json:"stage,omitempty"`
-	DrainPlan    []DrainPlanEntry     `json:"drainPlan,omitempty"`
-	Reason       string               `json:"reason,omitempty"`
-}
-
-// DrainPlanEntry is an entry of a plan.
-type DrainPlanEntry struct {
-	PodType     string                `json:"podType"`
-	PodPriority int32                 `json:"podPriority"`
-	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
-}
-
-// Status has the conditions alone.
-type Status struct {
-	Conditions []metav1.Condition `json:"conditions,omitempty"`
-}
-
-// NodeMaintenanceList is a list.
-type NodeMaintenanceList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []NodeMaintenance `json:"items"`
-}
-
-// DeepCopyObject copies what this program changes.
-func (m *NodeMaintenance) DeepCopyObject() runtime.Object {
-	out := *m
-	m.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
-	out.Spec.NodeSelector = m.Spec.NodeSelector.DeepCopy()
-	out.Spec.DrainPlan = append([]DrainPlanEntry(nil), m.Spec.DrainPlan...)
-	out.Status.Conditions = append([]metav1.Condition(nil), m.Status.Conditions...)
-	return &out
-}
-
-// DeepCopyObject copies the items.
-func (l *NodeMaintenanceList) DeepCopyObject() runtime.Object {
-	out := *l
-	out.Items = make([]NodeMaintenance, len(l.Items))
-	for i := range l.Items {
-		out.Items[i] = *l.Items[i].DeepCopyObject().(*NodeMaintenance)
-	}
-	return &out
-}
-
 type reconciler struct {
 	client.Client
 	mutex     sync.Mutex
@@ -101,7 +45,7 @@ type reconciler struct {
 
 // Reconcile brings an object one step further; each write leads to the next call.
 func (r *reconciler) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
-	var object NodeMaintenance
+	var object v1alpha3.NodeMaintenance
 	if err := r.Get(ctx, request.NamespacedName, &object); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
@@ -135,7 +79,7 @@ func (r *reconciler) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 
 func configuration(name string) *unstructured.Unstructured {
 	object := &unstructured.Unstructured{}
-	object.SetGroupVersionKind(version.WithKind("NodeMaintenance"))
+	object.SetGroupVersionKind(v1alpha3.SchemeGroupVersion.WithKind("NodeMaintenance"))
 	object.SetName(name)
 	return object
 }
@@ -159,10 +103,10 @@ func (r *reconciler) applyCondition(ctx context.Context, name string, condition 
 	return r.Status().Apply(ctx, client.ApplyConfigurationFromUnstructured(object), client.FieldOwner("suite-controller"))
 }
 
-func maintenance(name string) *NodeMaintenance {
-	return &NodeMaintenance{
+func maintenance(name string) *v1alpha3.NodeMaintenance {
+	return &v1alpha3.NodeMaintenance{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{label: "true"}},
-		Spec: Spec{NodeSelector: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+		Spec: v1alpha3.NodeMaintenanceSpec{NodeSelector: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
 			MatchExpressions: []corev1.NodeSelectorRequirement{{
 				Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{"none-" + name},
 			}},
@@ -197,15 +141,16 @@ func main() {
 		log.Fatal(err)
 	}
 	scheme := runtime.NewScheme()
-	scheme.AddKnownTypes(version, &NodeMaintenance{}, &NodeMaintenanceList{})
-	metav1.AddToGroupVersion(scheme, version)
+	if err := v1alpha3.AddToScheme(scheme); err != nil {
+		log.Fatal(err)
+	}
 
 	manager, err := ctrl.NewManager(config, ctrl.Options{Scheme: scheme, Metrics: metricsserver.Options{BindAddress: "0"}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	r := &reconciler{Client: manager.GetClient(), completed: map[string]bool{}}
-	if err := ctrl.NewControllerManagedBy(manager).For(&NodeMaintenance{}).Named("suite").Complete(r); err != nil {
+	if err := ctrl.NewControllerManagedBy(manager).For(&v1alpha3.NodeMaintenance{}).Named("suite").Complete(r); err != nil {
 		log.Fatal(err)
 	}
 	running, stop := context.WithCancel(ctx)
@@ -227,11 +172,11 @@ func main() {
 	})
 	check(ctx, manager, *prefix, *count)
 
-	if err := r.DeleteAllOf(ctx, &NodeMaintenance{}, client.MatchingLabels{label: "true"}); err != nil {
+	if err := r.DeleteAllOf(ctx, &v1alpha3.NodeMaintenance{}, client.MatchingLabels{label: "true"}); err != nil {
 		log.Fatal("delete: ", err)
 	}
 	eventually(ctx, "the cache is empty after the finalizers went", func(ctx context.Context) (bool, error) {
-		var list NodeMaintenanceList
+		var list v1alpha3.NodeMaintenanceList
 		err := r.List(ctx, &list, client.MatchingLabels{label: "true"})
 		return len(list.Items) == 0, err
 	})
@@ -246,7 +191,7 @@ func main() {
 func check(ctx context.Context, manager ctrl.Manager, prefix string, count int) {
 	for i := range count {
 		key := client.ObjectKey{Name: fmt.Sprintf("%s-%d", prefix, i)}
-		var live NodeMaintenance
+		var live v1alpha3.NodeMaintenance
 		if err := manager.GetAPIReader().Get(ctx, key, &live); err != nil {
 			log.Fatal(err)
 		}
@@ -264,7 +209,7 @@ func check(ctx context.Context, manager ctrl.Manager, prefix string, count int) 
 			log.Fatalf("%s: managed fields %v", key.Name, live.ManagedFields)
 		}
 		eventually(ctx, "the cache has the newest "+key.Name, func(ctx context.Context) (bool, error) {
-			var cached NodeMaintenance
+			var cached v1alpha3.NodeMaintenance
 			err := manager.GetClient().Get(ctx, key, &cached)
 			return cached.ResourceVersion == live.ResourceVersion, err
 		})

@@ -1,5 +1,5 @@
 // A client of generated code: clientset, apply configurations, informers and listers that the generators of Kubernetes make from
-// the types of this folder. It creates, updates, patches, applies, lists, watches and deletes objects of every kind, and
+// the types of clients/go. It creates, updates, patches, applies, lists, watches and deletes objects of every kind, and
 // prints "done", or what is wrong.
 package main
 
@@ -24,10 +24,10 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"drydock.example.com/clients/go/coordination/v1alpha3"
 	applyv1alpha3 "drydock.example.com/tests/clients/go/typed/client/applyconfiguration/coordination/v1alpha3"
 	"drydock.example.com/tests/clients/go/typed/client/informers/externalversions"
 	"drydock.example.com/tests/clients/go/typed/client/versioned"
-	"drydock.example.com/tests/clients/go/typed/coordination/v1alpha3"
 )
 
 const (

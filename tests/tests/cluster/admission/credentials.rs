@@ -36,7 +36,8 @@ struct Hook {
     failure_policy: &'static str,
     /// What creates are answered.
     status: u16,
-    /// What the message of a refusal ends with.
+    /// What the message of a refusal ends with, from the quote after the URL: Go puts `readLoopPeekFailLocked` in between
+    /// when the alert arrives before it has sent the request.
     reason: &'static str,
 }
 
@@ -53,7 +54,7 @@ const HOOKS: [Hook; 4] = [
         shown: Shown::Nothing,
         failure_policy: "Fail",
         status: 500,
-        reason: ": remote error: tls: certificate required",
+        reason: "\": remote error: tls: certificate required",
     },
     Hook {
         name: "nothing-open",
@@ -67,7 +68,7 @@ const HOOKS: [Hook; 4] = [
         shown: Shown::Foreign,
         failure_policy: "Fail",
         status: 500,
-        reason: ": remote error: tls: unknown certificate authority",
+        reason: "\": remote error: tls: unknown certificate authority",
     },
     Hook {
         name: "accepted",

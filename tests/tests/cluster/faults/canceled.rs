@@ -60,11 +60,11 @@ pub(super) async fn requests_canceled_in_mid_drain(arena: &Arena<'_>, pods: usiz
         );
     }
     let again = items(&drain.host, &requests).await?;
-    ensure!(
-        again.len() == ended.len(),
-        "{} requests, {} before",
-        again.len(),
-        ended.len()
-    );
+    // Canceled requests are deleted after a minute, so there may be fewer.
+    let known: HashSet<_> = ended.iter().map(|request| Some(request.pod.as_str())).collect();
+    for request in &again {
+        let pod = request["spec"]["target"]["pod"]["name"].as_str();
+        ensure!(known.contains(&pod), "requested after the end: {request}");
+    }
     Ok(())
 }

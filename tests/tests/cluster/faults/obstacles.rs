@@ -165,9 +165,10 @@ async fn node_whose_pods_come_back_is_not_drained_and_evicts_them_at_a_bounded_r
             let maintenance = host.get(path).await?.expect(200)?;
             ensure!(!is_true(&maintenance, "Drained"), "{}", maintenance["status"]);
             let named = blockers(&maintenance, "ComesBack");
-            is_named |= named
-                .iter()
-                .any(|message| message.contains(&format!("{namespace}/stubborn")));
+            is_named |= named.iter().any(|message| {
+                message.starts_with(&format!("Deployment {namespace}/stubborn has"))
+                    && message.contains(": its pods ")
+            });
         }
         agent.tend().await?;
         sleep(POLL_INTERVAL).await;

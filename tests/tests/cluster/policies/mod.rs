@@ -2,6 +2,7 @@
 //! schema, give the same responses.
 
 mod mutating;
+mod probes;
 mod validating;
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The commands of `docs/etcd.md`: moving to etcd and back, and restoring a backup.
+//! The commands of `docs/operations/etcd.md`: moving to etcd and back, and restoring a backup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ const NO_WAIT: &str = "--unsafe-no-fsync";
 
 /// The shell commands below a heading of the page, block by block.
 fn blocks<const N: usize>(heading: &str) -> Result<[String; N]> {
-    let page = include_str!("../../../../docs/etcd.md");
+    let page = include_str!("../../../../docs/operations/etcd.md");
     let (_, section) = page
         .split_once(&format!("\n{heading}\n"))
         .with_context(|| format!("the page has no {heading}"))?;

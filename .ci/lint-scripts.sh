@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Checks what is not Rust: ShellCheck; gofmt, go vet and the generated Go types; Ruff and mypy; the web page.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+.ci/tools.sh shellcheck
+git ls-files -z --cached --others --exclude-standard '*.sh' .ci/run .ci/nightly | xargs -0 shellcheck
+
+clients/go/generate.sh --check
+for module in clients/go examples/go tests/cluster/coredns; do
+  gofmt -d $module | diff - /dev/null
+  # The flags of the build, whose compiled packages it then shares.
+  GOWORK=off CGO_ENABLED=0 go -C $module vet -trimpath ./...
+done
+
+python=$(tests/clients/python/build.sh)
+"$python" -m ruff check --quiet --no-cache examples
+"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null examples/python
+
+cli/ui/run.sh lint

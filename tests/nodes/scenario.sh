@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Runs one file of scenarios/ on a new cluster of real nodes. After a failure the cluster's logs are kept.
+#
+#   scenario.sh NAME PROGRAM-DIRECTORY ARCHIVE-DIRECTORY [NODES [ARGUMENT...]]
+#
+#   DRYDOCK_KEEP_CLUSTER=1   the cluster of a failed scenario keeps running, for cluster.sh
+set -euo pipefail
+
+[ $# -ge 3 ] || { echo "usage: scenario.sh NAME PROGRAM-DIRECTORY ARCHIVE-DIRECTORY [NODES [ARGUMENT...]]" >&2; exit 2; }
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+programs=$(realpath "$2") images=$(realpath "$3")
+state=$(mktemp -d "${TMPDIR:-/tmp}/drydock-nodes-$1-XXXXXX")
+owner=$$
+[ -z "${DRYDOCK_KEEP_CLUSTER:-}" ] || owner=
+cd "$here/../.."
+
+echo "Starting a cluster of ${4:-3} real nodes in $state"
+"$here/cluster.sh" up "$state" "${4:-3}" "$owner"
+"$here/cluster.sh" load "$state" "$images"/*.tar
+PATH=$programs:$PATH "$here/cluster.sh" run "$state" IMAGES="$images" timeout --foreground 20m bash "$here/scenarios/$1.sh" "${@:5}" 2>&1 \
+  || { echo "FAILED: $1; the logs are in $state" >&2; exit 1; }
+"$here/cluster.sh" down "$state"
+rm -rf --one-file-system "$state"

@@ -1,0 +1,66 @@
+# shellcheck shell=bash
+# A benchmark: the requests that fail during a drain, by kubectl drain and by Drydock, and the time of a rolling restart.
+source tests/nodes/web.sh
+
+# 20 requests a second, whether earlier ones were answered or not. One that takes a second has failed.
+client() {
+  local next=${EPOCHREALTIME/./} left
+  while [ -e "$CLUSTER/load.on" ]; do
+    if curl --silent --fail --max-time 1 --output /dev/null "$1"; then echo ok; else echo failed; fi &
+    next=$((next + 50000)) left=$((next - ${EPOCHREALTIME/./}))
+    [ $left -le 0 ] || sleep "${left}e-6"
+  done
+  wait
+}
+
+# measure ROW REPLICAS NODES COMMAND...: from the start of the command until the Deployment has settled.
+measure() {
+  local start outcome="" milliseconds
+  step "$1"
+  only_on "$3" start_web web "$2"
+  touch "$CLUSTER/load.on"
+  client "$(url_of web)" >"$CLUSTER/load.log" &
+  start=${EPOCHREALTIME/./}
+  "${@:4}" || outcome=", did not finish"
+  milliseconds=$(((${EPOCHREALTIME/./} - start) / 1000))
+  eventually 120 is_settled web
+  rm "$CLUSTER/load.on"
+  wait $!
+  printf '%-58s %3d of %4d failed, %5.1f s%s\n' "$1" "$(grep -c failed "$CLUSTER/load.log")" "$(wc -l <"$CLUSTER/load.log")" \
+    "${milliseconds}e-3" "$outcome" | tee -a "$CLUSTER/report"
+  kubectl delete nodemaintenances --all
+  kubectl delete deployments,services,pods -l app=web
+  kubectl uncordon n1 n2
+}
+
+# As a drain does, this ends when the old pods are gone.
+restart() {
+  local old
+  mapfile -t old < <(kubectl get pods -l app=web -o name)
+  kubectl rollout restart deployment/web && kubectl wait --for=delete --timeout=4m "${old[@]}"
+}
+
+restart_at_full_capacity() {
+  kubectl patch deployment web -p '{"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": 0}}}}' && restart
+}
+
+# Only the application runs on the nodes that are drained.
+kubectl_drain n1 n2
+kubectl label nodes n3 n4 pool=system
+only_on n3,n4 install_drydock --set nodeSelector.pool=system
+measure "one replica: kubectl rollout restart" 1 n1 restart
+measure "one replica: kubectl drain" 1 n1 kubectl_drain n1
+measure "one replica: Drydock" 1 n1 drain n1
+measure "four replicas on two nodes: kubectl rollout restart" 4 n1,n2 restart
+measure "four replicas on two nodes: restart with maxUnavailable 0" 4 n1,n2 restart_at_full_capacity
+measure "four replicas on two nodes: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
+measure "four replicas on two nodes: Drydock" 4 n1,n2 drain n1 n2
+kubectl create pdb web --selector app=web --min-available 1
+measure "one replica, minAvailable 1: kubectl drain" 1 n1 kubectl_drain n1 --timeout 30s
+measure "one replica, minAvailable 1: Drydock" 1 n1 drain n1
+kubectl delete pdb web
+only_on n3,n4 upgrade_drydock --set bridge.enabled=true
+bridge_is_called
+measure "one replica: kubectl drain through the bridge" 1 n1 kubectl_drain n1
+step Result
+cat "$CLUSTER/report"

@@ -1,0 +1,33 @@
+# shellcheck shell=bash
+# The kustomization, on a cluster of one node.
+source tests/nodes/steps.sh
+
+show kubectl apply -k deploy
+system wait --for=condition=Available deployment --all --timeout=5m
+is_available
+
+step "Pods listen on IPv4 and IPv6"
+for endpoint in apiserver,https,8443 controller,https,10258 installer,http,8081; do
+  IFS=, read -r program scheme port <<<"$endpoint"
+  read -r ipv4 ipv6 < <(system get pods -l "app.kubernetes.io/name=drydock-$program" -o 'jsonpath={.items[0].status.podIPs[*].ip}{"\n"}')
+  request --insecure "$scheme://$ipv4:$port/livez"
+  request --insecure "$scheme://[$ipv6]:$port/livez"
+done
+
+step "The drain takes cluster DNS, and leaves Drydock"
+start_pod web n1
+mentions OwnPod drain n1
+is_empty n1
+prints "" kubectl get pods -n kube-system --field-selector spec.nodeName=n1 -o name
+namespace_can_be_deleted
+
+step "Drydock starts without DNS, and returns the node"
+hosts off n1
+hosts on n1
+eventually 180 is_available
+complete_drain drain-n1
+nodes_are_in_service
+
+step "Removal is one command"
+show deploy/uninstall.sh
+nothing_is_left

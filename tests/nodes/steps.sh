@@ -1,0 +1,120 @@
+# shellcheck shell=bash
+# What scenarios share. They run on the control plane's host, in the root of the checkout, and end at the first failed command.
+set -euo pipefail
+: "${CLUSTER:?use scenario.sh}"
+source tests/nodes/wait.sh
+
+report_failure() {
+  [ "$1" -ne 0 ] || return 0
+  set +e
+  echo "failed: $2"
+  kubectl get nodes,pods -A -o wide
+  kubectl get nm,er -A -o wide --request-timeout=5s
+  timeout 20 kubectl logs -n drydock-system -l app.kubernetes.io/part-of=drydock --prefix --tail=15
+} >&2
+trap 'report_failure $? "$BASH_COMMAND"' EXIT
+
+step() { printf '\n== %s (%d s)\n' "$*" "$SECONDS"; }
+show() { echo "\$ $*" >&2; "$@"; }
+hosts() { tests/nodes/hosts.sh "$@"; }
+system() { kubectl -n drydock-system "$@"; }
+
+# prints TEXT COMMAND...: the command succeeds, and prints exactly this.
+prints() {
+  local output
+  output=$("${@:2}") && [ "$output" = "$1" ] && return
+  echo "expected '$1' from ${*:2}, got '$output'" >&2
+  return 1
+}
+
+# mentions PATTERN COMMAND...: the command succeeds, and its output matches.
+mentions() {
+  local output status=0
+  output=$("${@:2}" 2>&1) || status=$?
+  echo "$output"
+  [ "$status" -eq 0 ] && [[ $output =~ $1 ]] && return
+  echo "expected success and '$1' from ${*:2}" >&2
+  return 1
+}
+
+# Unlike `!`, this is subject to `set -e`.
+fails() { if "$@"; then echo "expected a failure of $*" >&2; return 1; fi; }
+
+install_drydock() { show helm install drydock deploy/chart -n drydock-system --create-namespace --wait "$@"; }
+upgrade_drydock() { show helm upgrade drydock deploy/chart -n drydock-system --reuse-values --wait "$@"; }
+uninstall_drydock() { show helm uninstall drydock -n drydock-system --wait "$@"; }
+drain() { show kubectl drydock drain --wait --timeout 4m "$@"; }
+complete_drain() { show kubectl drydock complete --wait --timeout 3m "$@"; }
+
+server_node() { system get pod drydock-apiserver-0 -o 'jsonpath={.spec.nodeName}'; }
+server_uid() { system get pod drydock-apiserver-0 -o 'jsonpath={.metadata.uid}'; }
+other_node() { kubectl get nodes --field-selector "metadata.name!=$1" -o 'jsonpath={.items[0].metadata.name}'; }
+is_available() { kubectl get --raw /apis/coordination.k8s.io/v1alpha3/nodemaintenances --request-timeout=5s; }
+is_unregistered() { prints "" kubectl get apiservice v1alpha{1,3}.coordination.k8s.io --ignore-not-found -o name; }
+is_empty() { prints "" kubectl get pods --field-selector "spec.nodeName=$1" -o name; }
+is_cordoned() { prints true kubectl get node "$1" -o 'jsonpath={.spec.unschedulable}'; }
+is_running() { prints Running kubectl get pod "$1" -o 'jsonpath={.status.phase}{.metadata.deletionTimestamp}'; }
+
+nodes_are_in_service() {
+  eventually 30 prints "" kubectl get nodes -o \
+    'jsonpath={range .items[*]}{.spec.unschedulable}{.spec.taints}{.metadata.annotations.nodemaintenance\.coordination\.k8s\.io/status}{end}'
+}
+
+# An unavailable APIService blocks this in the whole cluster.
+namespace_can_be_deleted() {
+  kubectl create namespace scratch >/dev/null
+  show kubectl delete namespace scratch --timeout=3m
+}
+
+nothing_is_left() {
+  eventually 60 is_unregistered
+  prints "" kubectl get validatingwebhookconfigurations,clusterroles,clusterrolebindings -l app.kubernetes.io/part-of=drydock -o name
+  nodes_are_in_service
+  namespace_can_be_deleted
+}
+
+# start_pod NAME NODE
+start_pod() {
+  kubectl run "$1" --image pause:1 --overrides "{\"spec\": {\"nodeName\": \"$2\", \"terminationGracePeriodSeconds\": 1}}"
+  kubectl wait "pod/$1" --for=condition=Ready --timeout=2m
+}
+
+# start_blocked_drain NODE: a drain that stays in progress until the PDB `database` is deleted.
+start_blocked_drain() {
+  start_pod database "$1"
+  kubectl create pdb database --selector run=database --min-available 1
+  show kubectl drydock drain "$1"
+  eventually 120 mentions Budget kubectl get nm "drain-$1" -o 'jsonpath={.status.blockers}'
+}
+
+# finish_blocked_drain NODE
+finish_blocked_drain() {
+  is_running database
+  is_cordoned "$1"
+  kubectl delete pdb database
+  drain "$1"
+  is_empty "$1"
+  eventually 120 is_available
+  complete_drain "drain-$1"
+  nodes_are_in_service
+}
+
+# start_load COMMAND...: repeats the command in the background, until no_request_failed or the end of the cluster.
+start_load() {
+  touch "$CLUSTER/load.on"
+  while [ -e "$CLUSTER/load.on" ]; do
+    if "$@" >/dev/null; then echo ok; else echo "failed at $SECONDS s"; fi
+    sleep 0.05
+  done &>"$CLUSTER/load.log" &
+  load=$!
+}
+
+no_request_failed() {
+  rm "$CLUSTER/load.on"
+  wait "$load"
+  fails grep -vx ok "$CLUSTER/load.log"
+  [ "$(wc -l <"$CLUSTER/load.log")" -ge 20 ]
+  echo "0 of $(wc -l <"$CLUSTER/load.log") requests failed."
+}
+
+request() { curl --silent --show-error --fail --max-time 10 "$@"; }

@@ -1,0 +1,60 @@
+# shellcheck shell=bash
+# Web servers that take 8 s to start, with a readiness probe and a preStop hook.
+source tests/nodes/steps.sh
+
+# only_on NODES COMMAND...: what the command creates is scheduled to these nodes.
+only_on() {
+  kubectl cordon -l "kubernetes.io/hostname notin ($1)" >/dev/null
+  "${@:2}"
+  kubectl uncordon -l kubernetes.io/hostname >/dev/null
+}
+
+# start_web NAME REPLICAS
+start_web() {
+  kubectl apply -f - <<YAML
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: $1, labels: {app: $1}}
+spec:
+  replicas: $2
+  selector: {matchLabels: {app: $1}}
+  template:
+    metadata: {labels: {app: $1}}
+    spec:
+      topologySpreadConstraints:
+      - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: $1}}}
+      containers:
+      - name: web
+        image: busybox:1
+        args: [sh, -c, "trap exit TERM; busybox sleep 8; echo ok >/www/index.html; busybox httpd -f -p 8080 -h /www & wait"]
+        readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1, timeoutSeconds: 5}
+        lifecycle: {preStop: {sleep: {seconds: ${PRE_STOP_SECONDS:-3}}}}
+        volumeMounts: [{name: www, mountPath: /www}]
+      volumes: [{name: www, emptyDir: {}}]
+YAML
+  kubectl expose deployment "$1" --port 80 --target-port 8080
+  eventually 120 is_settled "$1"
+  eventually 60 request "$(url_of "$1")"
+}
+
+url_of() { kubectl get service "$1" -o 'jsonpath=http://{.spec.clusterIP}'; }
+
+# is_settled NAME: the Deployment has exactly its replicas, all ready and owned by a ReplicaSet.
+is_settled() {
+  kubectl get deployments,pods -l "app=$1" -o json | jq -e '.items | .[0].spec.replicas == length - 1 and all(.[1:][];
+    .metadata.ownerReferences[0].kind == "ReplicaSet" and .status.containerStatuses[0].ready and (.metadata.deletionTimestamp | not))'
+}
+
+kubectl_drain() { show kubectl drain --ignore-daemonsets --delete-emptydir-data --timeout 4m "$@"; }
+
+# The webhook fails open, so until kube-apiserver reaches it evictions pass it by.
+bridge_is_called() {
+  kubectl run probe --image pause:1 --overrides '{"spec": {"terminationGracePeriodSeconds": 1}}' \
+    --annotations evictionrequest.coordination.k8s.io/interceptors=probe.example.com
+  kubectl wait pod/probe --for=condition=Ready --timeout=2m
+  echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "probe"}}' >"$CLUSTER/eviction.json"
+  eventually 120 prints "" system get pods -o 'jsonpath={.items[*].metadata.deletionTimestamp}'
+  eventually 120 mentions probe.example.com kubectl create -f "$CLUSTER/eviction.json" \
+    --raw '/api/v1/namespaces/default/pods/probe/eviction?dryRun=All'
+  kubectl delete pod probe
+}

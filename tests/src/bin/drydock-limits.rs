@@ -1,0 +1,302 @@
+//! Measures what client-controlled collections cost, on standalone servers of its own.
+//!
+//! ```text
+//! drydock-limits [WORD...]       only the rows whose name contains a word, e.g. `labels` or `full`
+//! DRYDOCK_LIMITS_STORE_MIB=64    the storage limit of the `full store` rows
+//! DRYDOCK_BIN_DIR=bin            the directory of the programs
+//! ```
+//!
+//! Each collection is written at its usual size, ten times that, and near its limit. A write is timed until a watch with
+//! a label selector delivers it. `growth` is the time per item relative to the row above: linear work stays near or below 1.
+#![expect(
+    clippy::print_stdout,
+    clippy::cast_precision_loss,
+    clippy::indexing_slicing,
+    reason = "a benchmark prints a report about JSON of its own"
+)]
+
+use anyhow::{Context as _, Result};
+use drydock_tests::calls::{APPLY_PATCH, Caller, MERGE_PATCH, Response, Watch};
+use drydock_tests::clients::{Protocol, expect_status};
+use drydock_tests::environment::number;
+use drydock_tests::load::{forget_peak, peak_bytes, resident_bytes};
+use drydock_tests::objects::{
+    GROUP_VERSION, ROOT, eviction_request, idle_maintenance, interceptor, is_true, requests_of,
+};
+use drydock_tests::standalone::Standalone;
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Request,
+    Maintenance,
+    Interceptor,
+}
+
+/// The kind, the field, its usual and largest size, and its value at a size.
+type Collection = (Kind, &'static str, usize, usize, fn(usize) -> Value);
+
+const COLLECTIONS: [Collection; 12] = [
+    (Kind::Request, "metadata.labels", 10, 60_000, map),
+    (Kind::Request, "metadata.annotations", 10, 40_000, map),
+    (Kind::Request, "metadata.finalizers", 2, 40_000, |size| {
+        list(size, |n| json!(format!("a.b/{n}")))
+    }),
+    (Kind::Request, "metadata.ownerReferences", 1, 64, |size| {
+        list(
+            size,
+            |n| json!({"apiVersion": "v1", "kind": "Node", "name": "n", "uid": n.to_string()}),
+        )
+    }),
+    (Kind::Request, "metadata.managedFields", 3, 9_000, |size| {
+        list(size, |n| {
+            json!({"manager": n.to_string(), "operation": "Apply", "apiVersion": GROUP_VERSION,
+                "fieldsType": "FieldsV1", "fieldsV1": {"f:spec": {"f:other": {}}}})
+        })
+    }),
+    (Kind::Request, "spec.requesters", 1, 100, |size| {
+        list(size, |n| json!({"name": format!("r{n}.example.com")}))
+    }),
+    (Kind::Request, "status.conditions", 3, 6_000, |size| {
+        list(size, |n| {
+            json!({"type": format!("C{n}"), "status": "True", "reason": "R", "message": "",
+                "lastTransitionTime": "2026-01-01T00:00:00Z"})
+        })
+    }),
+    (
+        Kind::Maintenance,
+        "spec.nodeSelector.nodeSelectorTerms",
+        3,
+        6_666,
+        |size| {
+            list(size, |n| {
+                json!({"matchFields": [
+                {"key": "metadata.name", "operator": "In", "values": [n.to_string()]}]})
+            })
+        },
+    ),
+    (Kind::Maintenance, "spec.drainPlan", 2, 52, |size| {
+        list(size, |n| json!({"podType": "Default", "podPriority": n}))
+    }),
+    (Kind::Maintenance, "status.nodeStatuses", 3, 5_000, |size| {
+        list(size, |n| json!({"nodeRef": {"name": n.to_string()}}))
+    }),
+    (Kind::Interceptor, "spec.podSelector.matchLabels", 2, 60_000, map),
+    (Kind::Interceptor, "spec.matchConditions", 1, 64, |size| {
+        list(
+            size,
+            |n| json!({"name": format!("c{n}"), "expression": format!("{n} >= 0")}),
+        )
+    }),
+];
+
+fn map(size: usize) -> Value {
+    (0..size).map(|n| (n.to_string(), "")).collect()
+}
+
+fn list(size: usize, item: fn(usize) -> Value) -> Value {
+    (0..size).map(item).collect()
+}
+
+fn request(n: usize, labels: Value) -> Value {
+    let mut request = eviction_request("default", "absent", &format!("00000000-0000-4000-8000-{n:012}"));
+    request["metadata"]["labels"] = labels;
+    request
+}
+
+fn path_of(collection: &str, object: &Value) -> String {
+    format!(
+        "{collection}/{}",
+        object["metadata"]["name"].as_str().unwrap_or_default()
+    )
+}
+
+struct Server {
+    standalone: Standalone,
+    caller: Caller,
+    process: u32,
+}
+
+impl Server {
+    async fn start(flags: &[&str]) -> Result<Self> {
+        let standalone = Standalone::start_with(flags).await?;
+        Ok(Self {
+            caller: standalone.caller(Protocol::Http2)?,
+            process: standalone.process_id().context("the server runs")?,
+            standalone,
+        })
+    }
+
+    /// Resident memory, which becomes the peak.
+    fn baseline(&self) -> Result<u64> {
+        forget_peak(self.process)?;
+        resident_bytes(self.process)
+    }
+
+    fn peak_mib_above(&self, baseline: u64) -> Result<u64> {
+        Ok(peak_bytes(self.process)?.saturating_sub(baseline) >> 20)
+    }
+}
+
+/// Milliseconds until a write is delivered.
+async fn timed(watch: &mut Watch, write: impl Future<Output = Result<Response>>) -> Result<f64> {
+    let start = Instant::now();
+    let response = write.await?;
+    anyhow::ensure!(response.status < 300, "{}: {}", response.what, response.text());
+    watch.event().await?;
+    Ok(start.elapsed().as_secs_f64() * 1000.0)
+}
+
+/// The times of create, patch, apply and delete.
+async fn life_cycle(caller: &Caller, (kind, field, .., value): Collection, size: usize) -> Result<[f64; 4]> {
+    let (collection, mut object) = match kind {
+        Kind::Request => (requests_of("default"), request(size, Value::Null)),
+        Kind::Maintenance => (format!("{ROOT}/nodemaintenances"), idle_maintenance("m", "n")),
+        Kind::Interceptor => (
+            format!("{ROOT}/evictioninterceptors"),
+            interceptor("i.example.com", "a"),
+        ),
+    };
+    *field
+        .split('.')
+        .fold(&mut object, |parent, name| &mut parent[name]) = value(size);
+    object["metadata"]["labels"]["size"] = size.to_string().into();
+    let path = path_of(&collection, &object);
+    let watch = &mut caller
+        .watch(&format!("{collection}?watch=true&labelSelector=size%3D{size}"))
+        .await?;
+    let labeled = |key: &str| {
+        json!({"apiVersion": GROUP_VERSION, "kind": object["kind"],
+            "metadata": {"name": object["metadata"]["name"], "labels": {key: "yes"}}})
+    };
+    let mut create = timed(watch, caller.post(&collection, &object)).await?;
+    if field.starts_with("status.") {
+        create = timed(
+            watch,
+            caller.patch(&format!("{path}/status"), MERGE_PATCH, &object),
+        )
+        .await?;
+    }
+    let applied = format!("{path}?fieldManager=limits");
+    Ok([
+        create,
+        timed(watch, caller.patch(&path, MERGE_PATCH, &labeled("patched"))).await?,
+        timed(watch, caller.patch(&applied, APPLY_PATCH, &labeled("applied"))).await?,
+        timed(watch, caller.delete(&path)).await?,
+    ])
+}
+
+async fn sweep(collection @ (_, field, usual, limit, _): Collection) -> Result<()> {
+    let server = Server::start(&[]).await?;
+    println!("{field}\n   items  create   patch   apply  delete (ms)  growth  peak MiB");
+    let mut previous = None;
+    // A tenth of the limit too: at the small sizes fixed costs hide the growth.
+    let tenth = Some(limit / 10).filter(|tenth| *tenth > 10 * usual);
+    for size in [usual, 10 * usual].into_iter().chain(tenth).chain([limit]) {
+        let baseline = server.baseline()?;
+        let times @ [create, patch, apply, delete] = life_cycle(&server.caller, collection, size).await?;
+        let per_item = times.iter().sum::<f64>() / size as f64;
+        let growth = per_item / previous.replace(per_item).unwrap_or(per_item);
+        let peak = server.peak_mib_above(baseline)?;
+        println!("{size:8}{create:8.0}{patch:8.0}{apply:8.0}{delete:8.0}{growth:13.2}{peak:+10}");
+    }
+    Ok(())
+}
+
+/// From the create of a request with a collection until the controller has evicted its pod.
+async fn controller() -> Result<()> {
+    let server = Server::start(&[]).await?;
+    server.standalone.start_controller().await?;
+    let (caller, requests) = (&server.caller, requests_of("default"));
+    let pods = "/api/v1/namespaces/default/pods";
+    for (_, field, usual, limit, value) in COLLECTIONS {
+        let Some(name) = field.strip_prefix("metadata.") else {
+            continue;
+        };
+        print!("controller, {field}:");
+        for size in [usual, limit / 10, limit] {
+            let pod = json!({"metadata": {"generateName": "p-"},
+                "spec": {"containers": [{"name": "c", "image": "example.com/c"}]}});
+            let pod = caller.post(pods, &pod).await?.expect(201)?;
+            let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
+            let mut request = eviction_request("default", text("name"), text("uid"));
+            request["metadata"][name] = value(size);
+            let selected = format!(
+                "{requests}?watch=true&fieldSelector=metadata.name%3D{}",
+                text("uid")
+            );
+            let mut watch = caller.watch(&selected).await?;
+            let start = Instant::now();
+            caller.post(&requests, &request).await?.expect(201)?;
+            while !is_true(&watch.event().await?["object"], "Evicted") {}
+            print!("  {size} in {} ms", start.elapsed().as_millis());
+        }
+        println!();
+    }
+    Ok(())
+}
+
+async fn rejected() -> Result<()> {
+    let server = Server::start(&[]).await?;
+    let invalid = request(0, (0..240_000).map(|n| (format!("-{n}"), "")).collect());
+    let baseline = server.baseline()?;
+    let response = server.caller.post(&requests_of("default"), &invalid).await?;
+    response.expect(422)?;
+    let (bytes, peak) = (response.body.len(), server.peak_mib_above(baseline)?);
+    println!("rejected 3 MiB of label keys: response of {bytes} bytes, peak +{peak} MiB");
+    Ok(())
+}
+
+/// Fills a store with requests of which no two share a label.
+async fn full_store(labels: usize) -> Result<()> {
+    const WRITERS: usize = 8;
+    let limit: u64 = number("DRYDOCK_LIMITS_STORE_MIB", 64)?;
+    let server = Server::start(&[&format!("--storage-object-bytes-limit={limit}Mi")]).await?;
+    let baseline = server.baseline()?;
+    let write = async |writer| {
+        let mut connection = server.standalone.raw_client(Protocol::Http2)?.connect().await?;
+        let mut created = 0;
+        loop {
+            let n: usize = created * WRITERS + writer;
+            let object = request(
+                n,
+                (0..labels).map(|key| (key.to_string(), n.to_string())).collect(),
+            );
+            let post = http::Request::post(requests_of("default")).body(object.to_string())?;
+            let response = connection.send(post).await?;
+            if response.status() != 201 {
+                return expect_status(&response, 503).map(|()| created);
+            }
+            created += 1;
+        }
+    };
+    let objects: usize = try_join_all((0..WRITERS).map(write)).await?.into_iter().sum();
+    let peak = server.peak_mib_above(baseline)?;
+    println!("full store of {limit} MiB, {objects} objects with {labels} labels: peak +{peak} MiB");
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let wants = |row: &str| words.is_empty() || words.iter().any(|word| row.contains(word));
+    for collection in COLLECTIONS {
+        if wants(collection.1) {
+            sweep(collection).await?;
+        }
+    }
+    if wants("controller") {
+        controller().await?;
+    }
+    if wants("rejected") {
+        rejected().await?;
+    }
+    for labels in [6, 5_000] {
+        if wants(&format!("full store {labels}")) {
+            full_store(labels).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! Fields, from the schemas of the kinds.
+
+use drydock_proto::kinds::KINDS;
+use serde_json::Value;
+
+use super::{check, header, row};
+
+/// The rows of a schema, one for each field, in the order of the schema.
+fn rows(schema: &Value, path: &str, table: &mut String) {
+    let Some(properties) = schema["properties"].as_object() else {
+        return;
+    };
+    for (name, property) in properties {
+        let is_list = property["type"] == "array";
+        let path = format!("{path}.{name}{}", if is_list { "[]" } else { "" });
+        let inner = if is_list { &property["items"] } else { property };
+        let description = property["description"].as_str().unwrap_or_default();
+        // An optional field has a list of types.
+        let named = [&inner["format"], &inner["type"], &inner["type"][0]];
+        let mut kind = named
+            .into_iter()
+            .find_map(Value::as_str)
+            .unwrap_or("any")
+            .to_owned();
+        if let Some(values) = inner["enum"].as_array() {
+            let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
+            kind = values.join(", ");
+        }
+        let default = &property["default"];
+        let is_empty = default.as_str() == Some("") || default.is_object() || default.is_array();
+        if !default.is_null() && !is_empty {
+            kind = format!("{kind}; default {}", default.to_string().trim_matches('"'));
+        }
+        table.push_str(&row(&[&format!("`{path}`"), &kind, description]));
+        rows(inner, &path, table);
+    }
+}
+
+#[test]
+fn pages_list_every_field_of_the_current_version() {
+    for kind in KINDS {
+        let face = kind.faces.first().expect("a kind has a version");
+        let mut table = header(&["field", "type", "meaning"]);
+        rows(&(face.spec)(), "spec", &mut table);
+        rows(&(face.status)(), "status", &mut table);
+        check(&format!("kinds/{}", kind.singular), &table);
+    }
+}

@@ -1,0 +1,94 @@
+//! Flags, from the `--help` of every program and subcommand.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use drydock_tests::cluster::own_binaries;
+
+use super::{check, header, row};
+
+/// A flag or argument, and its description.
+type Flag = (String, String);
+
+/// clap indents a name by 2 or 6, and puts its description on the same line or below it, indented by 10.
+fn flags(help: &str) -> Vec<Flag> {
+    let mut found: Vec<Flag> = Vec::new();
+    for line in help
+        .lines()
+        .filter(|line| line.starts_with("  ") && !line.trim().is_empty())
+    {
+        let text = line.trim();
+        if line.starts_with("          ") {
+            let (_, description) = found.last_mut().expect("a description follows its flag");
+            description.extend([if description.is_empty() { "" } else { "<br>" }, text]);
+        } else if text.starts_with(['-', '<', '[']) {
+            let (name, description) = text.split_once("  ").unwrap_or((text, ""));
+            found.push((name.to_owned(), description.trim().to_owned()));
+        }
+    }
+    found.retain(|(name, _)| name != "-h, --help");
+    found
+}
+
+/// The sections of a command and of its subcommands. `seen` has the command that first described each flag.
+fn sections(directory: &Path, command: &str, seen: &mut BTreeMap<Flag, String>) -> String {
+    let words: Vec<&str> = command.split(' ').collect();
+    // Help shows the values of environment variables.
+    let output = Command::new(directory.join(words[0]))
+        .args(&words[1..])
+        .arg("--help")
+        .env_clear()
+        .output()
+        .expect("the program runs");
+    assert!(output.status.success(), "{command}: {output:?}");
+    let help = String::from_utf8_lossy(&output.stdout).replace("=]", "]");
+    let mut rows = String::new();
+    let mut shared = BTreeMap::<String, Vec<String>>::new();
+    for flag in flags(&help) {
+        let first = seen.entry(flag.clone()).or_insert_with(|| command.to_owned());
+        let (name, description) = flag;
+        if first == command {
+            rows += &row(&[&format!("`{name}`"), &description]);
+        } else if first != words[0] {
+            let long = name.split([' ', '[']).find(|word| word.starts_with("--"));
+            shared
+                .entry(first.clone())
+                .or_default()
+                .push(format!("`{}`", long.unwrap_or(&name)));
+        }
+    }
+    let about = help.lines().next().unwrap_or_default().trim_end_matches('.');
+    let mut page = format!("\n#{} {command}\n\n{about}.\n", "#".repeat(words.len()));
+    if !rows.is_empty() {
+        page.extend(["\n", &header(&["flag", "description"]), &rows]);
+    }
+    for (first, names) in shared {
+        page.extend(["\nAs for `", &first, "`: ", &names.join(", "), ".\n"]);
+    }
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    for name in listed
+        .map_while(|line| line.split_whitespace().next())
+        .filter(|name| *name != "help")
+    {
+        page += &sections(directory, &format!("{command} {name}"), seen);
+    }
+    page
+}
+
+#[tokio::test]
+async fn the_page_lists_every_flag() {
+    let directory = own_binaries().await.expect("the programs are built");
+    let programs = [
+        "kubectl-drydock",
+        "drydock-controller",
+        "drydock-apiserver",
+        "drydock-installer",
+    ];
+    check(
+        "flags",
+        &programs
+            .map(|program| sections(&directory, program, &mut BTreeMap::new()))
+            .concat(),
+    );
+}

@@ -1,0 +1,67 @@
+//! Metrics, from the lists that the cluster suite compares with the running programs. Help texts come from the sources,
+//! since no single scrape has every metric.
+
+use std::fs;
+
+use super::{check, header, row};
+use crate::imports::rust_files;
+use crate::{read, root};
+
+/// The help text that follows the name, or the name and one label, where `source` registers the metric.
+fn help<'a>(source: &'a str, name: &str) -> Option<&'a str> {
+    let prefixes = source.split("with_prefix(\"").skip(1);
+    let mut names = prefixes
+        .filter_map(|rest| name.strip_prefix(rest.split('"').next()?)?.strip_prefix('_'))
+        .chain([name])
+        .flat_map(|name| ["", "_total", "_seconds"].map(|suffix| name.strip_suffix(suffix)));
+    names.find_map(|name| {
+        let (_, rest) = source.split_once(&format!("\"{}\", \"", name?))?;
+        rest.split('"').step_by(2).take(2).find(|text| text.contains(' '))
+    })
+}
+
+#[test]
+fn the_page_lists_every_metric() {
+    let mut files = Vec::new();
+    for directory in ["apiserver/src", "controller/src", "storage/src"] {
+        rust_files(&root().join(directory), &mut files);
+    }
+    files.sort();
+    let sources: Vec<String> = files
+        .iter()
+        .map(|file| fs::read_to_string(file).expect("a source can be read"))
+        .filter(|source| source.contains("prometheus_client") || source.contains("Counts::new"))
+        .map(|source| {
+            source
+                .replace("\\\n", "")
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+        })
+        .collect();
+    let mut page = String::new();
+    for (list, title) in [
+        ("controller", "drydock-controller"),
+        ("apiserver", "drydock-apiserver"),
+        (
+            "apiserver-etcd-encryption",
+            "drydock-apiserver with etcd or encryption",
+        ),
+    ] {
+        page.extend([
+            "\n## ",
+            title,
+            "\n\n",
+            &header(&["metric", "type", "labels", "meaning"]),
+        ]);
+        let list = read(&format!("tests/conformance/metrics/drydock-{list}.txt"));
+        for line in list.lines().filter(|line| !line.starts_with('#')) {
+            if let [name, kind, labels, ..] = line.split(' ').collect::<Vec<_>>()[..] {
+                let text = sources.iter().find_map(|source| help(source, name));
+                let text = text.unwrap_or_else(|| panic!("no source has {name}, followed by a help text"));
+                page += &row(&[&format!("`{name}`"), kind, &labels.replace(',', ", "), text]);
+            }
+        }
+    }
+    check("metrics", &page);
+}

@@ -1,0 +1,124 @@
+//! Drydock installed as users install it, on real kubelets. Each test runs a script of `tests/nodes/scenarios` on a cluster
+//! of its own.
+//!
+//! The suite needs root. Without it, or with `DRYDOCK_TEST_CLUSTER=skip`, each test says that it is skipped; in CI it fails.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::cluster::own_binaries;
+use tokio::process::Command;
+use tokio::sync::{OnceCell, Semaphore};
+
+/// Clusters share the machine's limits, such as that of inotify instances, however many cores it has.
+static CLUSTERS: Semaphore = Semaphore::const_new(3);
+static IMAGES: OnceCell<PathBuf> = OnceCell::const_new();
+
+fn script(path: &str) -> Command {
+    Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))
+}
+
+async fn run(command: &mut Command) -> Result<String> {
+    let output = command.output().await.context("start the script")?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{stdout}{stderr}");
+    Ok(stdout.trim_end().to_owned())
+}
+
+fn is_skipped() -> Result<bool> {
+    let reason = if !rustix::process::geteuid().is_root() {
+        "real nodes need root"
+    } else if std::env::var("DRYDOCK_TEST_CLUSTER").is_ok_and(|value| value == "skip") {
+        "DRYDOCK_TEST_CLUSTER=skip"
+    } else {
+        return Ok(false);
+    };
+    ensure!(std::env::var_os("CI").is_none(), "not skipped in CI: {reason}");
+    // Unlike `eprintln!`, this is not captured.
+    writeln!(std::io::stderr(), "skipped: {reason}")?;
+    Ok(true)
+}
+
+async fn pack_images(programs: &Path) -> Result<PathBuf> {
+    let images = Path::new(env!("CARGO_TARGET_TMPDIR")).join("images");
+    run(&mut script("tests/nodes/tools.sh")).await?;
+    run(script("deploy/images/build.sh").arg(programs).arg(&images)).await?;
+    Ok(images)
+}
+
+async fn scenario(name: &str, nodes: u8, arguments: &[&str]) -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    let programs = own_binaries().await?;
+    let images = IMAGES.get_or_try_init(|| pack_images(&programs)).await?;
+    let _permit = CLUSTERS.acquire().await?;
+    let mut command = script("tests/nodes/scenario.sh");
+    command.arg(name).arg(programs).arg(images).arg(nodes.to_string());
+    run(command.args(arguments)).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn every_node_is_drained_under_load_and_no_request_fails() -> Result<()> {
+    scenario("demo", 3, &[]).await
+}
+
+#[tokio::test]
+async fn single_replicas_move_without_a_failed_request() -> Result<()> {
+    scenario("surge", 3, &[]).await
+}
+
+#[tokio::test]
+async fn a_pinned_server_survives_its_drain_and_a_power_cut() -> Result<()> {
+    scenario("pinned-volume", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_movable_server_moves_unless_all_nodes_are_drained() -> Result<()> {
+    scenario("movable-volume", 2, &[]).await
+}
+
+#[tokio::test]
+async fn the_kustomization_drains_and_returns_the_only_node() -> Result<()> {
+    scenario("one-node", 1, &[]).await
+}
+
+#[tokio::test]
+async fn etcd_keeps_its_quorum_through_drains() -> Result<()> {
+    scenario("etcd", 3, &[]).await
+}
+
+#[tokio::test]
+async fn certificates_rotate_without_a_failed_request() -> Result<()> {
+    scenario("rotation", 1, &[]).await
+}
+
+#[tokio::test]
+async fn a_failed_installation_blocks_no_namespace_deletion() -> Result<()> {
+    scenario("failed-install", 1, &[]).await
+}
+
+#[tokio::test]
+async fn uninstalling_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
+    scenario("uninstall", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_restored_backup_drains_nothing_unasked() -> Result<()> {
+    scenario("restore", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "needs a build of the last release: make test-all"]
+async fn a_drain_continues_through_an_upgrade_and_adoption_by_helm() -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    let release = run(script("tests/nodes/release.sh").arg("8ed7d28")).await?;
+    scenario("upgrade", 2, &[&release]).await
+}
