@@ -10,7 +10,9 @@ pub mod evictionrequest;
 #[cfg(feature = "sdk")]
 pub mod interceptor;
 pub mod metadata;
+pub mod nodeagent;
 pub mod nodemaintenance;
+pub mod noderollout;
 pub mod reason;
 #[cfg(feature = "sdk")]
 pub mod requester;

@@ -67,3 +67,9 @@ pub fn label_selector(_: &mut SchemaGenerator) -> Schema {
         }
     })
 }
+
+/// `intstr.IntOrString`.
+#[must_use]
+pub fn int_or_string(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "x-kubernetes-int-or-string": true })
+}

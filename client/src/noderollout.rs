@@ -1,0 +1,461 @@
+//! NodeRollout: takes a pool of nodes through maintenance a few at a time, with one NodeMaintenance per node.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::kubernetes_resource;
+use crate::metadata::lean;
+use crate::nodemaintenance::{DaemonSetPods, DrainPlanEntry, Escalation, NodeSelector, PodPolicy};
+use crate::string_enum::string_enum;
+
+/// Condition type: every member is done, skipped or gone. It is final.
+pub const COMPLETE: &str = "Complete";
+/// Condition type: more than `spec.maxFailed` nodes have failed, so no node starts.
+pub const FAILED: &str = "Failed";
+/// Condition type: the rollout waits, for a [`BlockedReason`] or for the blocker of a node's maintenance.
+pub const BLOCKED: &str = "Blocked";
+/// The finalizer that keeps a rollout until its running actions have ended and its marks on nodes are removed.
+pub const FINALIZER: &str = "noderollout.coordination.k8s.io/cleanup";
+/// The label of a rollout's maintenances and Jobs: the rollout's name.
+pub const NAME_LABEL: &str = "noderollout.coordination.k8s.io/name";
+/// The label of a rollout's maintenances and Jobs: the rollout's UID.
+pub const UID_LABEL: &str = "noderollout.coordination.k8s.io/uid";
+/// With a rollout's UID, the annotation of a Node that the rollout has finished with. Its value is a [`Phase`].
+pub const FINISHED_ANNOTATION_PREFIX: &str = "finished.noderollout.coordination.k8s.io/";
+/// The annotation of a rollout's maintenance whose node is to reboot: the boot ID that is to end.
+pub const REBOOT_ANNOTATION: &str = "noderollout.coordination.k8s.io/reboot";
+/// The taint of members that have not started, so that evicted pods prefer nodes that are done.
+pub const PENDING_TAINT: &str = "noderollout.coordination.k8s.io/pending";
+/// The effect of [`PENDING_TAINT`].
+pub const PENDING_TAINT_EFFECT: &str = "PreferNoSchedule";
+
+/// The maximum length of a rollout's name, which is the value of a label.
+pub const MAX_NAME_LENGTH: usize = 63;
+/// The maximum number of windows.
+pub const MAX_WINDOWS: usize = 32;
+/// The maximum number of gates.
+pub const MAX_GATES: usize = 16;
+/// The maximum number of nodes in `status.nodes`, `spec.skippedNodes` and `spec.retries`.
+pub const MAX_LISTED_NODES: usize = 500;
+/// The maximum length of a node's message, in bytes.
+pub const MAX_NODE_MESSAGE_BYTES: usize = 512;
+
+/// Takes a pool of nodes through maintenance, a few at a time.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeRollout {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// The desired rollout.
+    #[serde(default)]
+    pub spec: NodeRolloutSpec,
+    /// The observed progress.
+    #[serde(default)]
+    pub status: Option<NodeRolloutStatus>,
+}
+
+kubernetes_resource!(NodeRollout, ClusterResourceScope, "noderollouts");
+lean!(NodeRollout);
+
+/// The desired rollout.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeRolloutSpec {
+    /// The pool. Its members are the matching nodes that are older than the rollout. Immutable.
+    #[serde(default)]
+    pub node_selector: Option<NodeSelector>,
+    /// The options of each node's NodeMaintenance. Immutable.
+    #[serde(default)]
+    pub template: MaintenanceTemplate,
+    /// How many selected nodes may be unavailable, for whatever reason: a number, or a percentage that is rounded down
+    /// and is at least 1. Defaults to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::int_or_string")]
+    pub max_unavailable: Option<IntOrString>,
+    /// A node label. All nodes with one value of it are finished before the next value starts.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub topology_key: String,
+    /// When a node may start. If empty, at any time. A node that has started finishes outside the windows too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub windows: Vec<Window>,
+    /// What happens to a drained node. Defaults to external, until Completed. Immutable.
+    #[serde(default)]
+    pub action: Action,
+    /// Conditions that a node must meet before it starts, or before it is done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub gates: Vec<Gate>,
+    /// How many seconds a returned node, its DaemonSet pods and its After gates must be good before it is done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_ready_seconds: Option<i32>,
+    /// When a node has failed.
+    #[serde(default)]
+    pub timeouts: Timeouts,
+    /// While more nodes than this have failed, no node starts. Defaults to 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_failed: Option<i32>,
+    /// No node starts. Nodes that have started finish.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<bool>,
+    /// The rollout never completes, and takes a node each time it comes to match the selector. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<bool>,
+    /// Pending or failed nodes that the rollout leaves as they are. They count neither as failed nor as unavailable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "set"))]
+    pub skipped_nodes: Vec<String>,
+    /// Failed nodes that start again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub retries: Vec<Retry>,
+}
+
+/// The options of a NodeMaintenance that a rollout creates.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MaintenanceTemplate {
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub drain_plan: Vec<DrainPlanEntry>,
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::label_selector")]
+    pub pod_selector: Option<LabelSelector>,
+    /// As in a NodeMaintenance, but defaults to Ignore: Jobs and a booting node need DaemonSet pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub daemon_set_pods: Option<DaemonSetPods>,
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmanaged_pods: Option<PodPolicy>,
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub empty_dir_pods: Option<PodPolicy>,
+    /// As in a NodeMaintenance. Only with the action external, until Completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_on_uncordon: Option<bool>,
+    /// As in a NodeMaintenance, but defaults to 30.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry_timeout_seconds: Option<i32>,
+    /// As in a NodeMaintenance, but defaults to 300.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_detach_timeout_seconds: Option<i32>,
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_period_seconds: Option<i64>,
+    /// As in a NodeMaintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalation: Option<Escalation>,
+}
+
+/// A weekly period in which nodes may start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Window {
+    /// The days on which the window opens: Mon, Tue, Wed, Thu, Fri, Sat or Sun. If empty, every day.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub days: Vec<String>,
+    /// When it opens, as HH:MM.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub start: String,
+    /// When it closes, as HH:MM. A time that is not after the start is on the next day.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub end: String,
+    /// An IANA time zone, such as Europe/Berlin. If empty, UTC.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub time_zone: String,
+}
+
+/// What happens to a drained node. Exactly one field is set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+pub struct Action {
+    /// A person or another program works on the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalAction>,
+    /// A Job runs on the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobAction>,
+    /// The node agent reboots the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot: Option<RebootAction>,
+}
+
+/// Work on the node that Drydock only waits for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExternalAction {
+    /// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, or it is
+    /// Drained and stays out of service.
+    #[serde(default)]
+    #[schemars(extend("default" = "Completed"))]
+    pub until: Until,
+}
+
+string_enum! {
+    /// What ends an external action.
+    #[derive(Default)]
+    Until {
+        /// Somebody completes the node's maintenance.
+        #[default]
+        Completed = "Completed",
+        /// The node has a new boot ID and is ready.
+        Rebooted = "Rebooted",
+        /// The Node is deleted.
+        Deleted = "Deleted",
+        /// The node is drained, and stays out of service.
+        Drained = "Drained",
+    }
+}
+
+/// A Job on each drained node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JobAction {
+    /// The namespace of the CronJob and of the Jobs.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub namespace: String,
+    /// The name of a suspended CronJob whose job template is copied. No node starts after the template changes.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub from_cron_job: String,
+    /// The Job reboots the node: the action ends when the node has a new boot ID and is ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect_reboot: Option<bool>,
+}
+
+/// A reboot by the node agent. It has no options.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RebootAction {}
+
+/// A condition on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Gate {
+    /// A name for messages.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub name: String,
+    /// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
+    #[serde(default)]
+    #[schemars(extend("default" = "Before"))]
+    pub when: GateTime,
+    /// A CEL expression over the variable node that yields a boolean. An error counts as false.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub expression: String,
+}
+
+string_enum! {
+    /// When a gate is checked.
+    #[derive(Default)]
+    GateTime {
+        /// Before the node starts.
+        #[default]
+        Before = "Before",
+        /// After the node has returned to service.
+        After = "After",
+    }
+}
+
+/// How long each phase of a node may take. No timeout bypasses a PodDisruptionBudget.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Timeouts {
+    /// For the drain. A node that misses it returns to service. Defaults to 3600.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_seconds: Option<i32>,
+    /// For the action. A node that misses it stays cordoned. Defaults to 1800.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub action_seconds: Option<i32>,
+    /// For the node, or its replacement, and the evicted workloads to be ready. A node that misses it is cordoned again.
+    /// Defaults to 900.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub return_seconds: Option<i32>,
+}
+
+impl Timeouts {
+    /// The default of `drainSeconds`.
+    pub const DRAIN_SECONDS: i32 = 3600;
+    /// The default of `actionSeconds`.
+    pub const ACTION_SECONDS: i32 = 1800;
+    /// The default of `returnSeconds`.
+    pub const RETURN_SECONDS: i32 = 900;
+}
+
+/// Asks for another attempt on a failed node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Retry {
+    /// The name of the node.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub name: String,
+    /// The startTime of the failed attempt in status.nodes, so that each failure is retried once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("required" = true), schema_with = "crate::schema::time")]
+    pub start_time: Option<Time>,
+}
+
+string_enum! {
+    /// Where a member is in a rollout.
+    #[derive(Default)]
+    Phase {
+        /// It has not started.
+        #[default]
+        Pending = "Pending",
+        /// Its pods are evicted.
+        Draining = "Draining",
+        /// It is drained, and the action runs.
+        Acting = "Acting",
+        /// The action has ended, and the node or the evicted workloads are not ready yet.
+        Verifying = "Verifying",
+        /// It is finished.
+        Done = "Done",
+        /// It missed a timeout, or its action failed.
+        Failed = "Failed",
+        /// It is in `spec.skippedNodes`.
+        Skipped = "Skipped",
+        /// Its Node was deleted.
+        Gone = "Gone",
+    }
+}
+
+string_enum! {
+    /// The reason of the condition [`BLOCKED`], unless it repeats the blocker of a node's maintenance.
+    BlockedReason {
+        /// `spec.paused` is set.
+        Paused = "Paused",
+        /// No window is open.
+        Window = "Window",
+        /// `spec.maxUnavailable` nodes are unavailable, or a control-plane node is.
+        Limit = "Limit",
+        /// The nodes that could start fail a `Before` gate.
+        Gate = "Gate",
+        /// The nodes that could start are under another maintenance.
+        OtherMaintenance = "OtherMaintenance",
+        /// Nodes have failed, and must be retried or skipped.
+        NodeFailed = "NodeFailed",
+        /// The CronJob is missing, not suspended, has changed, or the controller lacks permission for Jobs.
+        JobTemplate = "JobTemplate",
+        /// The nodes that could start have no node agent that reboots.
+        NoAgent = "NoAgent",
+        /// The remaining node has the only copy of Drydock's store, and would be deleted or retired.
+        OwnStore = "OwnStore",
+        /// The rollout comes from a backup and is not confirmed.
+        Restored = "Restored",
+        /// The selector matches no node.
+        NoNodeSelected = "NoNodeSelected",
+    }
+}
+
+/// The observed progress of the rollout.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeRolloutStatus {
+    /// The generation of the spec that this status describes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The number of members in each phase.
+    #[serde(default)]
+    pub counts: Counts,
+    /// The nodes that are draining, acting, verifying or failed. At most 500: no further node starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub nodes: Vec<RolloutNode>,
+    /// When the next window opens. Set while none is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub next_window: Option<Time>,
+    /// A digest of the CronJob's job template when the rollout first read it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job_template_hash: String,
+    /// Complete, Failed and Blocked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "crate::schema::conditions")]
+    pub conditions: Vec<Condition>,
+}
+
+/// The number of members in each phase.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Counts {
+    /// All members: the sum of the others.
+    #[serde(default)]
+    pub total: i32,
+    /// Members that have not started.
+    #[serde(default)]
+    pub pending: i32,
+    /// Members that are draining, acting or verifying.
+    #[serde(default)]
+    pub active: i32,
+    /// Members that are finished.
+    #[serde(default)]
+    pub done: i32,
+    /// Members that have failed.
+    #[serde(default)]
+    pub failed: i32,
+    /// Members that are skipped.
+    #[serde(default)]
+    pub skipped: i32,
+    /// Members whose Node was deleted.
+    #[serde(default)]
+    pub gone: i32,
+}
+
+/// A node that has started and is not finished.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RolloutNode {
+    /// The name of the node.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub name: String,
+    /// The UID of the node.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub uid: String,
+    /// Draining, Acting, Verifying or Failed.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub phase: Phase,
+    /// When this attempt started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub start_time: Option<Time>,
+    /// When the phase started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub phase_time: Option<Time>,
+    /// The name of the node's NodeMaintenance.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub maintenance: String,
+    /// The name of the node's Job.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
+    /// The boot ID of the node when the action started.
+    #[serde(default, rename = "bootID", skip_serializing_if = "String::is_empty")]
+    pub boot_id: String,
+    /// Since when the returned node has been good, for spec.minReadySeconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub ready_time: Option<Time>,
+    /// Why the node failed, or what it waits for, in one word.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// A human readable message with names. At most 512 bytes.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
