@@ -26,6 +26,10 @@ pub const UID_LABEL: &str = "noderollout.coordination.k8s.io/uid";
 pub const FINISHED_ANNOTATION_PREFIX: &str = "finished.noderollout.coordination.k8s.io/";
 /// The annotation of a rollout's maintenance whose node is to reboot: the boot ID that is to end.
 pub const REBOOT_ANNOTATION: &str = "noderollout.coordination.k8s.io/reboot";
+/// The annotation of a rollout's maintenance by which an external action reports its failure. Its value is a message.
+pub const FAILED_ANNOTATION: &str = "noderollout.coordination.k8s.io/failed";
+/// The annotation of a rollout's maintenance for whose node `kubectl drydock rollout start --exec` has started its command.
+pub const EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/exec";
 /// The taint of members that have not started, so that evicted pods prefer nodes that are done.
 pub const PENDING_TAINT: &str = "noderollout.coordination.k8s.io/pending";
 /// The effect of [`PENDING_TAINT`].
