@@ -4,6 +4,17 @@ use crate::string_enum::string_enum;
 
 /// The annotation of a Node that lists the [`Duty`] values of its agent, with commas.
 pub const DUTIES_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent";
+/// The annotation of a Node that names the pod of its agent, as `NAMESPACE/NAME`. The other annotations outlive an agent
+/// that is removed, so they count only while this pod is ready.
+pub const POD_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-pod";
+/// The annotation of a Node that lists the mirror pods that its agent would stop, as `NAMESPACE/NAME` with commas.
+pub const STATIC_PODS_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-static-pods";
+/// The annotation of a maintenance that an agent created for a shutdown: the boot ID that ends.
+pub const SHUTDOWN_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/shutdown";
+/// The condition of a Node while its agent delays a shutdown.
+pub const SHUTDOWN_CONDITION: &str = "GracefulNodeShutdownInProgress";
+/// The interceptor that stops static pods.
+pub const STATIC_POD_INTERCEPTOR: &str = "kubelet.k8s.io";
 /// The label of a Node whose sentinel file exists. Its value is `true`.
 pub const REBOOT_REQUIRED_LABEL: &str = "nodemaintenance.coordination.k8s.io/reboot-required";
 
