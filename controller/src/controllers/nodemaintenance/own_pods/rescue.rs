@@ -22,6 +22,8 @@ use crate::runtime::events::{EventContent, object_reference};
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a pod that seems to fit on a node in service may be unschedulable, such as while others are preempted for it.
 const GRACE: SignedDuration = SignedDuration::from_secs(45);
+/// How long another replica may be unready before a pod that a drain took out of service is brought back for it.
+const RECOVERY: SignedDuration = SignedDuration::from_secs(20);
 
 /// Runs until cancelled. `host` must not be fenced by the Lease.
 pub async fn run(context: Arc<Context>, host: Client, lookup: Arc<Lookup>, cancel: CancellationToken) {
@@ -83,9 +85,27 @@ fn is_held(node: &Node) -> bool {
 
 /// Whether too few other replicas serve. One that a drain took out of service on purpose is not needed.
 fn is_needed(pod: &Pod, placement: &Placement<'_>) -> bool {
+    is_needed_beside(pod, placement, |other| is_serving(other, placement))
+}
+
+fn is_needed_beside(pod: &Pod, placement: &Placement<'_>, counts: impl Fn(&Pod) -> bool) -> bool {
     let replicas = || other_replicas(pod, placement.pods);
-    let serving = replicas().filter(|other| is_serving(other, placement)).count();
+    let serving = replicas().filter(|other| counts(other)).count();
     pod.metadata.deletion_timestamp.is_none() && (serving < 2 || 2 * serving <= replicas().count())
+}
+
+/// Whether the pod's readiness changed so recently that it may be back soon, as after an election of etcd.
+fn may_recover(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> bool {
+    let conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let mut changes = conditions
+        .filter(|one| one.type_ == "Ready")
+        .filter_map(|one| one.last_transition_time.as_ref());
+    pod.metadata.deletion_timestamp.is_none()
+        && placement.node_of(pod).is_some_and(is_node_ready)
+        && changes.any(|since| (SignedDuration::ZERO..RECOVERY).contains(&now.duration_since(since.0)))
 }
 
 /// Whether the pod is needed and has no node.
@@ -121,6 +141,11 @@ pub(super) fn patch(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> Opt
     let would_help =
         held.any(|node| matches!(placement.fits(pod, node), Ok(()) | Err(Pinned::UnknownVolume(_))));
     if !would_help || !is_missed(pod, placement) || (is_recent && placement.elsewhere(pod).is_ok()) {
+        return None;
+    }
+    // Tolerations cannot be taken back: the pod would stay on a node that was reported as drained.
+    let counts = |other: &Pod| is_serving(other, placement) || may_recover(other, placement, now);
+    if !is_needed_beside(pod, placement, counts) {
         return None;
     }
     let missing: Vec<Value> = [CORDON_TAINT, DRAIN_TAINT]

@@ -205,6 +205,15 @@ fn a_spare_replica_is_not_rescued_and_a_movable_one_only_after_a_while() {
     assert!(rescued(&movable, &held(), 60).is_some());
 }
 
+#[test]
+fn a_spare_replica_is_not_rescued_for_a_short_loss_of_readiness() {
+    let mut own = pinned(&["", "b", "c"]);
+    let unready = json!({"type": "Ready", "status": "False", "lastTransitionTime": "1970-01-01T00:10:00Z"});
+    own.pods[1].status = typed(json!({"conditions": [unready]}));
+    assert_eq!(rescued(&own, &held(), 619), None);
+    assert!(rescued(&own, &held(), 620).is_some());
+}
+
 #[tokio::test(start_paused = true)]
 async fn when_lookups_fail_own_pods_are_not_evicted_and_a_tenant_gains_nothing_by_their_labels() {
     let forbidden = api_double(|_| failure(403, "Forbidden", "no", json!({}))).0.host;
