@@ -83,6 +83,7 @@ spec:
     startupProbe:
       httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
       periodSeconds: 2
+      timeoutSeconds: 5
       failureThreshold: {{ ternary 60 300 $etcd }}
     livenessProbe:
       httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
