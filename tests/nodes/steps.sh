@@ -9,6 +9,7 @@ report_failure() {
   set +e
   echo "failed: $2"
   kubectl get nodes,pods -A -o wide
+  kubectl get events -n drydock-system --sort-by .lastTimestamp | tail -n 30
   kubectl get nm,er -A -o wide --request-timeout=5s
   timeout 20 kubectl logs -n drydock-system -l app.kubernetes.io/part-of=drydock --prefix --tail=15
 } >&2
@@ -51,7 +52,10 @@ server_uid() { system get pod drydock-apiserver-0 -o 'jsonpath={.metadata.uid}';
 other_node() { kubectl get nodes --field-selector "metadata.name!=$1" -o 'jsonpath={.items[0].metadata.name}'; }
 is_available() { kubectl get --raw /apis/coordination.k8s.io/v1alpha3/nodemaintenances --request-timeout=5s; }
 is_unregistered() { prints "" kubectl get apiservice v1alpha{1,3}.coordination.k8s.io --ignore-not-found -o name; }
-is_empty() { prints "" kubectl get pods --field-selector "spec.nodeName=$1" -o name; }
+# is_empty NODE [FLAG...]: the kubelet may take a moment to delete a pod that has ended.
+is_empty() {
+  prints "" kubectl get pods --field-selector "spec.nodeName=$1,status.phase!=Succeeded,status.phase!=Failed" -o name "${@:2}"
+}
 is_cordoned() { prints true kubectl get node "$1" -o 'jsonpath={.spec.unschedulable}'; }
 is_running() { prints Running kubectl get pod "$1" -o 'jsonpath={.status.phase}{.metadata.deletionTimestamp}'; }
 

@@ -10,7 +10,7 @@ for node in n1 n2 n3; do
   step "Drain $node"
   start_pod web $node
   drain $node
-  prints "" kubectl get pods -A --field-selector spec.nodeName=$node -o name
+  is_empty $node --all-namespaces
   namespace_can_be_deleted
   complete_drain drain-$node
   system rollout status statefulset/drydock-etcd deployment/drydock-apiserver --timeout=3m

@@ -8,7 +8,7 @@ node=$(server_node)
 step "The server moves, and the drain ends"
 start_pod web "$node"
 drain "$node"
-prints "" kubectl get pods -A --field-selector "spec.nodeName=$node" -o name
+is_empty "$node" --all-namespaces
 eventually 60 is_available
 complete_drain "drain-$node"
 

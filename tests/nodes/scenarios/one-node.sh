@@ -18,7 +18,7 @@ step "The drain takes cluster DNS, and leaves Drydock"
 start_pod web n1
 mentions OwnPod drain n1
 is_empty n1
-prints "" kubectl get pods -n kube-system --field-selector spec.nodeName=n1 -o name
+is_empty n1 --namespace kube-system
 namespace_can_be_deleted
 
 step "Drydock starts without DNS, and returns the node"
