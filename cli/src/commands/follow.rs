@@ -169,7 +169,7 @@ impl Follower<'_> {
                     )));
                 }
                 // A drain takes hours, in which servers restart: say it once, and go on.
-                Err(error) if before.is_some() && is_transient(&error) => {
+                Err(error) if is_transient(&error) => {
                     if !is_away {
                         note(&format!("waiting for the cluster: {error}"));
                         frame = Frame::default();

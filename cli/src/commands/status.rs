@@ -29,7 +29,11 @@ const ALL_ROWS: usize = 100_000;
 
 pub(super) async fn run(session: &Session, flags: &StatusFlags, clock: &dyn Clock) -> Result<(), Error> {
     match flags.name.as_deref().map(bare) {
-        Some(name) if flags.watch => follow(session, name, Goal::Drained, Duration::ZERO, None, clock).await,
+        Some(name) if flags.watch => {
+            // A cluster that cannot be reached at all is an error, not something to wait for.
+            session.find::<NodeMaintenance>(None, name).await?;
+            follow(session, name, Goal::Drained, Duration::ZERO, None, clock).await
+        }
         Some(name) => one(session, name, flags.output, clock).await,
         None if flags.watch => watch_all(session, clock).await,
         None => all(session, flags.output, clock).await,

@@ -213,6 +213,7 @@ impl Snapshot {
         if snapshot.is_drained && snapshot.stage == Stage::Drain {
             // The condition outlives the controller, and people reboot nodes on the strength of it.
             snapshot.drained_nodes = snapshot.nodes.len();
+            snapshot.is_drained = !snapshot.nodes.is_empty();
             for node in snapshot
                 .nodes
                 .iter_mut()

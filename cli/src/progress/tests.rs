@@ -308,6 +308,16 @@ fn drained_is_believed_only_when_nodes_and_pods_agree() {
 }
 
 #[test]
+fn drained_is_not_believed_when_no_node_is_selected_any_more() {
+    let maintenance = json!({"spec": {"stage": "Drain"}, "status": {
+        "conditions": [{"type": "Drained", "status": "True"}],
+    }});
+    let maintenance = serde_json::from_value(maintenance).unwrap();
+    assert!(Snapshot::from_status(&maintenance).is_drained);
+    assert!(!Snapshot::new(&maintenance, &[], &[]).is_drained);
+}
+
+#[test]
 fn an_own_pod_is_named_once_and_not_as_a_blocker() {
     let snapshot = claims_drained(true, &json!({"namespace": "system", "name": "server"}));
     let screen = screen::render(&snapshot, &History::default(), at(0), (80, 24), Colour::Off);
