@@ -142,7 +142,7 @@ impl Case<'_> {
                 does("It drains every node that comes to match. If that is not meant:", format!("kubectl drydock cancel {}", self.maintenance())),
             ],
             Reason::VolumeAttached => self.or_option(
-                does("The CSI driver has not detached these volumes yet:", format!("kubectl get node {node} -o jsonpath='{{.status.volumesAttached}}'")),
+                does(format!("The CSI driver has not detached the volumes of node {node} yet:"), "kubectl get volumeattachments"),
                 "Or stop waiting for them:",
                 &json!({"volumeDetachTimeoutSeconds": 0}),
             ),

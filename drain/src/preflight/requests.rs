@@ -139,14 +139,14 @@ fn activity(name: &str, facts: &Facts, now: Timestamp) -> Option<Finding> {
         Heard::Silent(since, requests) => Warns.finding(
             Reason::InterceptorSilent.as_str(),
             format!(
-                "{name} does not seem to run: since {} ago it had {requests} turns and never reported. Each turn \
-                 lasts until its deadline.",
+                "{name} does not seem to run: since {} ago it was active for {requests} requests and sent no \
+                 heartbeat. Each request waits until the heartbeat deadline.",
                 ago(Some(since), now)
             ),
         ),
         Heard::NeverAsked => Notes.finding(
             "InterceptorUnknown",
-            format!("{name} comes first, and has never been heard of: make sure that its program runs."),
+            format!("{name} comes first, and has never sent a heartbeat: make sure that its program runs."),
         ),
     };
     Some(finding.with_command(RULES.to_owned()))
