@@ -132,6 +132,7 @@ test-integrations: test-programs neighbour-binaries ## Runs the slowest tests, a
 	@tests/clients/gitops/build.sh >/dev/null
 	@$(TEST) --test cluster --test nodes -- --ignored
 	@tests/plugin-install.sh
+	@cargo package --locked --allow-dirty -p drydock-client
 
 .PHONY: test-all
 test-all: test test-integrations ## Runs test and test-integrations
@@ -220,7 +221,7 @@ BENCH := DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO) bench --locked --workspace --p
 
 .NOTPARALLEL:
 .PHONY: bench
-bench: bench-server bench-drain bench-traffic ## Runs the three benchmarks below
+bench: bench-server bench-drain bench-limits bench-traffic ## Runs the four benchmarks below
 
 .PHONY: bench-server
 bench-server: build cluster-binaries peer-binaries ## Measures the API server; options in tests/benches/http/main.rs
@@ -229,6 +230,12 @@ bench-server: build cluster-binaries peer-binaries ## Measures the API server; o
 .PHONY: bench-drain
 bench-drain: build cluster-binaries ## Measures drains of kwok nodes; options in tests/benches/drain/main.rs
 	@$(BENCH) --bench drain
+
+.PHONY: bench-limits
+bench-limits: PROGRAMS += drydock-limits
+bench-limits: tools ## Measures large collections and a full store, or the rows that match ONLY; options in tests/src/bin/drydock-limits.rs
+	$(build_programs)
+	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" bin/drydock-limits $(ONLY)
 
 .PHONY: bench-traffic
 bench-traffic: root build image-tools ## Counts the requests that fail in drains of real nodes; needs root

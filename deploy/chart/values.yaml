@@ -71,7 +71,8 @@ admissionPolicies:
 surge:
   mode: all
 
-# Makes evictions by kubectl drain, autoscalers and the descheduler wait for interceptors.
+# Makes evictions by kubectl drain, autoscalers and the descheduler wait for interceptors. Without client certificates,
+# whoever reaches the controller's port can have pods evicted: see docs/integrations/eviction-bridge.md.
 bridge:
   enabled: false
   # Of the ValidatingWebhookConfiguration.

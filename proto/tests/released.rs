@@ -1,4 +1,4 @@
-//! Programs written against release 0.1.1 still compile, and write what the current types read.
+//! Programs written against release 0.1.0 still compile, and write what the current types read.
 
 use drydock_proto::kinds::evictionrequest::{
     EvictionRequest, EvictionRequestSpec, EvictionTarget, EvictionType, NODE_MAINTENANCE_REQUESTER, Requester,

@@ -1,4 +1,4 @@
-//! The definitions of release 0.1.1 of the types that have gained fields in [`drydock_client`].
+//! The definitions of release 0.1.0 of the types that have gained fields in [`drydock_client`].
 //!
 //! A new field breaks struct literals, so these never change. Version v1alpha1 serves [`Requester`] and
 //! [`NodeMaintenanceSpec`] in this shape.
