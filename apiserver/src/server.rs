@@ -5,6 +5,8 @@
 //!
 //! Stop, in reverse: [`Stages`] is the order towards clients; then the background tasks end, and the storage closes last.
 
+mod error;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use std::time::Duration;
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::names::AllowedNames;
 use drydock_proto::kinds::{GROUP, KINDS};
-use drydock_storage::{Health as StoreHealth, Store, StoreError};
+use drydock_storage::{Health as StoreHealth, Store};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use prometheus_client::registry::Registry;
@@ -21,26 +23,27 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::error::RunError;
 use crate::admission::cluster_policy::ClusterPolicy;
 use crate::admission::policy::PolicyContext;
 use crate::admission::{self, AdmissionSettings, PluginName, StoredRules};
-use crate::audit::{AuditError, Auditor, Route};
+use crate::audit::{Auditor, Route};
 use crate::authorization::Authorizer;
 use crate::backend::{self, Backend, ServerStore};
 use crate::backups::{Backups, Schedule};
 use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, WatchCache};
 use crate::config::{CertificateFiles, ServeConfig, ServerConfig};
 use crate::config_warnings::ConfigWarnings;
-use crate::encryption::{Encryption, EncryptionError, Probe};
+use crate::encryption::{Encryption, Probe};
 use crate::filters::{AnonymousAccess, Authenticator, Chain, ChainParts};
 use crate::handlers::{Api, Extension};
 use crate::health::{Health, HealthBuilder, Mark, Scope};
-use crate::host::kube::{KubeHost, StartError};
+use crate::host::Host;
+use crate::host::kube::KubeHost;
 use crate::host::reviews::Reviews;
-use crate::host::{Host, HostError};
 use crate::http::listener::Listener;
 use crate::http::shutdown::Stages;
-use crate::http::tls::{CertificateSource, Tls, TlsError};
+use crate::http::tls::{CertificateSource, Tls};
 use crate::member_events;
 use crate::metrics::{Exposition, Metrics, ServedResource};
 use crate::registry::admission::Admission;
@@ -50,8 +53,8 @@ use crate::registry::kinds;
 use crate::registry::registration::UnusableSchema;
 use crate::registry::resource::Resource;
 use crate::registry::store::ResourceStore;
+use crate::telemetry;
 use crate::telemetry::spans::Spans;
-use crate::telemetry::{self, TelemetryError};
 
 /// The window within which watches end, staggered, when the server stops.
 const WATCH_TERMINATION_WINDOW: Duration = Duration::from_secs(3);
@@ -61,71 +64,6 @@ const CLOSE_GRACE: Duration = Duration::from_secs(10);
 const HEALTH_PERIOD: Duration = Duration::from_secs(1);
 /// The environment variable that names the node of this pod.
 const NODE_NAME: &str = "NODE_NAME";
-
-/// Why the server did not start, or stopped because of a failure.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    /// The log cannot be set up.
-    #[error(transparent)]
-    Telemetry(#[from] TelemetryError),
-    /// The host cannot be used.
-    #[error(transparent)]
-    Host(#[from] StartError),
-    /// The group-versions that the host serves cannot be read.
-    #[error("cannot find out which versions of {GROUP} the host serves")]
-    Lookup(#[source] HostError),
-    /// The host serves a group-version of this server.
-    #[error(
-        "the host serves {GROUP}/{version} itself: this server must not claim it. Serve it from one place only: turn \
-         it off with --runtime-config={GROUP}/{version}=false at the host, or do not run this server"
-    )]
-    Claimed {
-        /// The version.
-        version: &'static str,
-    },
-    /// The audit log cannot be started.
-    #[error(transparent)]
-    Audit(#[from] AuditError),
-    /// The store cannot be opened.
-    #[error(transparent)]
-    Open(#[from] backend::OpenError),
-    /// Encryption at rest cannot be configured.
-    #[error(transparent)]
-    Encryption(#[from] EncryptionError),
-    /// The store has failed.
-    #[error("the storage has failed: {0}")]
-    StoreFailed(String),
-    /// The task that feeds a watch cache ended: the cache would never see another change.
-    #[error("a watch cache stopped following the storage")]
-    CacheEnded,
-    /// A loop that follows the host ended: certificates and namespaces would be judged by what was true then.
-    #[error("the host is no longer followed")]
-    HostLost,
-    /// The store did not close.
-    #[error("the storage did not close")]
-    Close(#[source] StoreError),
-    /// A schema of our own kinds cannot be read: a bug of this program.
-    #[error(transparent)]
-    Schema(#[from] UnusableSchema),
-    /// The serving certificate cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// No certificate was given.
-    #[error("--tls-cert-file and --tls-private-key-file are needed")]
-    NoCertificate,
-    /// The port cannot be bound.
-    #[error("cannot listen on {address}")]
-    Bind {
-        /// The address.
-        address: SocketAddr,
-        /// Why.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The system provides no randomness, or no signals.
-    #[error("the machine lacks {0}")]
-    Machine(&'static str),
-}
 
 /// Serves as an aggregated API server of a cluster until a signal arrives.
 ///

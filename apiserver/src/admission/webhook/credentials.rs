@@ -155,7 +155,7 @@ impl WebhookCredentials {
     }
 
     /// Why credentials will never be sent.
-    pub(in crate::admission) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.users.is_empty() {
             warnings.push("kubeConfigFile is not set, or has no users".to_owned());

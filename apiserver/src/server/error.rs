@@ -1,0 +1,80 @@
+//! Why the server ends.
+
+use std::net::SocketAddr;
+
+use drydock_proto::kinds::GROUP;
+use drydock_storage::StoreError;
+
+use crate::audit::AuditError;
+use crate::backend;
+use crate::encryption::EncryptionError;
+use crate::host::HostError;
+use crate::host::kube::StartError;
+use crate::http::tls::TlsError;
+use crate::registry::registration::UnusableSchema;
+use crate::telemetry::TelemetryError;
+
+/// Why the server did not start, or stopped because of a failure.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The log cannot be set up.
+    #[error(transparent)]
+    Telemetry(#[from] TelemetryError),
+    /// The host cannot be used.
+    #[error(transparent)]
+    Host(#[from] StartError),
+    /// The group-versions that the host serves cannot be read.
+    #[error("cannot find out which versions of {GROUP} the host serves")]
+    Lookup(#[source] HostError),
+    /// The host serves a group-version of this server.
+    #[error(
+        "the host serves {GROUP}/{version} itself: this server must not claim it. Serve it from one place only: turn \
+         it off with --runtime-config={GROUP}/{version}=false at the host, or do not run this server"
+    )]
+    Claimed {
+        /// The version.
+        version: &'static str,
+    },
+    /// The audit log cannot be started.
+    #[error(transparent)]
+    Audit(#[from] AuditError),
+    /// The store cannot be opened.
+    #[error(transparent)]
+    Open(#[from] backend::OpenError),
+    /// Encryption at rest cannot be configured.
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
+    /// The store has failed.
+    #[error("the storage has failed: {0}")]
+    StoreFailed(String),
+    /// The task that feeds a watch cache ended: the cache would never see another change.
+    #[error("a watch cache stopped following the storage")]
+    CacheEnded,
+    /// A loop that follows the host ended: certificates and namespaces would be judged by what was true then.
+    #[error("the host is no longer followed")]
+    HostLost,
+    /// The store did not close.
+    #[error("the storage did not close")]
+    Close(#[source] StoreError),
+    /// A schema of our own kinds cannot be read: a bug of this program.
+    #[error(transparent)]
+    Schema(#[from] UnusableSchema),
+    /// The serving certificate cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// No certificate was given.
+    #[error("--tls-cert-file and --tls-private-key-file are needed")]
+    NoCertificate,
+    /// The port cannot be bound.
+    #[error("cannot listen on {address}")]
+    Bind {
+        /// The address.
+        address: SocketAddr,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The system provides no randomness, or no signals.
+    #[error("the machine lacks {0}")]
+    Machine(&'static str),
+}
