@@ -5,6 +5,7 @@
 #   cluster.sh run DIRECTORY COMMAND...     runs a command on the control plane's host, with kubectl and helm set up
 #   cluster.sh load DIRECTORY ARCHIVE...    imports images on every node
 #   cluster.sh off|on DIRECTORY NODE        cuts a node's power; boots it with a new boot ID
+#   cluster.sh logind DIRECTORY NODE        gives a node a private system bus, with a logind that reboots it
 #   cluster.sh down DIRECTORY               ends the cluster, and keeps the directory with its logs
 #
 # The cluster has network, mount and PID namespaces of its own and no link to the machine's network. When its first process
@@ -13,7 +14,7 @@ set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 fail() { echo "cluster: $*" >&2; exit 1; }
-[ $# -ge 2 ] || { sed -n '4,8s/^#//p' "${BASH_SOURCE[0]}" >&2; exit 2; }
+[ $# -ge 2 ] || { sed -n '4,9s/^#//p' "${BASH_SOURCE[0]}" >&2; exit 2; }
 [ "$(id -u)" -eq 0 ] || fail "real nodes need root"
 verb=$1 state=$(realpath -m "$2")
 shift 2
@@ -27,8 +28,9 @@ first_process() {
 run() {
   local pid
   pid=$(first_process) || fail "no cluster runs in $state"
-  # An empty environment: proxy settings and credentials of the machine stay outside.
-  nsenter --target "$pid" --net --mount --pid env --ignore-environment --chdir "$PWD" TERM="${TERM:-dumb}" HOME="$state" \
+  # An empty environment: proxy settings, credentials and bus addresses of the machine stay outside. Nothing inside may call reboot(2).
+  nsenter --target "$pid" --net --mount --pid setpriv --bounding-set -sys_boot --inh-caps -sys_boot \
+    env --ignore-environment --chdir "$PWD" TERM="${TERM:-dumb}" HOME="$state" \
     PATH="$state/tools/bin:$PATH" CLUSTER="$state" KUBECONFIG="$state/admin.conf" "$@"
 }
 
@@ -42,6 +44,8 @@ down() {
 up() {
   [[ ${1:-3} == [1-9] ]] || fail "a cluster has 1 to 9 nodes"
   [ ! -e "$state/pid" ] || fail "$state belongs to another cluster"
+  # The machine's system bus has its socket there, and only /run is covered.
+  [ /var/run -ef /run ] || fail "/var/run must be a link to /run"
   local tools
   tools=$("$here/tools.sh")
   install -d --mode=700 "$state"
@@ -60,6 +64,6 @@ up() {
 
 case $verb in
   up | run | down) "$verb" "$@" ;;
-  load | off | on) run "$here/hosts.sh" "$verb" "$@" ;;
+  load | off | on | logind) run "$here/hosts.sh" "$verb" "$@" ;;
   *) fail "unknown command $verb" ;;
 esac

@@ -109,6 +109,38 @@ off() {
   ip netns delete "$1"
 }
 
+# shut_down NODE reboot|off: the end of a shutdown. A node stays off while the file NODE.broken exists.
+shut_down() {
+  off "$1"
+  if [ "$2" = reboot ] && [ ! -e "$CLUSTER/$1.broken" ]; then sleep 3; on "$1"; fi
+}
+
+# logind NODE [INHIBIT-DELAY-SECONDS]: both processes run outside the node, and outlast its reboots.
+logind() {
+  # Relative, since the path of a socket has at most 99 bytes.
+  local bus=unix:path=$1/dbus/system_bus_socket
+  cd "$CLUSTER"
+  start "$1-bus" dbus-daemon --nofork --nosyslog --config-file "$here/bus.conf" --address "$bus"
+  eventually 30 test -S "${bus#*=}"
+  start "$1-logind" /usr/bin/python3 "$here/logind.py" "$bus" "${2:-120}" "$here/hosts.sh" shut_down "$1"
+  eventually 30 call_logind "$1" ListInhibitors
+}
+
+# call_logind NODE METHOD ARGUMENT...
+call_logind() {
+  cd "$CLUSTER"
+  dbus-send --bus="unix:path=$1/dbus/system_bus_socket" --print-reply --dest=org.freedesktop.login1 /org/freedesktop/login1 \
+    "org.freedesktop.login1.Manager.$2" "${@:3}"
+}
+
+# Lets the control plane's host reach Services by itself, as a load balancer would. Otherwise it does so through n1.
+proxy() {
+  cd "$CLUSTER"
+  start kube-proxy kube-proxy --kubeconfig admin.conf --hostname-override n1 --proxy-mode nftables --oom-score-adj 0 \
+    --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
+  eventually 60 curl --silent --fail http://127.0.0.1:10256/livez
+}
+
 load() {
   local record archive ctr
   for record in "$CLUSTER"/n[1-9].pid; do

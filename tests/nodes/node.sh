@@ -4,9 +4,12 @@ set -euo pipefail
 
 [ $$ -eq 1 ] || { echo "node: use cluster.sh" >&2; exit 1; }
 node=$1 number=${1#n} home=$CLUSTER/$1
-mkdir -p "$home"/{lib/manifests,log}
+mkdir -p "$home"/{lib/manifests,log,dbus}
 hostname "$node"
 mount -t tmpfs run /run
+# Empty, until hosts.sh starts this node's own bus.
+mkdir /run/dbus
+mount --bind "$home/dbus" /run/dbus
 mount --bind "$home/lib" /var/lib
 mount --bind "$home/log" /var/log
 sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0
@@ -32,6 +35,8 @@ cover /proc/sys/kernel/panic_on_oops 1
 cover /proc/sys/kernel/keys/root_maxkeys 1000000
 cover /proc/sys/kernel/keys/root_maxbytes 25000000
 cover /proc/sys/kernel/random/boot_id "$(cat /proc/sys/kernel/random/uuid)"
+# For the node agent: a container's /proc has the machine's boot ID.
+cat /proc/sys/kernel/random/boot_id >/run/dbus/boot_id
 # With systemd-resolved it is a link into /run, which is empty here.
 if [ -e /etc/resolv.conf ]; then cover /etc/resolv.conf ""; else install -D /dev/null "$(realpath -m /etc/resolv.conf)"; fi
 mount --make-rshared /

@@ -8,7 +8,8 @@ mkdir -p "$cache"
 exec 9>"$cache/.lock"
 flock 9
 
-"$root/.ci/tools.sh" binutils ca-certificates conntrack crun curl iproute2 jq nftables openssl skopeo umoci
+"$root/.ci/tools.sh" binutils ca-certificates conntrack crun curl dbus-bin dbus-daemon iproute2 jq nftables openssl python3-jeepney \
+  skopeo umoci
 kubernetes=$("$root/tests/cluster/build.sh")
 helm=$("$root/tests/cluster/build.sh" helm)
 coredns=$("$root/tests/cluster/build.sh" coredns)
