@@ -91,6 +91,11 @@ impl Session {
         self.same_cluster.command(command)
     }
 
+    /// The flags that chose the cluster.
+    pub(crate) const fn same_cluster(&self) -> &SameCluster {
+        &self.same_cluster
+    }
+
     /// The time of the last response by the cluster's clock, or else the local time.
     pub(crate) fn cluster_time(&self, clock: &dyn Clock) -> Timestamp {
         self.transport.received().date.unwrap_or_else(|| clock.now())
@@ -265,6 +270,16 @@ fn escaped(name: &str) -> String {
 
 fn checked<K: Kind, T>(response: Result<T, kube::Error>) -> Result<T, Error> {
     response.map_err(|error| Error::of_call(&error, K::url_path(&(), None).starts_with(DRYDOCK)))
+}
+
+/// Whether the discovery document at [`DRYDOCK`] lists a kind.
+pub(crate) fn is_served<K: Kind>(discovery: &Value) -> bool {
+    let resources = discovery.get("resources").and_then(Value::as_array);
+    let mut names = resources
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one.get("name")?.as_str());
+    names.any(|name| name == K::plural(&()))
 }
 
 /// `None` when the object does not exist.

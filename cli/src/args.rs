@@ -1,22 +1,22 @@
 //! The command line.
 
+mod flags;
 mod options;
+mod rollout;
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use drydock_client::nodemaintenance::NodeSelector;
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use drydock_machinery::duration::parse as parse_duration;
 
+pub(crate) use self::flags::node_name;
+pub use self::flags::{DryRunFlag, Format, NodesFlags, WaitFlags};
 pub(crate) use self::options::COMPATIBLE_TTL_SECONDS;
 pub use self::options::{DrainOptions, KubectlFlags};
-use crate::api::DryRun;
+pub use self::rollout::{RolloutCommand, RolloutStatusFlags, StartFlags, Target};
 use crate::connection::ConnectionFlags;
-use crate::error::Error;
-use crate::selectors;
 use crate::switch::Switch as _;
 
 /// Drains nodes, shows progress, and explains what blocks an eviction.
@@ -93,6 +93,18 @@ pub enum Command {
   # In place of kubectl drain; kubectl uncordon ends it
   kubectl drydock drain node-a --ignore-daemonsets --delete-emptydir-data")]
     Drain(DrainFlags),
+    /// Take a pool of nodes through maintenance, a few at a time.
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  # Reboot every node of a pool, one at a time
+  kubectl drydock rollout start -l pool=old --reboot
+
+  # Show all rollouts, and why one of them waits
+  kubectl drydock rollout status
+  kubectl drydock explain nr/kernel"
+    )]
+    Rollout(RolloutCommand),
     /// Mark nodes as unschedulable, as kubectl cordon does.
     #[command(after_help = "Examples:
   kubectl drydock cordon node-a --reason 'a disk reports errors'")]
@@ -124,6 +136,9 @@ pub enum Command {
   # Every pod that is left on a node, or in a maintenance
   kubectl drydock explain node/node-a
   kubectl drydock explain drain-node-a
+
+  # Why a rollout waits, or has stopped
+  kubectl drydock explain nr/kernel
 
   # Until Ctrl-C
   kubectl drydock explain drain-node-a --watch")]
@@ -182,7 +197,7 @@ pub enum Command {
   # For scripts
   kubectl drydock doctor -o json")]
     Doctor(DoctorFlags),
-    /// Serve a live, read-only web page of nodes, maintenances and blockers on 127.0.0.1.
+    /// Serve a live, read-only web page of nodes, rollouts, maintenances and blockers on 127.0.0.1.
     #[command(after_help = "Examples:
   # Print the URL, and serve until Ctrl-C
   kubectl drydock ui
@@ -220,6 +235,7 @@ impl Command {
                     .then_some("--withdraw cannot be used with --wait");
             }
             Self::Status(flags) if flags.watch => (flags.output, true),
+            Self::Rollout(RolloutCommand::Status(flags)) if flags.watch => (flags.output, true),
             Self::Explain(flags) => (flags.output, flags.watch),
             Self::Interceptors(flags) => (flags.output, flags.watch),
             Self::Preflight(flags) => (flags.nodes.output, flags.watch),
@@ -234,74 +250,6 @@ impl Command {
     }
 }
 
-/// The format of the output.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// JSON.
-    Json,
-    /// YAML.
-    Yaml,
-    /// Text with more columns.
-    Wide,
-    /// The names of the objects.
-    Name,
-}
-
-/// Which nodes.
-#[derive(Debug, Clone, Default, Args)]
-pub struct NodesFlags {
-    /// The nodes.
-    #[arg(
-        value_name = "NODE",
-        required_unless_present = "selector",
-        conflicts_with = "selector"
-    )]
-    pub nodes: Vec<String>,
-    /// A label selector of nodes.
-    #[arg(short = 'l', long, value_name = "SELECTOR")]
-    pub selector: Option<String>,
-    /// The output format.
-    #[arg(short, long, value_enum, value_name = "FORMAT")]
-    pub output: Option<Format>,
-}
-
-impl NodesFlags {
-    /// The named nodes, each once.
-    pub(crate) fn names(&self) -> Vec<&str> {
-        let mut seen = BTreeSet::new();
-        self.nodes
-            .iter()
-            .map(|word| node_name(word))
-            .filter(|name| seen.insert(*name))
-            .collect()
-    }
-
-    /// The selector of a maintenance of these nodes.
-    pub(crate) fn node_selector(&self) -> Result<NodeSelector, Error> {
-        match &self.selector {
-            Some(text) => selectors::nodes_by_labels(text),
-            None => Ok(selectors::nodes_by_name(self.names())),
-        }
-    }
-}
-
-/// `node/NAME` and `NAME`.
-pub(crate) fn node_name(word: &str) -> &str {
-    ["node/", "nodes/", "no/"]
-        .iter()
-        .find_map(|prefix| word.strip_prefix(prefix))
-        .unwrap_or(word)
-}
-
-/// `--dry-run`.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct DryRunFlag {
-    /// Only print what would be changed.
-    #[arg(long = "dry-run", value_enum, default_value = "none", num_args = 0..=1, require_equals = true,
-        default_missing_value = "client")]
-    pub mode: DryRun,
-}
-
 /// `cordon` and `uncordon`.
 #[derive(Debug, Clone, Args)]
 pub struct CordonFlags {
@@ -311,17 +259,6 @@ pub struct CordonFlags {
     /// `--dry-run`.
     #[command(flatten)]
     pub dry_run: DryRunFlag,
-}
-
-/// Waiting.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct WaitFlags {
-    /// Wait until it is done.
-    #[arg(long, switch())]
-    pub wait: bool,
-    /// How long to wait, such as 90s or 1h; 0 waits forever. The operation continues after a timeout.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "wait")]
-    pub timeout: Duration,
 }
 
 /// `drain`.
@@ -368,7 +305,7 @@ pub struct StatusFlags {
 /// `explain`.
 #[derive(Debug, Clone, Args)]
 pub struct ExplainFlags {
-    /// A pod, a node or a maintenance; pod/NAME, node/NAME, nm/NAME or er/NAME where a name alone is not clear.
+    /// A pod, a node, a maintenance or a rollout; pod/NAME, node/NAME, nm/NAME, nr/NAME or er/NAME where a name alone is not clear.
     #[arg(value_name = "POD|NODE|NAME")]
     pub what: String,
     /// How many pods are explained, those that are blocked first; 0 for all.

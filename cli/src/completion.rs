@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Command, CommandFactory as _, Parser as _};
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::NodeRollout;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kube::api::ListParams;
 use serde_json::Value;
@@ -28,6 +29,7 @@ const DEADLINE: Duration = Duration::from_secs(3);
 enum Resource {
     Namespaces,
     NodeMaintenances,
+    NodeRollouts,
     Nodes,
     Pods,
 }
@@ -72,11 +74,9 @@ pub(crate) async fn run(words: &[String]) -> Result<(), Error> {
 /// What may follow the words.
 fn wanted(before: &[String], last: &str) -> Wanted {
     let program = Program::command();
-    let command = before.iter().find_map(|word| {
-        program
-            .get_subcommands()
-            .find(|command| command.get_name() == word)
-    });
+    let outer = before.iter().find_map(|word| program.find_subcommand(word));
+    let inner = before.iter().find_map(|word| outer?.find_subcommand(word));
+    let command = inner.or(outer);
     if let Some(flag) = before.last().and_then(|word| flag_of(&program, command, word)) {
         return value_of(flag);
     }
@@ -84,14 +84,16 @@ fn wanted(before: &[String], last: &str) -> Wanted {
         return Wanted::Words(flags(&program, command));
     }
     match command {
-        None => Wanted::Words(
-            program
+        Some(command) if inner.is_some() => rollout_arguments(command.get_name(), before),
+        Some(command) if !command.has_subcommands() => arguments(command.get_name()),
+        parent => Wanted::Words(
+            parent
+                .unwrap_or(&program)
                 .get_subcommands()
                 .filter(|command| !command.is_hide_set())
                 .map(|command| (command.get_name().to_owned(), about(command)))
                 .collect(),
         ),
-        Some(command) => arguments(command.get_name()),
     }
 }
 
@@ -119,6 +121,7 @@ fn is_named(flag: &clap::Arg, word: &str) -> bool {
 fn value_of(flag: &clap::Arg) -> Wanted {
     match flag.get_id().as_str() {
         "plan" | "kubeconfig" | "certificate_authority" | "client_certificate" | "client_key" => Wanted::File,
+        "skip_node" => Wanted::Names(vec![Resource::Nodes]),
         "namespace" => Wanted::Names(vec![Resource::Namespaces]),
         _ => Wanted::Words(
             flag.get_possible_values()
@@ -150,9 +153,23 @@ fn arguments(command: &str) -> Wanted {
         "drain" | "cordon" | "uncordon" | "preflight" | "release" => vec![Resource::Nodes],
         "status" => vec![Resource::NodeMaintenances],
         "complete" | "cancel" => vec![Resource::NodeMaintenances, Resource::Nodes],
-        "explain" => vec![Resource::NodeMaintenances, Resource::Nodes, Resource::Pods],
+        "explain" => vec![
+            Resource::NodeMaintenances,
+            Resource::NodeRollouts,
+            Resource::Nodes,
+            Resource::Pods,
+        ],
         "evict" | "interceptors" => vec![Resource::Pods],
         _ => Vec::new(),
+    })
+}
+
+fn rollout_arguments(command: &str, before: &[String]) -> Wanted {
+    let is_first = before.last().is_some_and(|word| word == command);
+    Wanted::Names(match command {
+        "start" => vec![Resource::Nodes],
+        "retry" | "skip" if !is_first => vec![Resource::NodeRollouts, Resource::Nodes],
+        _ => vec![Resource::NodeRollouts],
     })
 }
 
@@ -165,6 +182,11 @@ async fn names(before: &[String], resources: &[Resource]) -> Result<Vec<(String,
         let found: Vec<Value> = match resource {
             Resource::Namespaces => session.list_as::<Namespace, _>(None, all).await?,
             Resource::NodeMaintenances => session.list_as::<NodeMaintenance, _>(None, all).await?,
+            // An older server has none.
+            Resource::NodeRollouts => session
+                .list_as::<NodeRollout, _>(None, all)
+                .await
+                .unwrap_or_default(),
             Resource::Nodes => session.list_as::<Node, _>(None, all).await?,
             Resource::Pods => session.list_as::<Pod, _>(Some(session.namespace()), all).await?,
         };
@@ -241,6 +263,18 @@ mod tests {
         assert_eq!(wanted("drain a --wait "), Wanted::Names(vec![Resource::Nodes]));
         assert_eq!(wanted("-n "), Wanted::Names(vec![Resource::Namespaces]));
         assert_eq!(wanted("drain --plan "), Wanted::File);
+        assert_eq!(
+            words("rollout "),
+            ["start", "status", "pause", "resume", "retry", "skip", "cancel"]
+        );
+        assert!(words("rollout start --").contains(&"--reboot".to_owned()));
+        assert!(!words("rollout start --").contains(&"--force".to_owned()));
+        assert!(words("rollout start --until ").contains(&"rebooted".to_owned()));
+        assert_eq!(
+            wanted("rollout status "),
+            Wanted::Names(vec![Resource::NodeRollouts])
+        );
+        assert_eq!(wanted("rollout start "), Wanted::Names(vec![Resource::Nodes]));
         assert_eq!(wanted("evict -n shop "), Wanted::Names(vec![Resource::Pods]));
     }
 }

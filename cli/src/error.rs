@@ -96,6 +96,11 @@ pub enum Error {
         "Drydock is installed, and its server is not available: {0}\nSee: kubectl get apiservice v1alpha3.coordination.k8s.io\n{RECOVERY}"
     )]
     NotAvailable(String),
+    /// Drydock's server is of a version without NodeRollouts.
+    #[error(
+        "this cluster's Drydock is too old for rollouts: it does not serve noderollouts. Upgrade it: see docs/install/upgrade.md"
+    )]
+    NoRollouts,
     /// An object does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -166,7 +171,7 @@ impl Error {
         match self {
             Self::Usage(_) => ExitStatus::Usage,
             Self::Kubeconfig(_) | Self::Unreachable(_) | Self::NoResponse(_) => ExitStatus::Unreachable,
-            Self::NotInstalled | Self::NotAvailable(_) => ExitStatus::NotInstalled,
+            Self::NotInstalled | Self::NotAvailable(_) | Self::NoRollouts => ExitStatus::NotInstalled,
             Self::NotFound(_) => ExitStatus::NotFound,
             Self::Forbidden(_) => ExitStatus::Forbidden,
             Self::Refused(_) | Self::Several(_) | Self::Conflict(_) => ExitStatus::Refused,

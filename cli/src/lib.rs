@@ -5,7 +5,7 @@
 //! ```text
 //! args ──▶ commands ──▶ api ──▶ the cluster
 //!              │
-//!              └──▶ doctor, explain, preflight, progress (pure: objects in, text or data out)
+//!              └──▶ doctor, explain, preflight, progress, rollout (pure: objects in, text or data out)
 //! ```
 //!
 //! The plugin is an ordinary client: it speaks to the cluster through its public APIs alone, and what it can do can be
@@ -28,6 +28,7 @@ mod output;
 mod plan;
 mod preflight;
 pub mod progress;
+mod rollout;
 mod same_cluster;
 mod selectors;
 mod switch;

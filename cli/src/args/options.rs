@@ -1,4 +1,4 @@
-//! The options of a drain, which `drain` and `preflight` share.
+//! The options of a drain, which `drain`, `preflight` and `rollout start` share.
 
 use std::path::PathBuf;
 
@@ -217,7 +217,7 @@ fn either<T: Clone + Send + Sync + 'static>(
 }
 
 /// A duration in seconds, rounded up: 0 means "at once".
-fn seconds(text: &str) -> Result<i32, String> {
+pub(super) fn seconds(text: &str) -> Result<i32, String> {
     let seconds = parse_duration(text)
         .map_err(|error| error.to_string())?
         .as_nanos()

@@ -17,7 +17,7 @@ use crate::args::{DrainFlags, NodesFlags};
 use crate::error::Error;
 use crate::output::{abridged, print, print_as};
 use crate::progress::Snapshot;
-use crate::terminal::{Terminal, note, wrap};
+use crate::terminal::{Terminal, note, quoted, wrap};
 
 pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
     let given = NodeMaintenanceSpec {
@@ -77,6 +77,14 @@ async fn start(
     let found: Option<NodeMaintenance> = typed(&object)?;
     let Some(found) = found.as_ref().filter(|found| !has_ended(found)) else {
         let spec = flags.options.with_defaults(given.clone());
+        if let (Some(selector), Ok(all @ [_, _, ..])) = (&flags.nodes.selector, nodes.as_deref()) {
+            let rollout = format!("kubectl drydock rollout start -l {} --dry-run", quoted(selector));
+            note(&format!(
+                "All {} nodes are drained at once. A rollout takes them a few at a time:\n  {}",
+                all.len(),
+                session.for_same_cluster(&rollout)
+            ));
+        }
         summarize(session, nodes, &name, &spec, clock).await;
         let mut done = "created";
         if let Some(old) = &found {
@@ -137,7 +145,7 @@ fn changes(
 }
 
 /// The plan in the server's order, without the entries that the server adds.
-fn own_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
+pub(super) fn own_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
     let mut entries: Vec<_> = spec.drain_plan.iter().collect();
     entries.retain(|one| one.pod_selector.is_some() || !DEFAULT_PLAN_PRIORITIES.contains(&one.pod_priority));
     entries.sort_by_key(|one| (one.pod_type.rank(), one.pod_priority, one.pod_selector.is_none()));

@@ -18,6 +18,7 @@ mod preflight;
 mod read;
 mod release;
 mod repeat;
+mod rollout;
 mod status;
 mod ui;
 
@@ -26,7 +27,7 @@ use drydock_machinery::clock::SystemClock;
 use self::follow::Goal;
 use self::interrupt::interruptible;
 use crate::api::Session;
-use crate::args::{Command, Program};
+use crate::args::{Command, Program, RolloutCommand};
 use crate::error::Error;
 use crate::terminal::quoted;
 
@@ -40,12 +41,16 @@ pub(crate) async fn run(program: &Program) -> Result<(), Error> {
             session.chunk_size = flags.options.kubectl.chunk_size.unwrap_or(session.chunk_size);
         }
         Command::Cordon { flags, .. } | Command::Uncordon(flags) => session.dry_run = flags.dry_run.mode,
+        Command::Rollout(RolloutCommand::Start(flags)) => session.dry_run = flags.dry_run.mode,
         _ => {}
     }
     let result = match command {
-        // It has work to do after Ctrl-C.
+        // These have work to do after Ctrl-C.
         Command::Drain(flags) if command.is_compatible() => {
             compatible::run(&session, flags, &SystemClock).await
+        }
+        Command::Rollout(RolloutCommand::Start(flags)) if flags.exec.is_some() => {
+            Box::pin(dispatch(&session, program)).await
         }
         _ => interruptible(Box::pin(dispatch(&session, program))).await,
     };
@@ -72,10 +77,11 @@ async fn dispatch(session: &Session, program: &Program) -> Result<(), Error> {
             doctor::run(session, program.connection.namespace.as_deref(), flags, clock).await
         }
         Command::Drain(flags) => drain::run(session, flags, clock).await,
+        Command::Rollout(command) => Box::pin(rollout::run(session, command, clock)).await,
         Command::Cordon { flags, reason } => cordon::cordon(session, flags, reason).await,
         Command::Uncordon(flags) => cordon::uncordon(session, flags).await,
         Command::Status(flags) => status::run(session, flags, clock).await,
-        Command::Explain(flags) => explain::run(session, flags, clock).await,
+        Command::Explain(flags) => Box::pin(rollout::explain_any(session, flags, clock)).await,
         Command::Complete(flags) => end::run(session, flags, Goal::Completed, clock).await,
         Command::Cancel(flags) => end::run(session, flags, Goal::Gone, clock).await,
         Command::Release(flags) => release::run(session, flags).await,
@@ -91,6 +97,8 @@ fn waits(command: &Command) -> bool {
     match command {
         Command::Drain(flags) => flags.wait == Some(true),
         Command::Evict(flags) => flags.wait.wait,
+        Command::Rollout(RolloutCommand::Start(flags)) => flags.waits(),
+        Command::Rollout(RolloutCommand::Status(flags)) => flags.watch && flags.name.is_some(),
         _ => false,
     }
 }
@@ -104,6 +112,10 @@ const fn roles(command: &Command) -> &'static str {
         }
         Command::Drain(_) => {
             "the ClusterRole drydock-node-operator, and drydock-node-admin for a grace period or an escalation"
+        }
+        Command::Rollout(_) => {
+            "the ClusterRole drydock-node-operator; drydock-node-admin for a grace period or an escalation; and for a \
+             Job, permission to create Jobs in its namespace"
         }
         Command::Uncordon(_) => {
             "the ClusterRole drydock-node-operator, and drydock-node-admin for a cordon that is not Drydock's"
@@ -128,6 +140,9 @@ pub(crate) fn what_continues(program: &Program) -> Option<String> {
                 .map(|name| format!(" --namespace={name}"))
                 .unwrap_or_default();
             format!("evict {}{namespace} --withdraw", flags.pods.join(" "))
+        }
+        Command::Rollout(command) => {
+            return rollout::what_continues(command, &program.connection.same_cluster());
         }
         Command::Complete(_) | Command::Cancel(_) => {
             return Some(

@@ -90,7 +90,7 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
     ))
 }
 
-fn warn_if_stale(controller: &Liveness) {
+pub(super) fn warn_if_stale(controller: &Liveness) {
     if let Liveness::Down(why) = controller {
         note(&format!("Warning: {why} The status is stale. See: {DOCTOR}"));
     }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
 use http::{Response, StatusCode};
 use kube::Api;
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use super::explain::{Subject, explain_subject};
 use super::installation;
-use crate::api::{DRYDOCK, Session};
+use crate::api::{DRYDOCK, Session, is_served};
 use crate::controller::DOCTOR;
 use crate::error::Error;
 use crate::output::print;
@@ -61,7 +62,7 @@ pub(super) async fn run(
             revision: cache.borrow().revision,
             namespace,
             doctor: session.for_same_cluster(DOCTOR),
-            state: state(&cache.borrow()),
+            state: state(&cache.borrow(), session.same_cluster()),
         }),
         Query::Node(name) => details(session, cache, &Subject::Node(name), clock).await,
         Query::Pod(namespace, name) => details(session, cache, &Subject::Pod(namespace, name), clock).await,
@@ -69,6 +70,7 @@ pub(super) async fn run(
     tokio::join!(
         watch(Api::all(session.client()), cache, |cache| &mut cache.nodes),
         watch(Api::all(session.client()), cache, |cache| &mut cache.maintenances),
+        watch(Api::all(session.client()), cache, |cache| &mut cache.rollouts),
         watch(requests, cache, |cache| &mut cache.requests),
         Box::pin(check_health(session, cache, clock)),
         server.serve(respond),
@@ -108,7 +110,8 @@ async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clo
         let mut health = Health::default();
         match session.get_path(DRYDOCK).await {
             Err(error) if !error.is_forbidden() => health.unreachable = Some(error.to_string()),
-            _ => {
+            discovery => {
+                health.lacks_rollouts = discovery.is_ok_and(|found| !is_served::<NodeRollout>(&found));
                 let controller = installation::controller(session, clock).await;
                 health.controller_down = controller.problem(None, clock.now()).map(str::to_owned);
             }

@@ -1,7 +1,7 @@
 //! Explanations as text.
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
-use drydock_drain::explain::{Explanation, State, Turn, TurnState};
+use drydock_drain::explain::{Advice, Explanation, State, Turn, TurnState};
 use drydock_drain::times::{ago, until};
 use jiff::Timestamp;
 
@@ -86,12 +86,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
             &format!("It carries {habit}. Drydock shows this and does not act on it."),
         );
     }
-    for (index, advice) in explanation.advice.iter().enumerate() {
-        text.lines(if index == 0 { "To do" } else { "" }, &advice.text, "");
-        if let Some(command) = &advice.command {
-            text.command(command);
-        }
-    }
+    text.advice(&explanation.advice);
     text.lines.join("\n") + "\n"
 }
 
@@ -120,10 +115,11 @@ fn details(turn: &Turn, now: Timestamp) -> Option<String> {
     (turn.state == TurnState::Active && !parts.is_empty()).then(|| parts.join(", "))
 }
 
-struct Text {
-    lines: Vec<String>,
-    columns: usize,
-    colour: Colour,
+/// Labelled fields below a heading.
+pub(crate) struct Text {
+    pub(crate) lines: Vec<String>,
+    pub(crate) columns: usize,
+    pub(crate) colour: Colour,
 }
 
 impl Text {
@@ -174,7 +170,7 @@ impl Text {
         }
     }
 
-    fn field(&mut self, label: &str, value: &str) {
+    pub(crate) fn field(&mut self, label: &str, value: &str) {
         let label = if label.is_empty() {
             String::new()
         } else {
@@ -184,7 +180,7 @@ impl Text {
             .push(format!("  {label:width$}{value}", width = INDENT - 2));
     }
 
-    fn wrapped(&mut self, label: &str, value: &str) {
+    pub(crate) fn wrapped(&mut self, label: &str, value: &str) {
         self.lines(label, value, QUOTE);
     }
 
@@ -204,9 +200,18 @@ impl Text {
         }
     }
 
-    fn quote(&mut self, value: &str) {
+    pub(crate) fn quote(&mut self, value: &str) {
         for line in wrap(value, self.columns.saturating_sub(INDENT + QUOTE.len())) {
             self.field("", &format!("{QUOTE}{line}"));
+        }
+    }
+
+    pub(crate) fn advice(&mut self, all: &[Advice]) {
+        for (index, advice) in all.iter().enumerate() {
+            self.lines(if index == 0 { "To do" } else { "" }, &advice.text, "");
+            if let Some(command) = &advice.command {
+                self.command(command);
+            }
         }
     }
 

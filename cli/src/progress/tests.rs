@@ -310,7 +310,7 @@ fn drained_is_believed_only_when_nodes_and_pods_agree() {
 #[test]
 fn drained_is_not_believed_when_no_node_is_selected_any_more() {
     let maintenance = json!({"spec": {"stage": "Drain"}, "status": {
-        "conditions": [{"type": "Drained", "status": "True"}],
+        "conditions": [{"type": "Drained", "status": "True", "reason": "", "message": "", "lastTransitionTime": at(0)}],
     }});
     let maintenance = serde_json::from_value(maintenance).unwrap();
     assert!(Snapshot::from_status(&maintenance).is_drained);

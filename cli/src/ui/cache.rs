@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
+use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout};
 use drydock_drain::explain::Blocked;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
@@ -23,6 +24,7 @@ pub(crate) struct Cache {
     pub(crate) revision: u64,
     pub(crate) nodes: Store<Node>,
     pub(crate) maintenances: Store<Lean<NodeMaintenance>>,
+    pub(crate) rollouts: Store<Lean<NodeRollout>>,
     pub(crate) requests: Store<Lean<EvictionRequest>>,
     pub(crate) health: Health,
 }
@@ -33,6 +35,9 @@ pub(crate) struct Cache {
 pub(crate) struct Health {
     pub(crate) unreachable: Option<String>,
     pub(crate) controller_down: Option<String>,
+    /// The server is too old for rollouts, so their watch fails.
+    #[serde(skip)]
+    pub(crate) lacks_rollouts: bool,
 }
 
 /// Whether a store is current.
@@ -116,7 +121,7 @@ impl Cached for Node {
     /// What the grid and the advice of `explain` read. A heartbeat changes none of it.
     fn keep(self) -> Option<Self> {
         let mut annotations = self.metadata.annotations.unwrap_or_default();
-        annotations.retain(|key, _| key == STATUS_ANNOTATION);
+        annotations.retain(|key, _| key == STATUS_ANNOTATION || key.starts_with(FINISHED_ANNOTATION_PREFIX));
         let status = self.status.map(|status| {
             let ready = status
                 .conditions
@@ -151,6 +156,14 @@ impl Cached for Lean<NodeMaintenance> {
     type Kept = NodeMaintenance;
 
     fn keep(self) -> Option<NodeMaintenance> {
+        Some(self.0)
+    }
+}
+
+impl Cached for Lean<NodeRollout> {
+    type Kept = NodeRollout;
+
+    fn keep(self) -> Option<NodeRollout> {
         Some(self.0)
     }
 }

@@ -1,14 +1,15 @@
-// The panel for the node or pod that the URL's fragment names.
+// The panel for the rollout, node or pod that the URL's fragment names.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useDetails } from "./api";
 import { count } from "./format";
 import { describe } from "./nodes";
 import { Pod, PodRow } from "./pod";
+import { RolloutDetails } from "./rollouts";
 import type { Explained, State } from "./types";
 import { Badge } from "./widgets";
 
-const selected = () => location.hash.match(/^#((?:node|pod\/[\w-]+)\/\w[\w.-]*)$/)?.[1];
+const selected = () => location.hash.match(/^#((?:node|rollout|pod\/[\w-]+)\/\w[\w.-]*)$/)?.[1];
 
 /** The path of the selected object, and a function that closes its panel and returns the focus. */
 export function useSelection() {
@@ -32,7 +33,30 @@ export function useSelection() {
 }
 
 export function Details({ path, state, onClose }: { path: string; state: State; onClose: () => void }) {
-  const name = path.slice(path.indexOf("/") + 1);
+  const kind = path.slice(0, path.indexOf("/"));
+  const name = path.slice(kind.length + 1);
+  const panel = useRef<HTMLElement>(null);
+  useLayoutEffect(() => panel.current?.focus({ preventScroll: true }), []);
+  return (
+    <aside class="card" aria-label="Details" ref={panel} tabIndex={-1}>
+      <div class="line">
+        <h2>
+          <span class="muted">{{ node: "Node", pod: "Pod", rollout: "Rollout" }[kind]}</span> {name}
+        </h2>
+        <button type="button" aria-keyshortcuts="Escape" onClick={onClose}>
+          Close
+        </button>
+      </div>
+      {kind === "rollout" ? (
+        <RolloutDetails rollout={state.rollouts.find((one) => one.name === name)} />
+      ) : (
+        <NodeOrPod path={path} name={name} state={state} />
+      )}
+    </aside>
+  );
+}
+
+function NodeOrPod({ path, name, state }: { path: string; name: string; state: State }) {
   const isNode = path.startsWith("node/");
   const node = state.zones.flatMap((zone) => zone.nodes).find((one) => one.name === name);
   const { data, error } = useDetails(
@@ -44,24 +68,19 @@ export function Details({ path, state, onClose }: { path: string; state: State; 
       state.evictions.items.find((one) => one.pod === name),
     ]),
   );
-  const panel = useRef<HTMLElement>(null);
-  useLayoutEffect(() => panel.current?.focus({ preventScroll: true }), []);
   const pod = data?.explanations[0];
   return (
-    <aside class="card" aria-label="Details" ref={panel} tabIndex={-1}>
-      <div class="line">
-        <h2>
-          <span class="muted">{isNode ? "Node" : "Pod"}</span> {name}
-        </h2>
-        <button type="button" aria-keyshortcuts="Escape" onClick={onClose}>
-          Close
-        </button>
-      </div>
+    <>
       {node && (
         <p class="muted">
           <Badge state={node.state} label={describe(node)} /> {node.maintenances.join(", ")}
         </p>
       )}
+      {node?.rollouts.map(({ rollout, phase }) => (
+        <p key={rollout}>
+          <Badge state={phase} /> in the rollout <a href={`#rollout/${rollout}`}>{rollout}</a>
+        </p>
+      ))}
       {error && (
         <p class="notice Blocked" role="alert">
           {error}
@@ -69,7 +88,7 @@ export function Details({ path, state, onClose }: { path: string; state: State; 
       )}
       {!error && !data && <p class="muted">Loading…</p>}
       {isNode ? data && <NodePods {...data} /> : pod && <Pod pod={pod} />}
-    </aside>
+    </>
   );
 }
 

@@ -6,6 +6,7 @@ import { useCluster } from "./api";
 import { Details, useSelection } from "./details";
 import { Blockers, Evictions, Maintenances } from "./lists";
 import { Nodes } from "./nodes";
+import { Rollouts } from "./rollouts";
 import { Header, Notices, outageOf } from "./status";
 import "./theme.css";
 import "./layout.css";
@@ -34,6 +35,7 @@ function App() {
       {state && (
         <div class={outage ? "page stale" : "page"}>
           <main>
+            <Rollouts state={state} onSearch={setSearch} />
             <div class="lists">
               <Maintenances state={state} onSearch={setSearch} />
               <Blockers state={state} />

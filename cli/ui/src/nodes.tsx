@@ -3,7 +3,7 @@
 import { Component } from "preact";
 import { useState } from "preact/hooks";
 import { count, number, words } from "./format";
-import type { Node, NodeState, State, Zone } from "./types";
+import type { Node, NodeState, Phase, State, Zone } from "./types";
 import { Card, Empty } from "./widgets";
 
 /** Above this many nodes, a tile shrinks to its symbol. */
@@ -18,13 +18,42 @@ const SYMBOLS: Record<NodeState, string> = {
   NotReady: "×",
 };
 
-const isIn = (node: Node, state: string) => (state === "NotReady" ? !node.ready : node.state === state);
+/** Of the members of a rollout. A draining one has the symbol of its state. */
+const PHASES: Partial<Record<Phase, string>> = {
+  Pending: "·",
+  Acting: "▸",
+  Verifying: "?",
+  Done: "●",
+  Failed: "✗",
+  Skipped: "»",
+};
+
+const ALL_SYMBOLS: Partial<Record<NodeState | Phase, string>> = { ...SYMBOLS, ...PHASES };
+
+function isIn(node: Node, state: string) {
+  if (state in PHASES) return node.rollouts.some((one) => one.phase === state);
+  return state === "NotReady" ? !node.ready : node.state === state;
+}
+
+/** What colours a tile: the phase in a rollout, unless the node's own state says more. */
+function look({ state, rollouts }: Node): NodeState | Phase {
+  const phase = rollouts[0]?.phase;
+  if (!phase || phase === "Draining") return state;
+  return state === "Ready" || ["Acting", "Verifying", "Failed"].includes(phase) ? phase : state;
+}
 
 export function describe(node: Node): string {
   const parts = [words(node.state)];
   if (node.podsLeft > 0) parts.push(count(node.podsLeft, "pod"));
   if (!node.ready && node.state !== "NotReady") parts.push("not ready");
   return parts.join(" · ");
+}
+
+function label(node: Node): string {
+  const phase = node.rollouts[0]?.phase;
+  if (!phase || phase === "Draining") return describe(node);
+  if (look(node) !== phase) return `${describe(node)} · ${phase.toLowerCase()}`;
+  return node.ready ? phase : `${phase} · not ready`;
 }
 
 export function Nodes({
@@ -41,18 +70,24 @@ export function Nodes({
   const text = search.trim().toLowerCase();
   const matches = (zone: Zone, node: Node) =>
     (!only || isIn(node, only)) &&
-    (node.name.includes(text) || zone.name.toLowerCase().includes(text) || node.maintenances.includes(text));
+    (node.name.includes(text) ||
+      zone.name.toLowerCase().includes(text) ||
+      node.maintenances.includes(text) ||
+      node.rollouts.some((one) => one.rollout === text));
   const zones = state.zones
     .map((zone) => ({ ...zone, nodes: zone.nodes.filter((node) => matches(zone, node)) }))
     .filter((zone) => zone.nodes.length > 0);
   const dense = zones.reduce((sum, zone) => sum + zone.nodes.length, 0) > MAX_LABELLED;
+  const legend = Object.entries(ALL_SYMBOLS)
+    .map(([name, symbol]) => ({ name, symbol, total: all.filter((node) => isIn(node, name)).length }))
+    .filter(({ name, total }) => name in SYMBOLS || total > 0 || name === only);
   const filter = (
     <input
       id="search"
       type="search"
       aria-label="Filter nodes"
       aria-keyshortcuts="/"
-      placeholder="Filter by node, zone or maintenance"
+      placeholder="Node, zone, rollout or maintenance"
       value={search}
       onInput={(event) => onSearch(event.currentTarget.value)}
     />
@@ -61,7 +96,7 @@ export function Nodes({
     <Card title="Nodes" total={all.length} tools={all.length > 0 && filter}>
       {all.length > 0 && (
         <div class="legend">
-          {Object.entries(SYMBOLS).map(([name, symbol]) => (
+          {legend.map(({ name, symbol, total }) => (
             <button
               key={name}
               type="button"
@@ -72,7 +107,7 @@ export function Nodes({
               <span class="symbol" aria-hidden="true">
                 {symbol}
               </span>
-              {words(name)} <b>{number(all.filter((node) => isIn(node, name)).length)}</b>
+              {words(name)} <b>{number(total)}</b>
             </button>
           ))}
         </div>
@@ -102,7 +137,7 @@ function Grid({ zone, dense }: { zone: Zone; dense: boolean }) {
         </span>
         {dense && stop && (
           <span class="focused muted">
-            {stop.name}: {describe(stop)}
+            {stop.name}: {label(stop)}
           </span>
         )}
       </h3>
@@ -116,8 +151,8 @@ function Grid({ zone, dense }: { zone: Zone; dense: boolean }) {
           <Tile
             key={node.name}
             name={node.name}
-            state={node.state}
-            label={describe(node)}
+            state={look(node)}
+            label={label(node)}
             dense={dense}
             isStop={node === stop}
             onFocus={setFocused}
@@ -147,7 +182,7 @@ function moveFocus(event: KeyboardEvent, grid: HTMLElement) {
 
 type TileProps = {
   name: string;
-  state: NodeState;
+  state: NodeState | Phase;
   label: string;
   dense: boolean;
   isStop: boolean;
@@ -172,7 +207,7 @@ class Tile extends Component<TileProps> {
         onFocus={() => onFocus(name)}
       >
         {dense ? (
-          SYMBOLS[state]
+          ALL_SYMBOLS[state]
         ) : (
           <>
             <b>{name}</b>

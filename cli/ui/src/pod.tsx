@@ -2,7 +2,7 @@
 
 import { count, duration } from "./format";
 import type { Explanation, Turn } from "./types";
-import { Badge, Command, Time } from "./widgets";
+import { Advices, Badge, Time } from "./widgets";
 
 const stateOf = (pod: Explanation) => (pod.blocked && pod.state !== "LeftAlone" ? "Blocked" : pod.state);
 const isFinished = (pod: Explanation) => pod.state === "Evicted" || pod.state === "Canceled";
@@ -66,13 +66,7 @@ export function Pod({ pod }: { pod: Explanation }) {
           <Timeline pod={pod} />
         </>
       )}
-      {pod.advice && <h3>What you can do</h3>}
-      {pod.advice?.map(({ text, command }) => (
-        <div key={text + command}>
-          <p>{text}</p>
-          {command && <Command text={command} />}
-        </div>
-      ))}
+      <Advices advice={pod.advice} />
     </>
   );
 }

@@ -14,9 +14,11 @@ export function outageOf(state?: State): string | undefined {
   );
 }
 
-function summary({ sources, maintenances, blockers, evictions }: State): string {
+function summary({ sources, rollouts, maintenances, blockers, evictions }: State): string {
   const active = maintenances.filter((one) => one.phase !== "Complete" && one.phase !== "Planned");
+  const unfinished = rollouts.filter((one) => one.state !== "Complete" && one.state !== "Idle");
   const parts = [
+    unfinished.length > 0 && count(unfinished.length, "rollout"),
     active.length > 0 && count(active.length, "active maintenance"),
     blockers.total > 0 && count(blockers.total, "blocker"),
     evictions.total > 0 && `${count(evictions.total, "eviction")} in progress`,

@@ -2,12 +2,15 @@
 
 export type Source = { status: "Loading" | "Live" | "Forbidden" | "Failed"; message?: string };
 export type NodeState = "Ready" | "NotReady" | "Cordoned" | "Draining" | "Blocked" | "Drained";
+export type Phase = "Pending" | "Draining" | "Acting" | "Verifying" | "Done" | "Failed" | "Skipped" | "Gone";
 export type Node = {
   name: string;
   state: NodeState;
   ready: boolean;
   podsLeft: number;
   maintenances: string[];
+  /** The most relevant first. */
+  rollouts: { rollout: string; phase: Phase }[];
 };
 export type Zone = { name: string; nodes: Node[] };
 export type Blocker = { node: string; pod: string; reason: string; message: string; since: string | null };
@@ -24,13 +27,31 @@ export type Maintenance = {
   podsLeft: number;
 };
 
+export type Advice = { text: string; command?: string };
+export type Counts = Record<"total" | "pending" | "active" | "done" | "failed" | "skipped" | "gone", number>;
+export type RolloutNode = { name: string; phase: Phase; phaseTime?: string; message?: string };
+
+export type Rollout = {
+  name: string;
+  state: "Stopped" | "Blocked" | "Running" | "Canceling" | "Paused" | "Waiting" | "Idle" | "Complete";
+  reason: string;
+  action: string;
+  since: string | null;
+  counts: Counts;
+  nodes: RolloutNode[];
+  blocked: { reason: string; message: string } | null;
+  nextWindow: string | null;
+  advice: Advice[];
+};
+
 export type State = {
   revision: number;
   namespace: string | null;
   doctor: string;
-  sources: Record<"nodes" | "nodemaintenances" | "evictionrequests", Source>;
+  sources: Record<"nodes" | "nodemaintenances" | "evictionrequests", Source> & { noderollouts?: Source };
   health: { unreachable: string | null; controllerDown: string | null };
   zones: Zone[];
+  rollouts: Rollout[];
   maintenances: Maintenance[];
   blockers: Oldest<Blocker>;
   evictions: Oldest<Eviction>;
@@ -72,7 +93,7 @@ export type Explanation = {
   outcome?: string;
   budgets?: string[];
   habits?: string[];
-  advice?: { text: string; command?: string }[];
+  advice?: Advice[];
 };
 
 export type Explained = {

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { duration, number, words } from "./format";
-import type { Source } from "./types";
+import type { Advice, Source } from "./types";
 
 export function Badge({ state, label }: { state: string; label?: string }) {
   return <span class={`badge ${state}`}>{label ?? words(state)}</span>;
@@ -48,6 +48,20 @@ export function Command({ text }: { text: string }) {
   );
 }
 
+export function Advices({ advice = [] }: { advice?: Advice[] }) {
+  return (
+    <>
+      {advice.length > 0 && <h3>What you can do</h3>}
+      {advice.map(({ text, command }) => (
+        <div key={text + command}>
+          <p>{text}</p>
+          {command && <Command text={command} />}
+        </div>
+      ))}
+    </>
+  );
+}
+
 export function Card({
   title,
   total,
@@ -88,13 +102,15 @@ export function Empty({ sources, children }: { sources: Source[]; children: Comp
 export function Rows<T>({
   items,
   total = items.length,
+  first = 10,
   row,
 }: {
   items: T[];
   total?: number;
+  first?: number;
   row: (item: T) => ComponentChildren;
 }) {
-  const [limit, setLimit] = useState(10);
+  const [limit, setLimit] = useState(first);
   return (
     <>
       <ul class="rows">{items.slice(0, limit).map(row)}</ul>

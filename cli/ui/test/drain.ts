@@ -1,4 +1,4 @@
-// Follows a drain in headless Chromium. DRYDOCK_SCREENSHOTS names a directory for pictures of the steps.
+// Follows a drain and a rollout in headless Chromium. DRYDOCK_SCREENSHOTS names a directory for pictures of the steps.
 
 import assert from "node:assert/strict";
 import { chromium, type Locator } from "playwright-core";
@@ -94,12 +94,12 @@ async function markupStaysText() {
 
 async function missingPermissionsAreNamed() {
   await page.goto(`${(await startUi("--as=nobody")).url}#pod/shop/kafka-2`);
-  await shows(alert, "no permission to watch nodes, nodemaintenances, evictionrequests.");
+  await shows(alert, "no permission to watch nodes, nodemaintenances, evictionrequests, noderollouts.");
   await shows(region("Blockers"), "missing permission");
   await shows(details, "forbidden");
   assert.doesNotMatch(await header.innerText(), /Nothing|Live/);
   await page.goto((await startUi("--as=developer", "--namespace=shop")).url);
-  await shows(alert, "no permission to watch nodes, nodemaintenances.");
+  await shows(alert, "no permission to watch nodes, nodemaintenances, noderollouts.");
   await link("shop/postgres-0").click();
   await shows(details, "kubectl get pdb postgres");
   await screenshot("forbidden");
@@ -140,6 +140,52 @@ async function itCatchesUpAfterAnOutage() {
   await link("worker-a03: Ready").waitFor();
 }
 
+async function aRolloutShowsItsPhasesAndWhyItWaits() {
+  const markup = "<script>alert(3)</script>";
+  const rollouts = region("Rollouts");
+  await sh("kubectl drydock cancel kernel-upgrade rack-7 --wait && kubectl uncordon worker-b10");
+  // Never today, so that the window is closed at any time of day.
+  const day = new Date(Date.now() + 3 * 86_400_000).toUTCString().slice(0, 3);
+  await sh(`kubectl drydock rollout start worker-c11 worker-c12 --name firmware --reason 'Update the firmware' \\
+    --window '${day} 22:00-04:00'`);
+  await shows(rollouts, new RegExp(`firmware\\s*Waiting.*Next window: ${day}`));
+  await sh(`kubectl drydock rollout start -l pool=old --name kernel --reason 'Upgrade the old pool to Linux 6.12' \\
+    --topology-key topology.kubernetes.io/zone --max-unavailable 2 --exec 'test $NODE != worker-b01' --skip-node worker-a02; test $? = 9`);
+  await shows(rollouts, /kernel\s*Stopped.*worker-b01\s*Failed.*exit status: 1/);
+  await link("kernel").first().click();
+  await shows(details, "kubectl drydock rollout retry kernel worker-b01");
+  await screenshot("rollout-stopped");
+  await sh("kubectl drydock rollout start -l pool=old --name kernel --max-failed 1");
+  for (const tile of [
+    "a01: Done",
+    "a02: Skipped",
+    "b01: Failed",
+    "b03: Acting",
+    "c01: Pending",
+    "a04: Ready",
+  ])
+    await link(tile).waitFor();
+  await screenshot("rollout");
+
+  await sh(`kubectl annotate nodemaintenances -l noderollout.coordination.k8s.io/name=kernel --overwrite \\
+    'noderollout.coordination.k8s.io/failed=${markup}'`);
+  await sh(`kubectl drydock rollout start worker-c10 --name markup --paused --reason '${markup}'`);
+  await shows(rollouts, /markup\s*Paused\s*<script>/);
+  await shows(details, markup);
+  assert.equal(await page.locator("body script").count(), 0);
+  await page.keyboard.press("Escape");
+  await rollouts.getByRole("button", { name: "Show its nodes" }).first().click();
+  await shows(region("Nodes"), "eu-west-1a 3 nodes");
+
+  await sh(`kubectl create clusterrole nodes --verb=list,watch --resource=nodes &&
+    kubectl create clusterrolebinding nodes --clusterrole=nodes --user=nodes`);
+  await page.goto((await startUi("--as=nodes")).url);
+  await shows(alert, /no permission to watch .*noderollouts/);
+  await link("worker-b01: Drained").waitFor();
+  await page.goto(ui.url);
+  await shows(header, "3 rollouts");
+}
+
 await populate();
 const relay = await startRelay();
 const ui = await startUi("--as=operator", `--server=${relay.url}`);
@@ -151,6 +197,7 @@ try {
   await page.goto(ui.url);
   await theKeyboardReachesACommandThatUnblocks();
   await itCatchesUpAfterAnOutage();
+  await aRolloutShowsItsPhasesAndWhyItWaits();
   ui.stop();
   await shows(alert, "kubectl drydock ui does not respond");
   assert.deepEqual(faults, []);

@@ -20,7 +20,7 @@ use serde_json::Value;
 
 pub use self::blocked::Blocked;
 pub(crate) use self::order::why_it_stays;
-pub use self::steps::Advice;
+pub use self::steps::{Advice, does, patch, says};
 pub use self::turns::{Turn, TurnState};
 use crate::times::timestamp;
 use crate::workloads::Workloads;

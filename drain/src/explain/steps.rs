@@ -18,14 +18,16 @@ pub struct Advice {
     pub command: Option<String>,
 }
 
-pub(super) fn does(text: impl Into<String>, command: impl Into<String>) -> Advice {
+/// A sentence and its command.
+pub fn does(text: impl Into<String>, command: impl Into<String>) -> Advice {
     Advice {
         text: text.into(),
         command: Some(command.into()),
     }
 }
 
-pub(super) fn says(text: impl Into<String>) -> Advice {
+/// A sentence without a command.
+pub fn says(text: impl Into<String>) -> Advice {
     Advice {
         text: text.into(),
         command: None,
@@ -33,7 +35,8 @@ pub(super) fn says(text: impl Into<String>) -> Advice {
 }
 
 /// A change of an object's spec: as a command, or for its owner. `object` are kubectl's arguments.
-pub(super) fn patch(text: &str, object: &str, metadata: &ObjectMeta, spec: &Value) -> Advice {
+#[must_use]
+pub fn patch(text: &str, object: &str, metadata: &ObjectMeta, spec: &Value) -> Advice {
     let change = json!({"spec": spec}).to_string();
     match owner(metadata) {
         Some(owner) => says(format!(

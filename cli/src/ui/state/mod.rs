@@ -1,6 +1,7 @@
 //! What the page shows, as a pure function of the cache. `cli/ui/src/types.ts` declares the same shapes.
 
 mod nodes;
+mod rollouts;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,6 +13,8 @@ use serde::Serialize;
 use self::nodes::Zone;
 use super::cache::{Cache, Eviction, Health, Source};
 use crate::progress::{Held, Snapshot};
+use crate::rollout::advice::Explained;
+use crate::same_cluster::SameCluster;
 
 /// How many blockers, and how many evictions, are sent to the browser.
 const MAX_ROWS: usize = 200;
@@ -21,6 +24,7 @@ pub(crate) struct State<'a> {
     sources: Sources<'a>,
     health: &'a Health,
     zones: Vec<Zone<'a>>,
+    rollouts: Vec<Explained>,
     maintenances: Vec<Maintenance>,
     blockers: Oldest<Held>,
     /// Those that are not among the blockers.
@@ -32,6 +36,8 @@ struct Sources<'a> {
     nodes: &'a Source,
     nodemaintenances: &'a Source,
     evictionrequests: &'a Source,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    noderollouts: Option<&'a Source>,
 }
 
 #[derive(Serialize)]
@@ -73,7 +79,7 @@ struct Maintenance {
     pods_left: i32,
 }
 
-pub(crate) fn state(cache: &Cache) -> State<'_> {
+pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster) -> State<'a> {
     let snapshots: Vec<Snapshot> = cache.maintenances.values().map(Snapshot::from_status).collect();
     let mut maintenances: Vec<Maintenance> = cache
         .maintenances
@@ -108,14 +114,18 @@ pub(crate) fn state(cache: &Cache) -> State<'_> {
             }),
         }
     }
+    let nodes = Vec::from_iter(cache.nodes.values());
+    let memberships = rollouts::memberships(cache.rollouts.values(), &nodes);
     State {
         sources: Sources {
             nodes: &cache.nodes.source,
             nodemaintenances: &cache.maintenances.source,
             evictionrequests: &cache.requests.source,
+            noderollouts: (!cache.health.lacks_rollouts).then_some(&cache.rollouts.source),
         },
         health: &cache.health,
-        zones: nodes::zones(cache.nodes.values(), &snapshots),
+        zones: nodes::zones(nodes.into_iter(), &snapshots, memberships),
+        rollouts: rollouts::explained(cache.rollouts.values(), same_cluster),
         maintenances,
         blockers: Oldest::of(blockers, |one| one.since),
         evictions: Oldest::of(evictions, |one| one.since),

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 
+use super::rollouts::Membership;
 use crate::progress::Snapshot;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -27,6 +28,7 @@ struct Tile<'a> {
     ready: bool,
     pods_left: usize,
     maintenances: Vec<String>,
+    rollouts: Vec<Membership<'a>>,
 }
 
 #[derive(Serialize)]
@@ -54,7 +56,11 @@ struct Holder {
     stage: Stage,
 }
 
-pub(super) fn zones<'a>(nodes: impl Iterator<Item = &'a Node>, snapshots: &[Snapshot]) -> Vec<Zone<'a>> {
+pub(super) fn zones<'a>(
+    nodes: impl Iterator<Item = &'a Node>,
+    snapshots: &[Snapshot],
+    mut memberships: BTreeMap<&'a str, Vec<Membership<'a>>>,
+) -> Vec<Zone<'a>> {
     let draining = || snapshots.iter().filter(|one| one.stage == Stage::Drain);
     let blocked: BTreeSet<&str> = draining()
         .flat_map(|one| &one.blockers)
@@ -78,6 +84,7 @@ pub(super) fn zones<'a>(nodes: impl Iterator<Item = &'a Node>, snapshots: &[Snap
             ready: is_node_ready(node),
             pods_left: left.get(name).copied().unwrap_or_default(),
             maintenances: record.maintenances.into_iter().map(|one| one.name).collect(),
+            rollouts: memberships.remove(name).unwrap_or_default(),
         });
     }
     zones

@@ -1,4 +1,5 @@
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+use drydock_client::noderollout::FINISHED_ANNOTATION_PREFIX;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ fn put<K: Cached>(store: &mut Store<K>, object: &Value) -> bool {
 
 /// One field of each item of a list in the state.
 fn column(cache: &Cache, list: &str, field: &str) -> Vec<Value> {
-    let state = json!(state(cache));
+    let state = json!(state(cache, &SameCluster::default()));
     let items = state.pointer(list).and_then(Value::as_array);
     items
         .into_iter()
@@ -118,7 +119,7 @@ fn each_unfinished_pod_is_listed_once_and_the_oldest_blocker_first() {
             &request(&index.to_string(), &[condition("Blocked", 10 + index)]),
         );
     }
-    let Oldest { items, total } = state(&cache).blockers;
+    let Oldest { items, total } = state(&cache, &SameCluster::default()).blockers;
     assert_eq!(
         (items[0].pod.as_str(), items.len(), total),
         ("shop/z", MAX_ROWS, MAX_ROWS + 3)
@@ -154,7 +155,7 @@ fn maintenances_that_need_attention_come_first() {
 #[test]
 fn objects_outlast_an_outage_until_the_next_list_but_not_a_lost_permission() {
     let shown = |cache: &Cache| {
-        let status = &json!(state(cache))["sources"]["evictionrequests"]["status"];
+        let status = &json!(state(cache, &SameCluster::default()))["sources"]["evictionrequests"]["status"];
         json!([status, column(cache, "/evictions/items", "pod")])
     };
     let mut cache = Cache::default();
@@ -171,4 +172,44 @@ fn objects_outlast_an_outage_until_the_next_list_but_not_a_lost_permission() {
     assert_eq!(shown(&cache), json!(["Live", ["shop/new"]]));
     cache.requests.fail(&Error::Forbidden(String::new()));
     assert_eq!(shown(&cache), json!(["Forbidden", []]));
+}
+
+#[test]
+fn a_tile_has_the_phases_of_its_node_in_unfinished_rollouts() {
+    let mut cache = Cache::default();
+    let rollout = |name: &str, status: Value| {
+        let pool = crate::selectors::nodes_by_labels("pool=old").unwrap();
+        json!({"metadata": {"name": name, "uid": name}, "spec": {"nodeSelector": pool}, "status": status})
+    };
+    let failed = json!({"nodes": [{"name": "b", "uid": "b", "phase": "Failed"}]});
+    put(&mut cache.rollouts, &rollout("disk", json!({})));
+    put(&mut cache.rollouts, &rollout("kernel", failed));
+    put(
+        &mut cache.rollouts,
+        &rollout("past", json!({"conditions": [condition("Complete", 1)]})),
+    );
+    for (name, pool, done) in [("a", "old", "disk"), ("b", "old", "none"), ("c", "new", "none")] {
+        let annotations = json!({format!("{FINISHED_ANNOTATION_PREFIX}{done}"): "Done"});
+        let metadata =
+            json!({"name": name, "uid": name, "labels": {"pool": pool}, "annotations": annotations});
+        put(&mut cache.nodes, &json!({"metadata": metadata}));
+    }
+    let phases = |kernel: &str, disk: &str| json!([{"rollout": "kernel", "phase": kernel}, {"rollout": "disk", "phase": disk}]);
+    assert_eq!(
+        column(&cache, "/zones/0/nodes", "rollouts"),
+        [phases("Pending", "Done"), phases("Failed", "Pending"), json!([])]
+    );
+    assert_eq!(column(&cache, "/rollouts", "name"), ["disk", "kernel", "past"]);
+}
+
+#[test]
+fn a_server_without_rollouts_is_no_outage() {
+    let mut cache = Cache::default();
+    cache.rollouts.fail(&Error::NotInstalled);
+    let source = |cache: &Cache| {
+        json!(state(cache, &SameCluster::default()))["sources"]["noderollouts"]["status"].clone()
+    };
+    assert_eq!(source(&cache), "Failed");
+    cache.health.lacks_rollouts = true;
+    assert_eq!(source(&cache), Value::Null);
 }

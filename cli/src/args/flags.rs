@@ -1,0 +1,92 @@
+//! Flags that several commands have.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use drydock_client::nodemaintenance::NodeSelector;
+use drydock_machinery::duration::parse as parse_duration;
+
+use crate::api::DryRun;
+use crate::error::Error;
+use crate::selectors;
+use crate::switch::Switch as _;
+
+/// The format of the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// JSON.
+    Json,
+    /// YAML.
+    Yaml,
+    /// Text with more columns.
+    Wide,
+    /// The names of the objects.
+    Name,
+}
+
+/// Which nodes.
+#[derive(Debug, Clone, Default, Args)]
+pub struct NodesFlags {
+    /// The nodes.
+    #[arg(
+        value_name = "NODE",
+        required_unless_present = "selector",
+        conflicts_with = "selector"
+    )]
+    pub nodes: Vec<String>,
+    /// A label selector of nodes.
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    pub selector: Option<String>,
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    pub output: Option<Format>,
+}
+
+impl NodesFlags {
+    /// The named nodes, each once.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        self.nodes
+            .iter()
+            .map(|word| node_name(word))
+            .filter(|name| seen.insert(*name))
+            .collect()
+    }
+
+    /// The selector of a maintenance of these nodes.
+    pub(crate) fn node_selector(&self) -> Result<NodeSelector, Error> {
+        match &self.selector {
+            Some(text) => selectors::nodes_by_labels(text),
+            None => Ok(selectors::nodes_by_name(self.names())),
+        }
+    }
+}
+
+/// `node/NAME` and `NAME`.
+pub(crate) fn node_name(word: &str) -> &str {
+    ["node/", "nodes/", "no/"]
+        .iter()
+        .find_map(|prefix| word.strip_prefix(prefix))
+        .unwrap_or(word)
+}
+
+/// `--dry-run`.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct DryRunFlag {
+    /// Only print what would be changed.
+    #[arg(long = "dry-run", value_enum, default_value = "none", num_args = 0..=1, require_equals = true,
+        default_missing_value = "client")]
+    pub mode: DryRun,
+}
+
+/// Waiting.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct WaitFlags {
+    /// Wait until it is done.
+    #[arg(long, switch())]
+    pub wait: bool,
+    /// How long to wait, such as 90s or 1h; 0 waits forever. The operation continues after a timeout.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "wait")]
+    pub timeout: Duration,
+}

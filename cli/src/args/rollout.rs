@@ -1,0 +1,470 @@
+//! The command line of `rollout`, and the spec that it stands for.
+
+use std::time::Duration;
+
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::{Arg, ArgGroup, Args, Subcommand};
+use drydock_client::noderollout::{
+    Action, ExternalAction, Gate, GateTime, JobAction, MaintenanceTemplate, NodeRolloutSpec, RebootAction,
+    Timeouts, Until, Window,
+};
+use drydock_machinery::duration::parse as parse_duration;
+use drydock_machinery::rollout::{Windows, max_unavailable};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::flags::{DryRunFlag, Format, NodesFlags, WaitFlags, node_name};
+use super::options::{DrainOptions, seconds};
+use crate::api::typed;
+use crate::error::Error;
+use crate::switch::Switch as _;
+
+const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+
+/// A command for rollouts.
+#[derive(Debug, Subcommand)]
+pub enum RolloutCommand {
+    /// Start a rollout, or change and follow the one that is running.
+    #[command(mut_args = for_rollouts, after_help = "Examples:
+  # Reboot every node of a pool, one at a time
+  kubectl drydock rollout start -l pool=old --reboot
+
+  # Print the order and the next window
+  kubectl drydock rollout start -l pool=old --reboot --window 'Sat 22:00-04:00 Europe/Berlin' --dry-run
+
+  # Run a Job on each node, two at a time, and wait for the end
+  kubectl drydock rollout start -l pool=old --job ops/patch-node --max-unavailable 2 --wait
+
+  # Run a command on this machine for each drained node
+  kubectl drydock rollout start -l pool=old --exec 'ssh $NODE sudo apt-get -y upgrade'")]
+    Start(Box<StartFlags>),
+    /// Show rollouts: all of them, or one with its active and failed nodes.
+    #[command(after_help = "Examples:
+  # Until it is complete (exit code 0) or has stopped (9)
+  kubectl drydock rollout status kernel --watch")]
+    Status(RolloutStatusFlags),
+    /// Start no further node. Nodes that have started finish.
+    #[command(after_help = "Examples:
+  kubectl drydock rollout pause kernel")]
+    Pause(Target),
+    /// Continue a paused rollout.
+    #[command(after_help = "Examples:
+  kubectl drydock rollout resume kernel")]
+    Resume(Target),
+    /// Drain failed nodes again, and repeat their action.
+    #[command(after_help = "Examples:
+  kubectl drydock rollout retry kernel node-a")]
+    Retry {
+        /// Which rollout.
+        #[command(flatten)]
+        target: Target,
+        /// The nodes; all failed ones by default.
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
+    },
+    /// Leave pending or failed nodes as they are, and continue with the others.
+    #[command(after_help = "Examples:
+  kubectl drydock rollout skip kernel node-a")]
+    Skip {
+        /// Which rollout.
+        #[command(flatten)]
+        target: Target,
+        /// The nodes.
+        #[arg(value_name = "NODE", required = true)]
+        nodes: Vec<String>,
+    },
+    /// Delete a rollout: draining nodes return to service, running actions finish, failed nodes stay cordoned.
+    #[command(after_help = "Examples:
+  kubectl drydock rollout cancel kernel --wait")]
+    Cancel {
+        /// Which rollout.
+        #[command(flatten)]
+        target: Target,
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+    },
+}
+
+/// The rollout that a command changes.
+#[derive(Debug, Clone, Args)]
+pub struct Target {
+    /// The rollout.
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    pub output: Option<Format>,
+}
+
+/// `rollout status`.
+#[derive(Debug, Clone, Args)]
+pub struct RolloutStatusFlags {
+    /// The rollout.
+    #[arg(value_name = "NAME")]
+    pub name: Option<String>,
+    /// Watch until the rollout is complete or has stopped; without a name, until Ctrl-C.
+    #[arg(short, long, switch())]
+    pub watch: bool,
+    /// How long to watch, such as 90s or 1h; 0 watches forever.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires_all = ["watch", "name"])]
+    pub timeout: Duration,
+    /// The output format.
+    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    pub output: Option<Format>,
+}
+
+/// `rollout start`.
+#[derive(Debug, Clone, Args)]
+#[command(group = ArgGroup::new("waits").args(["wait", "exec"]).multiple(true))]
+pub struct StartFlags {
+    /// Which nodes.
+    #[command(flatten)]
+    pub nodes: NodesFlags,
+    /// The name of the rollout; derived from the nodes by default.
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// A human-readable reason, shown in events and messages.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    reason: String,
+    /// Wait until the rollout is complete or has stopped.
+    #[arg(long, switch())]
+    wait: bool,
+    /// How long to wait, such as 90s or 1h; 0 waits forever. The rollout continues after a timeout.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "waits")]
+    pub timeout: Duration,
+    /// `--dry-run`.
+    #[command(flatten)]
+    pub dry_run: DryRunFlag,
+
+    /// Have the node agent reboot each drained node.
+    #[arg(long, switch(), help_heading = "Action", conflicts_with_all = ["job", "exec", "until"])]
+    reboot: bool,
+    /// Run a Job on each drained node, copied from this suspended CronJob.
+    #[arg(long, value_name = "NAMESPACE/CRONJOB", value_parser = job, help_heading = "Action", conflicts_with_all = ["exec", "until"])]
+    job: Option<JobAction>,
+    /// The Job reboots the node: wait for the new boot.
+    #[arg(long, optional_switch(), help_heading = "Action", requires = "job", conflicts_with_all = ["reboot", "exec", "until"])]
+    expect_reboot: Option<bool>,
+    /// Run this shell command on this machine for each drained node, whose name is in $NODE. Exit code 0 returns the
+    /// node to service, unless --until says otherwise; any other fails it. Implies --wait.
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), help_heading = "Action")]
+    pub exec: Option<String>,
+    /// What ends the work on a node: its maintenance is completed (the default), it has rebooted, its Node is deleted,
+    /// or it is drained and stays out of service.
+    #[arg(long, value_name = "EVENT", ignore_case = true, value_parser = until(), help_heading = "Action")]
+    until: Option<Until>,
+
+    /// How many nodes of the pool may be unavailable, for whatever reason, such as 2 or 10% [default: 1].
+    #[arg(long, value_name = "COUNT", value_parser = limit, help_heading = "Schedule")]
+    max_unavailable: Option<IntOrString>,
+    /// Finish all nodes with one value of this label before the next, such as topology.kubernetes.io/zone.
+    #[arg(long, value_name = "LABEL", help_heading = "Schedule")]
+    topology_key: Option<String>,
+    /// Start nodes only in this weekly period, such as 'Mon-Fri 22:00-04:00 Europe/Berlin'. Without days it is daily,
+    /// without a time zone in UTC. Repeatable.
+    #[arg(long, value_name = "WINDOW", value_parser = window, help_heading = "Schedule")]
+    window: Vec<Window>,
+    /// Leave this node as it is. Repeatable.
+    #[arg(long, value_name = "NODE", help_heading = "Schedule")]
+    skip_node: Vec<String>,
+    /// Start no node until rollout resume.
+    #[arg(long, optional_switch(), help_heading = "Schedule")]
+    paused: Option<bool>,
+    /// Never complete, and take a node each time it comes to match the selector.
+    #[arg(long, optional_switch(), help_heading = "Schedule")]
+    continuous: Option<bool>,
+
+    /// Start a node only while this CEL expression over node is true. Repeatable.
+    #[arg(long, value_name = "NAME=CEL", value_parser = |text: &str| gate(text, GateTime::Before), help_heading = "Checks")]
+    before_gate: Vec<Gate>,
+    /// Count a returned node as done only once this CEL expression over node is true. Repeatable.
+    #[arg(long, value_name = "NAME=CEL", value_parser = |text: &str| gate(text, GateTime::After), help_heading = "Checks")]
+    after_gate: Vec<Gate>,
+    /// How long a returned node must be healthy before it is done [default: 0].
+    #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
+    min_ready: Option<i32>,
+    /// Fail a node that is not drained after this long, and return it to service [default: 1h].
+    #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
+    drain_timeout: Option<i32>,
+    /// Fail a node whose action has not ended after this long, and leave it cordoned [default: 30m].
+    #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
+    action_timeout: Option<i32>,
+    /// Fail a node when it or its evicted workloads are not ready this long after the action [default: 15m].
+    #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
+    return_timeout: Option<i32>,
+    /// Stop when more nodes than this have failed [default: 0].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..), help_heading = "Checks")]
+    max_failed: Option<i32>,
+
+    /// The options of each node's drain.
+    #[command(flatten)]
+    options: DrainOptions,
+}
+
+/// Hides the options of `drain` that a rollout does not have, and states the defaults that differ.
+fn for_rollouts(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "kubectl_compatible" | "ttl_after_complete" => flag.hide(true),
+        "daemonset_pods" => flag.help("Whether DaemonSet pods are drained last or stay (the default)"),
+        "complete_on_uncordon" => flag.help("Let kubectl uncordon end the work on a node, with --until completed"),
+        "entry_timeout" => flag.help(
+            "Start the next entry of the plan when only PDBs have blocked an entry for this long [default: 30s]",
+        ),
+        _ if flag.get_help_heading().is_some_and(|heading| heading.contains("kubectl drain")) => flag.hide(true),
+        _ => flag,
+    }
+}
+
+impl StartFlags {
+    /// Whether the command follows the rollout.
+    pub(crate) fn waits(&self) -> bool {
+        self.wait || self.exec.is_some()
+    }
+
+    /// What the flags say, without the server's defaults. It may read standard input: call it once.
+    pub(crate) fn given(&self) -> Result<NodeRolloutSpec, Error> {
+        let mut skipped_nodes: Vec<String> = self
+            .skip_node
+            .iter()
+            .map(|one| node_name(one).to_owned())
+            .collect();
+        skipped_nodes.sort_unstable();
+        skipped_nodes.dedup();
+        Ok(NodeRolloutSpec {
+            node_selector: Some(self.nodes.node_selector()?),
+            template: self.template()?,
+            max_unavailable: self.max_unavailable.clone(),
+            topology_key: self.topology_key.clone().unwrap_or_default(),
+            windows: self.window.clone(),
+            action: self.action()?,
+            gates: [self.before_gate.as_slice(), &self.after_gate].concat(),
+            min_ready_seconds: self.min_ready,
+            timeouts: Timeouts {
+                drain_seconds: self.drain_timeout,
+                action_seconds: self.action_timeout,
+                return_seconds: self.return_timeout,
+            },
+            max_failed: self.max_failed,
+            paused: self.paused,
+            continuous: self.continuous.filter(|is_continuous| *is_continuous),
+            skipped_nodes,
+            retries: Vec::new(),
+        })
+    }
+
+    fn template(&self) -> Result<MaintenanceTemplate, Error> {
+        if self.options.is_compatible() {
+            return Err(Error::Usage(
+                "rollouts do not take the flags of kubectl drain: see the drain options in --help".to_owned(),
+            ));
+        }
+        let options = self.options.given()?;
+        if options.ttl_seconds_after_complete.is_some() {
+            return Err(Error::Usage(
+                "--ttl-after-complete does not apply: a rollout deletes its own maintenances".to_owned(),
+            ));
+        }
+        if self.exec.is_some() && options.complete_on_uncordon == Some(true) {
+            return Err(Error::Usage(
+                "--exec cannot be used with --complete-on-uncordon: the exit code returns the node"
+                    .to_owned(),
+            ));
+        }
+        Ok(MaintenanceTemplate {
+            reason: self.reason.clone(),
+            ..typed(options)?
+        })
+    }
+
+    fn action(&self) -> Result<Action, Error> {
+        let until = self.until.clone().unwrap_or_default();
+        if self.exec.is_some() && until == Until::Drained {
+            return Err(Error::Usage(
+                "--exec cannot be used with --until drained, which has no action".to_owned(),
+            ));
+        }
+        let job = self.job.clone().map(|job| JobAction {
+            expect_reboot: self.expect_reboot.filter(|is_expected| *is_expected),
+            ..job
+        });
+        Ok(Action {
+            external: (!self.reboot && job.is_none()).then_some(ExternalAction { until }),
+            job,
+            reboot: self.reboot.then_some(RebootAction {}),
+        })
+    }
+}
+
+fn until() -> impl TypedValueParser<Value = Until> {
+    PossibleValuesParser::new(["completed", "rebooted", "deleted", "drained"]).map(|word| {
+        let known = Until::KNOWN
+            .iter()
+            .find(|known| known.eq_ignore_ascii_case(&word));
+        Until::from(known.copied().unwrap_or(&word))
+    })
+}
+
+fn job(text: &str) -> Result<JobAction, &'static str> {
+    match text.split_once('/') {
+        Some((namespace, name)) if !namespace.is_empty() && !name.is_empty() => Ok(JobAction {
+            namespace: namespace.to_owned(),
+            from_cron_job: name.to_owned(),
+            expect_reboot: None,
+        }),
+        _ => Err("expected NAMESPACE/CRONJOB"),
+    }
+}
+
+fn limit(text: &str) -> Result<IntOrString, String> {
+    let limit = text
+        .parse()
+        .map_or_else(|_| IntOrString::String(text.to_owned()), IntOrString::Int);
+    max_unavailable(Some(&limit), 1).map_err(|error| error.to_string())?;
+    Ok(limit)
+}
+
+fn gate(text: &str, when: GateTime) -> Result<Gate, &'static str> {
+    match text.split_once('=') {
+        // An expression without a name would be split at its own operator.
+        Some((name, expression)) if !expression.starts_with('=') && !name.contains(['!', '<', '>']) => {
+            Ok(Gate {
+                name: name.to_owned(),
+                when,
+                expression: expression.to_owned(),
+            })
+        }
+        _ => Err("expected NAME=CEL"),
+    }
+}
+
+/// `[DAYS] HH:MM-HH:MM [TIME_ZONE]`.
+fn window(text: &str) -> Result<Window, String> {
+    let (days, times, time_zone) = match text.split_whitespace().collect::<Vec<_>>()[..] {
+        [times] => ("", times, ""),
+        [times, zone] if times.contains(':') => ("", times, zone),
+        [days, times] => (days, times, ""),
+        [days, times, zone] => (days, times, zone),
+        _ => ("", "", ""),
+    };
+    let (start, end) = times
+        .split_once('-')
+        .ok_or("expected [DAYS] HH:MM-HH:MM [TIME_ZONE], such as 'Sat,Sun 22:00-04:00 Europe/Berlin'")?;
+    let window = Window {
+        days: weekdays(days)?,
+        start: start.to_owned(),
+        end: end.to_owned(),
+        time_zone: time_zone.to_owned(),
+    };
+    Windows::parse(std::slice::from_ref(&window))
+        .map_err(|errors| errors.to_string().replace("spec.windows[0].", ""))?;
+    Ok(window)
+}
+
+/// Days and ranges of days, with commas. A range may cross the end of the week.
+fn weekdays(text: &str) -> Result<Vec<String>, String> {
+    let number = |day: &str| {
+        let found = DAYS.iter().position(|known| known.eq_ignore_ascii_case(day));
+        found.ok_or_else(|| format!("{day:?} is none of {}", DAYS.join(", ")))
+    };
+    let mut days = Vec::new();
+    for range in text.split_terminator(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let (first, last) = (number(first)?, number(last)?);
+        let length = (last + DAYS.len() - first) % DAYS.len() + 1;
+        days.extend(DAYS.into_iter().cycle().skip(first).take(length));
+    }
+    Ok(DAYS
+        .into_iter()
+        .filter(|day| days.contains(day))
+        .map(str::to_owned)
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: RolloutCommand,
+    }
+
+    /// An underscore stands for a space within a word.
+    fn spec(flags: &str) -> Result<Value, String> {
+        let line = format!("rollout start a {flags}");
+        let words = line.split_whitespace().map(|word| word.replace('_', " "));
+        match Line::try_parse_from(words)
+            .map_err(|error| error.to_string())?
+            .command
+        {
+            RolloutCommand::Start(flags) => Ok(json!(flags.given().map_err(|error| error.to_string())?)),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn each_flag_sets_its_field_and_no_other() {
+        let night = json!({"start": "22:00", "end": "04:00"});
+        let cases = json!({
+            "--exec true --timeout 1h": {"action": {"external": {"until": "Completed"}}},
+            "--reboot --wait --timeout 1h": {"action": {"reboot": {}}},
+            "--job ops/patch --expect-reboot": {"action": {"job": {"namespace": "ops", "fromCronJob": "patch", "expectReboot": true}}},
+            "--until rebooted --exec true": {"action": {"external": {"until": "Rebooted"}}},
+            "--until Drained": {"action": {"external": {"until": "Drained"}}},
+            "--max-unavailable 2": {"maxUnavailable": 2},
+            "--max-unavailable 10%": {"maxUnavailable": "10%"},
+            "--topology-key rack": {"topologyKey": "rack"},
+            "--window 22:00-04:00 --window 22:00-04:00_UTC": {"windows": [night, {"start": "22:00", "end": "04:00", "timeZone": "UTC"}]},
+            "--window sat-mon,Sun,Wed_22:00-04:00_Europe/Berlin": {"windows": [
+                {"days": ["Mon", "Wed", "Sat", "Sun"], "start": "22:00", "end": "04:00", "timeZone": "Europe/Berlin"},
+            ]},
+            "--after-gate b=true --before-gate a=1==1": {"gates": [
+                {"name": "a", "when": "Before", "expression": "1==1"}, {"name": "b", "when": "After", "expression": "true"},
+            ]},
+            "--skip-node node/b --skip-node b": {"skippedNodes": ["b"]},
+            "--paused --continuous": {"paused": true, "continuous": true},
+            "--min-ready 1m --max-failed 3": {"minReadySeconds": 60, "maxFailed": 3},
+            "--drain-timeout 1s --action-timeout 2s --return-timeout 3s": {"timeouts": {"drainSeconds": 1, "actionSeconds": 2, "returnSeconds": 3}},
+            "--reason disk --emptydir-pods block --ignore-pdbs-after 9s": {"template": {
+                "reason": "disk", "emptyDirPods": "Block", "escalation": {"ignoreBudgetsAfterSeconds": 9},
+            }},
+        });
+        for (flags, fields) in cases.as_object().unwrap() {
+            let mut expected = spec("").unwrap().as_object().unwrap().clone();
+            expected.extend(fields.as_object().unwrap().clone());
+            assert_eq!(spec(flags), Ok(json!(expected)), "{flags}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_command_line_names_its_fault() {
+        for (flags, cause) in [
+            ("--reboot --exec true", "--exec"),
+            ("--reboot --job a/b", "--job"),
+            ("--job patch", "NAMESPACE/CRONJOB"),
+            ("--expect-reboot", "--job"),
+            ("--reboot --expect-reboot", "--expect-reboot"),
+            ("--exec=", "--exec"),
+            ("--exec true --until drained", "no action"),
+            ("--exec true --complete-on-uncordon", "exit code"),
+            ("--timeout 1h", "--wait"),
+            ("--max-unavailable 0", "--max-unavailable"),
+            ("--max-unavailable 101%", "--max-unavailable"),
+            ("--window Sat", "HH:MM-HH:MM"),
+            ("--window Sabbath_22:00-04:00", "Sabbath"),
+            ("--window 22:00-25:00", "25:00"),
+            ("--window 22:00-04:00_Europe/Atlantis", "Atlantis"),
+            ("--before-gate node.a==1", "NAME=CEL"),
+            ("--before-gate node.a!=1", "NAME=CEL"),
+            ("--ignore-daemonsets", "flags of kubectl drain"),
+            ("--ttl-after-complete 1h", "does not apply"),
+        ] {
+            let error = spec(flags).unwrap_err();
+            assert!(error.contains(cause), "{flags}: {error}");
+        }
+    }
+}

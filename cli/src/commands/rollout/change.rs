@@ -1,0 +1,239 @@
+//! `rollout pause`, `resume`, `retry`, `skip` and `cancel`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::noderollout::{NodeRollout, Phase, Retry};
+use drydock_drain::rollout::{Selection, entries, is_retried};
+use drydock_machinery::clock::Clock;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::follow::{Goal, follow};
+use super::read::bare;
+use crate::api::Session;
+use crate::args::{Target, WaitFlags, node_name};
+use crate::commands::read;
+use crate::error::Error;
+use crate::output::{abridged, print, print_as};
+use crate::rollout::progress::{Progress, State};
+use crate::terminal::{note, printable};
+
+/// How often a conditional write is tried. Each status update of the controller is a conflict.
+const TRIES: usize = 10;
+
+/// Patches the spec with what `changes` returns for the current object, and returns the result.
+pub(super) async fn update(
+    session: &Session,
+    name: &str,
+    changes: impl AsyncFn(&NodeRollout) -> Result<Value, Error>,
+) -> Result<Value, Error> {
+    let mut tries = 0;
+    loop {
+        let rollout: NodeRollout = session.get(None, name).await?;
+        match Progress::of(&rollout).state {
+            State::Complete => return Err(Error::Refused(format!("the rollout {name} is complete"))),
+            State::Canceling => return Err(Error::Refused(format!("the rollout {name} is being canceled"))),
+            _ => {}
+        }
+        let spec = changes(&rollout).await?;
+        // A merge patch replaces a list, and would drop what somebody else has just added.
+        let has_list = spec
+            .as_object()
+            .into_iter()
+            .flatten()
+            .any(|(_, value)| value.is_array());
+        let metadata = if has_list {
+            json!({"resourceVersion": rollout.metadata.resource_version})
+        } else {
+            json!({"uid": rollout.metadata.uid})
+        };
+        match session
+            .patch::<NodeRollout>(name, &json!({"metadata": metadata, "spec": spec}))
+            .await
+        {
+            Err(Error::Conflict(_)) if tries < TRIES => tries += 1,
+            result => return result,
+        }
+    }
+}
+
+fn report(target: &Target, object: &Value, done: &str) -> Result<(), Error> {
+    if print_as(target.output, object)? {
+        return Ok(());
+    }
+    print(&format!("noderollout/{} {done}\n", bare(&target.name)))
+}
+
+pub(super) async fn pause(session: &Session, target: &Target, is_paused: bool) -> Result<(), Error> {
+    let object = update(session, bare(&target.name), async |_| {
+        Ok(json!({"paused": is_paused}))
+    })
+    .await?;
+    report(target, &object, if is_paused { "paused" } else { "resumed" })
+}
+
+pub(super) async fn retry(session: &Session, target: &Target, nodes: &[String]) -> Result<(), Error> {
+    let changes = async |rollout: &NodeRollout| Ok(json!({"retries": retries(rollout, nodes)?}));
+    report(
+        target,
+        &update(session, bare(&target.name), changes).await?,
+        "retried",
+    )
+}
+
+/// The new `spec.retries`: those asked for, and those that have yet to start.
+fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error> {
+    let progress = Progress::of(rollout);
+    let failed: BTreeMap<&str, _> = progress
+        .in_phase(Phase::Failed)
+        .map(|node| (node.name.as_str(), node))
+        .collect();
+    let named: BTreeSet<&str> = words.iter().map(|word| node_name(word)).collect();
+    if let Some(name) = named.iter().find(|name| !failed.contains_key(*name)) {
+        return Err(Error::Refused(format!(
+            "{name} is not a failed node of {}",
+            progress.name
+        )));
+    }
+    if failed.is_empty() {
+        return Err(Error::Refused(format!("no node of {} has failed", progress.name)));
+    }
+    let wanted = failed
+        .into_iter()
+        .filter(|(name, node)| named.is_empty() || named.contains(name) || is_retried(rollout, node));
+    Ok(wanted
+        .map(|(_, node)| Retry {
+            name: node.name.clone(),
+            start_time: node.start_time.clone(),
+        })
+        .collect())
+}
+
+pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -> Result<(), Error> {
+    let name = bare(&target.name);
+    let names = || words.iter().map(|word| node_name(word));
+    let before = Progress::of(&session.get(None, name).await?);
+    let changes = async |rollout: &NodeRollout| {
+        for node in names() {
+            check_skippable(session, rollout, node).await?;
+        }
+        let mut all = BTreeSet::from_iter(rollout.spec.skipped_nodes.clone());
+        all.extend(names().map(str::to_owned));
+        Ok(json!({"skippedNodes": all}))
+    };
+    let object = update(session, name, changes).await?;
+    report(
+        target,
+        &object,
+        &format!("skips {}", printable(&names().collect::<Vec<_>>().join(", "))),
+    )?;
+    note_cordoned(session, &before, |node| names().any(|name| name == node)).await;
+    Ok(())
+}
+
+async fn check_skippable(session: &Session, rollout: &NodeRollout, node: &str) -> Result<(), Error> {
+    match entries(rollout).iter().find(|one| one.name == node) {
+        Some(one) if one.phase == Phase::Failed => return Ok(()),
+        Some(one) => {
+            return Err(Error::Refused(format!(
+                "{node} is {}: only pending and failed nodes can be skipped",
+                one.phase
+            )));
+        }
+        None => {}
+    }
+    let found = read::node(session, node).await?;
+    // A continuous rollout may select it later.
+    if rollout.spec.continuous == Some(true)
+        || Selection::of(rollout.spec.node_selector.as_ref()).contains(&found)
+    {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "{} does not select {node}",
+        rollout.name_any()
+    )))
+}
+
+pub(super) async fn cancel(
+    session: &Session,
+    target: &Target,
+    wait: WaitFlags,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    let name = bare(&target.name);
+    let rollout: NodeRollout = session.get(None, name).await?;
+    session.delete(&rollout).await?;
+    report(target, &json!(rollout), "canceled")?;
+    let progress = Progress::of(&rollout);
+    note_cordoned(session, &progress, |_| true).await;
+    let acting: Vec<String> = progress
+        .in_phase(Phase::Acting)
+        .map(|node| node.name.clone())
+        .collect();
+    if !acting.is_empty() {
+        let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
+        note(&format!(
+            "It is deleted once the action on {} has ended. See: {explain}",
+            abridged(&acting)
+        ));
+    }
+    if wait.wait {
+        return follow(
+            session,
+            name,
+            Goal::Gone,
+            wait.timeout,
+            target.output,
+            None,
+            clock,
+        )
+        .await;
+    }
+    Ok(())
+}
+
+/// Names the failed nodes that the rollout leaves out of service.
+async fn note_cordoned(session: &Session, progress: &Progress, is_left: impl Fn(&str) -> bool) {
+    for failed in progress
+        .in_phase(Phase::Failed)
+        .filter(|node| is_left(&node.name))
+    {
+        let node = read::node(session, &failed.name).await;
+        if node.is_ok_and(|node| read::holders(&node).contains(&failed.maintenance)) {
+            let complete =
+                session.for_same_cluster(&format!("kubectl drydock complete nm/{}", failed.maintenance));
+            note(&format!(
+                "{} stays cordoned. To return it to service:\n  {complete}",
+                failed.name
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::typed;
+
+    #[test]
+    fn a_retry_names_the_failed_attempt_and_keeps_those_that_have_yet_to_start() {
+        let (old, new) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
+        let node = |name: &str, phase: &str| json!({"name": name, "phase": phase, "startTime": new});
+        let rollout = typed(json!({
+            "spec": {"retries": [{"name": "a", "startTime": old}, {"name": "b", "startTime": new}]},
+            "status": {"nodes": [node("a", "Failed"), node("b", "Failed"), node("c", "Failed"), node("d", "Acting")]},
+        }))
+        .unwrap();
+        let of = |names: &[&str]| {
+            Value::from_iter(names.iter().map(|name| json!({"name": name, "startTime": new})))
+        };
+        assert_eq!(
+            json!(retries(&rollout, &["node/c".to_owned()]).unwrap()),
+            of(&["b", "c"])
+        );
+        assert_eq!(json!(retries(&rollout, &[]).unwrap()), of(&["a", "b", "c"]));
+        assert!(retries(&rollout, &["d".to_owned()]).is_err());
+        assert!(retries(&NodeRollout::default(), &[]).is_err());
+    }
+}

@@ -1,0 +1,366 @@
+//! `rollout start --exec`: runs a local command for each drained node, at most once an attempt.
+//!
+//! A conditional write claims the node's maintenance before the command starts, and the outcome is written there too.
+//! A claim is never taken over: if its process dies, the node stays cordoned until the action times out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_client::noderollout::{
+    EXEC_ANNOTATION, FAILED_ANNOTATION, NodeRollout, Phase, RolloutNode, UID_LABEL, Until,
+};
+use drydock_drain::rollout::{entries, until};
+use drydock_machinery::clock::Clock;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::api::{Session, optional};
+use crate::commands::follow::{Goal, is_transient, observe};
+use crate::commands::interrupt::interruptible;
+use crate::commands::maintenance::has_ended;
+use crate::error::Error;
+use crate::terminal::note;
+
+/// The value of [`EXEC_ANNOTATION`] once the command has exited with 0. Before, it identifies the process.
+const SUCCEEDED: &str = "succeeded";
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How often an outcome is sent to an unavailable cluster before the program exits without it.
+const LAST_TRIES: u32 = 30;
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Runs the command for the nodes of one rollout.
+pub(super) struct Runner<'a> {
+    session: &'a Session,
+    clock: &'a dyn Clock,
+    command: &'a str,
+    rollout: &'a NodeRollout,
+    /// Whether standard output is for data.
+    is_quiet: bool,
+    /// Lets this process recognise its claim when the response to the write was lost.
+    claim: String,
+    /// The commands whose outcome is not recorded yet, by node.
+    runs: BTreeMap<String, Run>,
+    /// The UIDs of the maintenances that need nothing more from this process.
+    handled: BTreeSet<String>,
+}
+
+struct Run {
+    maintenance: NodeMaintenance,
+    process: Option<Child>,
+    failure: Option<String>,
+}
+
+/// What to do about the maintenance of a node that the rollout reports as acting.
+#[derive(Debug, PartialEq, Eq)]
+enum Turn {
+    Claim,
+    Start,
+    /// Another process has started the command, and has recorded no outcome.
+    Foreign,
+    Nothing,
+}
+
+fn turn(rollout: &NodeRollout, maintenance: &NodeMaintenance, claim: &str) -> Turn {
+    let annotations = maintenance.annotations();
+    if maintenance.labels().get(UID_LABEL) != rollout.metadata.uid.as_ref()
+        || has_ended(maintenance)
+        || annotations.contains_key(FAILED_ANNOTATION)
+    {
+        return Turn::Nothing;
+    }
+    match annotations.get(EXEC_ANNOTATION).map(String::as_str) {
+        None => Turn::Claim,
+        Some(SUCCEEDED) => Turn::Nothing,
+        Some(found) if found == claim => Turn::Start,
+        Some(_) => Turn::Foreign,
+    }
+}
+
+fn acting(rollout: &NodeRollout) -> impl Iterator<Item = &RolloutNode> {
+    let nodes = entries(rollout).iter();
+    nodes.filter(|node| node.phase == Phase::Acting && !node.maintenance.is_empty())
+}
+
+/// The merge patch that records an outcome. Success returns no node that the rollout has failed in the meantime.
+fn outcome(rollout: Option<&NodeRollout>, maintenance: &NodeMaintenance, failure: Option<&str>) -> Value {
+    let (key, value) = failure.map_or((EXEC_ANNOTATION, SUCCEEDED), |why| (FAILED_ANNOTATION, why));
+    let metadata = json!({"uid": maintenance.metadata.uid, "annotations": {key: value}});
+    let waits = |rollout: &NodeRollout| {
+        until(rollout) == Some(Until::Completed)
+            && acting(rollout).any(|node| node.maintenance == maintenance.name_any())
+    };
+    if failure.is_none() && rollout.is_some_and(waits) {
+        json!({"metadata": metadata, "spec": {"stage": Stage::Complete}})
+    } else {
+        json!({"metadata": metadata})
+    }
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn new(
+        session: &'a Session,
+        rollout: &'a NodeRollout,
+        command: &'a str,
+        is_quiet: bool,
+        clock: &'a dyn Clock,
+    ) -> Self {
+        Self {
+            session,
+            clock,
+            command,
+            rollout,
+            is_quiet,
+            claim: format!("started {}", uuid::Uuid::new_v4()),
+            runs: BTreeMap::new(),
+            handled: BTreeSet::new(),
+        }
+    }
+
+    /// Records the commands that have exited, and starts those that are due.
+    pub(super) async fn step(&mut self, rollout: &NodeRollout) -> Result<(), Error> {
+        self.record().await?;
+        if rollout.uid() != self.rollout.uid() || rollout.metadata.deletion_timestamp.is_some() {
+            return Ok(());
+        }
+        for node in acting(rollout) {
+            // A retry waits for the command of the attempt that timed out.
+            if !self.runs.contains_key(&node.name) && !self.handled.contains(&node.maintenance_uid) {
+                self.start(node).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, node: &RolloutNode) -> Result<(), Error> {
+        let Some((maintenance, snapshot)) = observe(self.session, &node.maintenance, self.clock).await?
+        else {
+            return Ok(());
+        };
+        // As for `drain --wait`, the nodes and pods must confirm the status.
+        if maintenance.metadata.uid.as_ref() != Some(&node.maintenance_uid)
+            || !Goal::Drained.is_reached(&maintenance, &snapshot).unwrap_or(false)
+        {
+            return Ok(());
+        }
+        match turn(self.rollout, &maintenance, &self.claim) {
+            Turn::Nothing => {
+                self.handled.insert(node.maintenance_uid.clone());
+                return Ok(());
+            }
+            Turn::Foreign => {
+                let complete = format!("kubectl drydock complete nm/{}", node.maintenance);
+                note(&format!(
+                    "Another process has started the command for {}, so it is not repeated. If that process is gone, the node \
+                     fails when its action times out. If you know that the command has succeeded:\n  {}",
+                    node.name,
+                    self.session.for_same_cluster(&complete)
+                ));
+                self.handled.insert(node.maintenance_uid.clone());
+                return Ok(());
+            }
+            Turn::Claim => {
+                let patch = json!({"metadata": {
+                    "resourceVersion": maintenance.metadata.resource_version,
+                    "annotations": {EXEC_ANNOTATION: self.claim},
+                }});
+                match self
+                    .session
+                    .patch::<NodeMaintenance>(&node.maintenance, &patch)
+                    .await
+                {
+                    Err(Error::Conflict(_) | Error::NotFound(_)) => return Ok(()),
+                    claimed => claimed?,
+                };
+            }
+            Turn::Start => {}
+        }
+        self.handled.insert(node.maintenance_uid.clone());
+        note(&format!("Running the command for {}.", node.name));
+        let (process, failure) = match self.spawn(&node.name) {
+            Ok(process) => (Some(process), None),
+            Err(error) => (None, Some(format!("The command could not be started: {error}."))),
+        };
+        self.runs.insert(
+            node.name.clone(),
+            Run {
+                maintenance,
+                process,
+                failure,
+            },
+        );
+        Ok(())
+    }
+
+    /// It stays in the terminal's process group, so that ssh and sudo can prompt.
+    fn spawn(&self, node: &str) -> std::io::Result<Child> {
+        Command::new("sh")
+            .args(["-c", self.command])
+            .env("NODE", node)
+            .env("DRYDOCK_ROLLOUT", self.rollout.name_any())
+            .stdin(Stdio::null())
+            .stdout(if self.is_quiet {
+                std::io::stderr().into()
+            } else {
+                Stdio::inherit()
+            })
+            .spawn()
+    }
+
+    async fn record(&mut self) -> Result<(), Error> {
+        self.runs.iter_mut().for_each(|(node, run)| run.reap(node));
+        while let Some((node, run)) = self.runs.iter().find(|(_, run)| run.process.is_none()) {
+            let rollout = self
+                .session
+                .find::<NodeRollout>(None, &self.rollout.name_any())
+                .await?;
+            let patch = outcome(rollout.as_ref(), &run.maintenance, run.failure.as_deref());
+            match optional(
+                self.session
+                    .patch::<NodeMaintenance>(&run.maintenance.name_any(), &patch)
+                    .await,
+            ) {
+                // A retry has replaced the maintenance.
+                Err(Error::Conflict(_)) | Ok(_) => {}
+                Err(error) => return Err(error),
+            }
+            let node = node.clone();
+            self.runs.remove(&node);
+        }
+        Ok(())
+    }
+
+    /// Waits for the running commands and records their outcomes, however following the rollout has ended.
+    pub(super) async fn finish(mut self, ended: Result<(), Error>) -> Result<(), Error> {
+        let mut result = ended;
+        if !matches!(result, Err(Error::Interrupted)) {
+            result = interruptible(self.settle()).await.and(result);
+        }
+        if matches!(result, Err(Error::Interrupted)) {
+            // Ctrl-C has reached them too, and a script that handles it can exit with 0 half way.
+            for run in self.runs.values_mut() {
+                run.failure
+                    .get_or_insert_with(|| "The command was interrupted.".to_owned());
+            }
+            if let Err(error) = interruptible(self.settle()).await {
+                note(&format!("Outcomes were not recorded: {error}"));
+            }
+        }
+        for (node, run) in &self.runs {
+            note(&format!(
+                "{node} stays cordoned by the maintenance {}: the outcome of its command is not recorded.",
+                run.maintenance.name_any()
+            ));
+        }
+        result
+    }
+
+    async fn settle(&mut self) -> Result<(), Error> {
+        if !self.runs.is_empty() {
+            note("Waiting for the commands that have started. Ctrl-C interrupts.");
+        }
+        let mut tries = 0;
+        while !self.runs.is_empty() {
+            // First, so that a pending Ctrl-C is seen before an exit code is.
+            tokio::time::sleep(if tries == 0 { INTERVAL } else { RETRY_INTERVAL }).await;
+            match self.record().await {
+                Ok(()) => tries = 0,
+                Err(error) if is_transient(&error) && tries < LAST_TRIES => tries += 1,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Run {
+    fn reap(&mut self, node: &str) {
+        let failure = match self.process.as_mut().map(Child::try_wait) {
+            None | Some(Ok(None)) => return,
+            Some(Ok(Some(status))) => {
+                (!status.success()).then(|| format!("The command failed with {status}."))
+            }
+            Some(Err(error)) => Some(format!("The outcome of the command is unknown: {error}.")),
+        };
+        self.process = None;
+        self.failure = self.failure.take().or(failure);
+        note(&format!(
+            "{node}: {}",
+            self.failure.as_deref().unwrap_or("The command has succeeded.")
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{merged, typed};
+
+    fn rollout(until: &str, phase: &str, maintenance: &str) -> NodeRollout {
+        let node = json!({"name": "a", "phase": phase, "maintenance": maintenance});
+        typed(json!({"metadata": {"uid": "r"}, "spec": {"action": {"external": {"until": until}}}, "status": {"nodes": [node]}})).unwrap()
+    }
+
+    fn maintenance(changes: &Value) -> NodeMaintenance {
+        let plain =
+            json!({"metadata": {"name": "m", "labels": {UID_LABEL: "r"}}, "spec": {"stage": "Drain"}});
+        typed(merged(&plain, changes).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_command_starts_only_under_the_claim_of_this_process() {
+        let annotated = |annotations: Value| json!({"metadata": {"annotations": annotations}});
+        for (changes, expected) in [
+            (json!({}), Turn::Claim),
+            (annotated(json!({EXEC_ANNOTATION: "ours"})), Turn::Start),
+            (annotated(json!({EXEC_ANNOTATION: "theirs"})), Turn::Foreign),
+            (annotated(json!({EXEC_ANNOTATION: SUCCEEDED})), Turn::Nothing),
+            (
+                annotated(json!({EXEC_ANNOTATION: "ours", FAILED_ANNOTATION: ""})),
+                Turn::Nothing,
+            ),
+            (json!({"spec": {"stage": "Complete"}}), Turn::Nothing),
+            (
+                json!({"metadata": {"labels": {UID_LABEL: "other"}}}),
+                Turn::Nothing,
+            ),
+        ] {
+            let rollout = rollout("Completed", "Acting", "m");
+            assert_eq!(
+                turn(&rollout, &maintenance(&changes), "ours"),
+                expected,
+                "{changes}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_success_that_the_rollout_waits_for_returns_the_node() {
+        for (rollout, failure, stage) in [
+            (Some(rollout("Completed", "Acting", "m")), None, Stage::Complete),
+            (
+                Some(rollout("Completed", "Acting", "m")),
+                Some("exit status: 1"),
+                Stage::Drain,
+            ),
+            (Some(rollout("Completed", "Failed", "m")), None, Stage::Drain),
+            (
+                Some(rollout("Completed", "Acting", "of-a-retry")),
+                None,
+                Stage::Drain,
+            ),
+            (Some(rollout("Rebooted", "Acting", "m")), None, Stage::Drain),
+            (None, None, Stage::Drain),
+        ] {
+            let after = maintenance(&outcome(rollout.as_ref(), &maintenance(&json!({})), failure));
+            assert_eq!(after.spec.stage, stage, "{rollout:?} {failure:?}");
+            assert_eq!(
+                after.annotations().get(FAILED_ANNOTATION).map(String::as_str),
+                failure
+            );
+            let again = turn(&self::rollout("Completed", "Acting", "m"), &after, "next");
+            assert_eq!(again, Turn::Nothing, "no outcome lets the command run again");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `explain` for a rollout.
+
+use drydock_client::noderollout::NodeRollout;
+use drydock_machinery::clock::Clock;
+use k8s_openapi::api::core::v1::Node;
+
+use super::read::{observe, or_too_old, own_nodes, prefixed};
+use crate::api::Session;
+use crate::args::ExplainFlags;
+use crate::commands::repeat::{Is, repeat};
+use crate::error::Error;
+use crate::output::{print, print_as};
+use crate::rollout::advice::Explained;
+use crate::rollout::preview;
+use crate::rollout::progress::State;
+use crate::rollout::text;
+use crate::terminal::Terminal;
+
+/// Explains what the name stands for. Without `nr/` it is a rollout only if it is nothing else.
+pub(in crate::commands) async fn explain_any(
+    session: &Session,
+    flags: &ExplainFlags,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    if let Some(name) = prefixed(&flags.what) {
+        return or_too_old(session, run(session, name, flags, clock).await).await;
+    }
+    let result = Box::pin(crate::commands::explain::run(session, flags, clock)).await;
+    if result.as_ref().is_err_and(Error::is_not_found)
+        && session.get::<NodeRollout>(None, &flags.what).await.is_ok()
+    {
+        return run(session, &flags.what, flags, clock).await;
+    }
+    result
+}
+
+async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Clock) -> Result<(), Error> {
+    let render = |explained: &Explained| {
+        text::explanation(
+            explained,
+            clock.now(),
+            Terminal::size().0,
+            Terminal::detect().colour,
+        )
+    };
+    if flags.watch {
+        return repeat(async || Ok((render(&explain(session, name, clock).await?), Is::GoingOn))).await;
+    }
+    let explained = explain(session, name, clock).await?;
+    if print_as(flags.output, &explained)? {
+        return Ok(());
+    }
+    print(&render(&explained))
+}
+
+async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Explained, Error> {
+    let (rollout, progress) = observe(session, name, clock).await?;
+    let mut next = None;
+    // Only the advice to skip a node needs the nodes.
+    if progress.state == State::Waiting {
+        let nodes: Vec<Node> = session.all(None).await.unwrap_or_default();
+        next = preview::next(&rollout, &Vec::from_iter(&nodes), &own_nodes(session).await);
+    }
+    Ok(Explained::new(
+        &rollout,
+        progress,
+        next.as_deref(),
+        session.same_cluster(),
+    ))
+}

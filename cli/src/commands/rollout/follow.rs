@@ -1,0 +1,170 @@
+//! Follows a rollout: a live screen on a terminal, plain lines elsewhere.
+
+use std::time::Duration;
+
+use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_machinery::clock::Clock;
+
+use super::exec::Runner;
+use super::read::observe;
+use crate::api::Session;
+use crate::args::Format;
+use crate::commands::follow::{Frame, is_transient};
+use crate::commands::interrupt::within;
+use crate::error::Error;
+use crate::output::{abridged, print};
+use crate::rollout::progress::{Progress, State};
+use crate::rollout::text;
+use crate::terminal::{Terminal, note, printable};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(5);
+
+/// What to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Complete,
+    Gone,
+}
+
+/// Waits until the goal is reached, and shows how it goes. `timeout` zero waits for ever.
+pub(super) async fn follow(
+    session: &Session,
+    name: &str,
+    goal: Goal,
+    timeout: Duration,
+    format: Option<Format>,
+    runner: Option<&mut Runner<'_>>,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    let terminal = Terminal::detect();
+    let view = match format {
+        Some(Format::Json | Format::Yaml | Format::Name) => View::Quiet,
+        // The output of commands would tear a screen.
+        _ if terminal.is_live && runner.is_none() => View::Screen(Frame::default()),
+        _ => View::Lines,
+    };
+    let mut follower = Follower {
+        session,
+        name,
+        goal,
+        clock,
+        view,
+        before: None,
+    };
+    match within(timeout, Box::pin(follower.run(runner))).await {
+        Some(result) => result,
+        None => Err(Error::TimedOut(format!(
+            "{name} {} after {} s; it continues. {}",
+            if goal == Goal::Gone {
+                "still exists"
+            } else {
+                "is not complete"
+            },
+            timeout.as_secs(),
+            follower.see()
+        ))),
+    }
+}
+
+enum View {
+    Screen(Frame),
+    Lines,
+    /// Standard output is for data.
+    Quiet,
+}
+
+struct Follower<'a> {
+    session: &'a Session,
+    name: &'a str,
+    goal: Goal,
+    clock: &'a dyn Clock,
+    view: View,
+    before: Option<(NodeRollout, Progress)>,
+}
+
+impl Follower<'_> {
+    async fn run(&mut self, mut runner: Option<&mut Runner<'_>>) -> Result<(), Error> {
+        let mut is_unavailable = false;
+        loop {
+            match self.step(runner.as_deref_mut()).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => is_unavailable = false,
+                // A rollout takes hours, in which it reboots the nodes of the servers.
+                Err(error) if is_transient(&error) => {
+                    if !is_unavailable {
+                        note(&format!("waiting for the cluster: {error}"));
+                        if let View::Screen(frame) = &mut self.view {
+                            *frame = Frame::default();
+                        }
+                    }
+                    is_unavailable = true;
+                }
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(if is_unavailable {
+                INTERVAL_AFTER_ERROR
+            } else {
+                INTERVAL
+            })
+            .await;
+        }
+    }
+
+    /// Returns whether the goal is reached.
+    async fn step(&mut self, runner: Option<&mut Runner<'_>>) -> Result<bool, Error> {
+        let known = self.before.as_ref().map(|(rollout, _)| &rollout.metadata.uid);
+        let (rollout, progress) = match observe(self.session, self.name, self.clock).await {
+            Ok(found) if known.is_none_or(|uid| *uid == found.0.metadata.uid) => found,
+            Err(error) if !error.is_not_found() => return Err(error),
+            _ if self.goal == Goal::Gone => return Ok(true),
+            Err(error) if known.is_none() => return Err(error),
+            _ => return Err(Error::Ended(format!("{} was deleted", self.name))),
+        };
+        self.show(&progress)?;
+        let (rollout, progress) = &*self.before.insert((rollout, progress));
+        if let Some(runner) = runner {
+            runner.step(rollout).await?;
+        }
+        match (self.goal, progress.state) {
+            (Goal::Complete, State::Complete) => Ok(true),
+            (Goal::Complete, State::Canceling) => Err(Error::Ended(format!("{} was canceled", self.name))),
+            (Goal::Complete, State::Stopped) => {
+                let failed: Vec<String> = progress
+                    .in_phase(Phase::Failed)
+                    .map(|node| node.name.clone())
+                    .collect();
+                Err(Error::Ended(format!(
+                    "{} has stopped: {} failed. {}",
+                    self.name,
+                    abridged(&failed),
+                    self.see()
+                )))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
+        let now = self.clock.now();
+        match &mut self.view {
+            View::Screen(frame) => {
+                let (columns, rows) = Terminal::size();
+                let size = (columns, rows.saturating_sub(1).max(3));
+                frame.draw(&text::screen(progress, now, size, Terminal::detect().colour))
+            }
+            View::Lines => {
+                let before = self.before.as_ref().map(|(_, before)| before);
+                text::changes(before, progress, now).iter().try_for_each(|line| {
+                    print(&format!("{} {}\n", now.strftime("%H:%M:%S"), printable(line)))
+                })
+            }
+            View::Quiet => Ok(()),
+        }
+    }
+
+    fn see(&self) -> String {
+        let explain = format!("kubectl drydock explain nr/{}", self.name);
+        format!("See: {}", self.session.for_same_cluster(&explain))
+    }
+}

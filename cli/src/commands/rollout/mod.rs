@@ -1,0 +1,52 @@
+//! `rollout`: starts, shows and changes NodeRollouts.
+
+mod change;
+mod exec;
+mod explain;
+mod follow;
+mod read;
+mod start;
+mod status;
+
+use drydock_machinery::clock::Clock;
+
+pub(super) use self::explain::explain_any;
+use crate::api::Session;
+use crate::args::RolloutCommand;
+use crate::error::Error;
+use crate::same_cluster::SameCluster;
+use crate::terminal::quoted;
+
+pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn Clock) -> Result<(), Error> {
+    let result = match command {
+        RolloutCommand::Start(flags) => Box::pin(start::run(session, flags, clock)).await,
+        RolloutCommand::Status(flags) => Box::pin(status::run(session, flags, clock)).await,
+        RolloutCommand::Pause(target) => change::pause(session, target, true).await,
+        RolloutCommand::Resume(target) => change::pause(session, target, false).await,
+        RolloutCommand::Retry { target, nodes } => change::retry(session, target, nodes).await,
+        RolloutCommand::Skip { target, nodes } => change::skip(session, target, nodes).await,
+        RolloutCommand::Cancel { target, wait } => {
+            Box::pin(change::cancel(session, target, *wait, clock)).await
+        }
+    };
+    read::or_too_old(session, result).await
+}
+
+/// What Ctrl-C does not stop, and the command that does.
+pub(super) fn what_continues(command: &RolloutCommand, same_cluster: &SameCluster) -> Option<String> {
+    let (name, more) = match command {
+        RolloutCommand::Start(flags) if flags.exec.is_some() => (
+            start::name(flags).ok()?,
+            ", and its drained nodes wait until you repeat this command",
+        ),
+        RolloutCommand::Start(flags) => (start::name(flags).ok()?, ""),
+        RolloutCommand::Status(flags) if flags.watch => (read::bare(flags.name.as_ref()?).to_owned(), ""),
+        _ => return None,
+    };
+    let command = |verb| same_cluster.command(&format!("kubectl drydock rollout {verb} {}", quoted(&name)));
+    Some(format!(
+        "The rollout continues after Ctrl-C{more}. To pause or end it:\n  {}\n  {}",
+        command("pause"),
+        command("cancel")
+    ))
+}

@@ -1,0 +1,65 @@
+//! Reads that the commands for rollouts share.
+
+use drydock_client::noderollout::NodeRollout;
+use drydock_drain::pod_fields;
+use drydock_drain::rollout::OwnNodes;
+use drydock_machinery::clock::Clock;
+
+use crate::api::{DRYDOCK, Session, is_served};
+use crate::commands::installation;
+use crate::components::component;
+use crate::doctor::SERVER;
+use crate::error::Error;
+use crate::rollout::progress::Progress;
+
+/// The name in `nr/NAME`.
+pub(super) fn prefixed(word: &str) -> Option<&str> {
+    [
+        "nr/",
+        "noderollout/",
+        "noderollouts/",
+        "noderollout.coordination.k8s.io/",
+    ]
+    .iter()
+    .find_map(|prefix| word.strip_prefix(prefix))
+}
+
+/// `nr/NAME` and `NAME`.
+pub(super) fn bare(word: &str) -> &str {
+    prefixed(word).unwrap_or(word)
+}
+
+/// A rollout, and how it stands.
+pub(super) async fn observe(
+    session: &Session,
+    name: &str,
+    clock: &dyn Clock,
+) -> Result<(NodeRollout, Progress), Error> {
+    let rollout: NodeRollout = session.get(None, name).await?;
+    let controller = installation::controller(session, clock).await;
+    let progress = Progress::of(&rollout).with_controller(&rollout, &controller, session.cluster_time(clock));
+    Ok((rollout, progress))
+}
+
+/// The nodes of Drydock's servers, as far as the user may read them.
+pub(super) async fn own_nodes(session: &Session) -> OwnNodes {
+    let mut pods = installation::own_pods(session).await.unwrap_or_default();
+    pods.retain(|pod| component(pod) == Some(SERVER));
+    OwnNodes {
+        servers: pods.iter().map(|pod| pod_fields::node(pod).to_owned()).collect(),
+        ..OwnNodes::default()
+    }
+}
+
+/// An older server responds with 404, and under its roles the host with 403. Neither names the cause.
+pub(super) async fn or_too_old(session: &Session, result: Result<(), Error>) -> Result<(), Error> {
+    if matches!(
+        result,
+        Err(Error::NotInstalled | Error::NotFound(_) | Error::Forbidden(_))
+    ) && let Ok(discovery) = session.get_path(DRYDOCK).await
+        && !is_served::<NodeRollout>(&discovery)
+    {
+        return Err(Error::NoRollouts);
+    }
+    result
+}

@@ -1,0 +1,257 @@
+//! `rollout start`: creates a NodeRollout, or continues with the one that is there.
+
+use std::collections::BTreeSet;
+
+use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec};
+use drydock_drain::rollout::Pool;
+use drydock_machinery::clock::Clock;
+use drydock_machinery::rollout::{Gates, child_spec};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::ObjectMeta;
+use serde_json::{Value, json};
+
+use super::change::update;
+use super::exec::Runner;
+use super::follow::{Goal, follow};
+use super::read::own_nodes;
+use crate::api::{DryRun, Session, merged, optional, typed};
+use crate::args::{Format, StartFlags};
+use crate::commands::drain::own_entries;
+use crate::commands::interrupt::interruptible;
+use crate::commands::maintenance::{hashed_name, until};
+use crate::commands::read;
+use crate::error::Error;
+use crate::output::{print, print_as};
+use crate::rollout::preview;
+use crate::rollout::progress::{Progress, State, describe};
+use crate::terminal::{note, quoted};
+
+pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
+    let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
+    Gates::compile(&given.gates).map_err(|errors| Error::Usage(errors.to_string()))?;
+    let nodes = read::nodes(session, &flags.nodes).await?;
+    let (object, done) = start(session, flags, &name, &given, &nodes).await?;
+    let rollout: NodeRollout = typed(&object)?;
+    let is_text = !print_as(output, &object)?;
+    if is_text {
+        print(&format!(
+            "noderollout/{name} {done}{}\n",
+            session.dry_run.suffix()
+        ))?;
+    }
+    let pool = Pool::of(&rollout, &Vec::from_iter(&nodes));
+    if let Some(warning) = preview::without_agent(&pool) {
+        note(&warning);
+    }
+    if let state @ (State::Stopped | State::Paused) = Progress::of(&rollout).state {
+        let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
+        note(&format!("Its state is {state:?}. See: {explain}"));
+    }
+    if session.dry_run != DryRun::None {
+        let text = preview::render(&pool, &own_nodes(session).await, session.cluster_time(clock));
+        if is_text {
+            return print(&text);
+        }
+        note(text.trim_end());
+        return Ok(());
+    }
+    if let Some(command) = &flags.exec {
+        let is_quiet = output.is_some_and(|format| format != Format::Wide);
+        let mut runner = Runner::new(session, &rollout, command, is_quiet, clock);
+        let following = follow(
+            session,
+            &name,
+            Goal::Complete,
+            flags.timeout,
+            output,
+            Some(&mut runner),
+            clock,
+        );
+        let ended = interruptible(Box::pin(following)).await;
+        return runner.finish(ended).await;
+    }
+    if flags.waits() {
+        return follow(session, &name, Goal::Complete, flags.timeout, output, None, clock).await;
+    }
+    if is_text {
+        let status = session.for_same_cluster(&format!(
+            "kubectl drydock rollout status {} --watch",
+            quoted(&name)
+        ));
+        note(&format!("To follow it:\n  {status}"));
+    }
+    Ok(())
+}
+
+/// Returns the object, and what was done to it.
+async fn start(
+    session: &Session,
+    flags: &StartFlags,
+    name: &str,
+    given: &NodeRolloutSpec,
+    nodes: &[Node],
+) -> Result<(Value, &'static str), Error> {
+    let found: Option<NodeRollout> = session.find(None, name).await?;
+    Ok(match found {
+        Some(found) if Progress::of(&found).state != State::Complete => {
+            let object = update(session, name, async |found| changes(name, &found.spec, given)).await?;
+            let is_same = typed::<NodeRollout>(&object)?.spec == found.spec;
+            (
+                object,
+                if is_same {
+                    "exists already"
+                } else {
+                    "exists already, and was updated"
+                },
+            )
+        }
+        // Repeating the command is how --exec continues, which must not start over.
+        Some(_) if flags.exec.is_some() => {
+            let cancel = session.for_same_cluster(&format!("kubectl drydock rollout cancel {name} --wait"));
+            return Err(Error::Refused(format!(
+                "the rollout {name} is complete. To run the command on its nodes again, choose another --name, or delete it:\n  {cancel}"
+            )));
+        }
+        _ if nodes.is_empty() && given.continuous != Some(true) => {
+            return Err(Error::NotFound("the selector matches no node".to_owned()));
+        }
+        Some(old) => (
+            replace(session, &old, given).await?,
+            "created, in place of a complete one",
+        ),
+        None => (
+            session.create::<NodeRollout>(&manifest(name, given)).await?,
+            "created",
+        ),
+    })
+}
+
+/// By default a name that every spelling of the selector leads to, so that a repeated command finds the rollout.
+pub(super) fn name(flags: &StartFlags) -> Result<String, Error> {
+    match &flags.name {
+        Some(name) => Ok(name.clone()),
+        None => Ok(hashed_name(
+            "rollout",
+            &json!(flags.nodes.node_selector()?).to_string(),
+        )),
+    }
+}
+
+fn manifest(name: &str, spec: &NodeRolloutSpec) -> Value {
+    json!(NodeRollout {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            ..ObjectMeta::default()
+        },
+        spec: spec.clone(),
+        status: None,
+    })
+}
+
+async fn replace(session: &Session, old: &NodeRollout, spec: &NodeRolloutSpec) -> Result<Value, Error> {
+    let name = old.name_any();
+    optional(session.delete(old).await)?;
+    until(
+        session,
+        &format!("the rollout {name} is still being deleted"),
+        async || {
+            let found = session.find::<NodeRollout>(None, &name).await?;
+            Ok(found.is_none_or(|found| found.uid() != old.uid()))
+        },
+    )
+    .await?;
+    let object = manifest(&name, spec);
+    match session.create::<NodeRollout>(&object).await {
+        // A dry run has not deleted the old one.
+        Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
+        created => created,
+    }
+}
+
+/// The merge patch of a repeated command. What it omits keeps its value.
+fn changes(name: &str, found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Value, Error> {
+    if let Some(difference) = difference(found, given)? {
+        return Err(Error::Refused(format!(
+            "the rollout {name} exists with {difference}, which cannot change: cancel it, or choose another name with --name"
+        )));
+    }
+    let mut spec = given.clone();
+    if !given.gates.is_empty() {
+        let is_kept = |old: &&Gate| given.gates.iter().all(|new| new.when != old.when);
+        spec.gates.extend(found.gates.iter().filter(is_kept).cloned());
+    }
+    if !given.skipped_nodes.is_empty() {
+        let known: BTreeSet<&String> = found.skipped_nodes.iter().chain(&given.skipped_nodes).collect();
+        spec.skipped_nodes = known.into_iter().cloned().collect();
+    }
+    let mut patch = json!(spec);
+    if let Some(fields) = patch.as_object_mut() {
+        fields.retain(|field, _| {
+            !["nodeSelector", "template", "action", "continuous"].contains(&field.as_str())
+        });
+    }
+    Ok(patch)
+}
+
+/// The first immutable field that differs.
+fn difference(found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Option<String>, Error> {
+    let reboots = |action: &Action| action.job.iter().any(|job| job.expect_reboot == Some(true));
+    let template = typed(merged(&json!(found.template), &json!(given.template))?)?;
+    let (mut old, mut new) = (child_spec(&found.template, ""), child_spec(&template, ""));
+    let is_same_plan = own_entries(&old) == own_entries(&new);
+    old.drain_plan.clear();
+    new.drain_plan.clear();
+    Ok(if found.node_selector != given.node_selector {
+        Some("other nodes".to_owned())
+    } else if describe(&found.action) != describe(&given.action)
+        || reboots(&found.action) != reboots(&given.action)
+    {
+        Some(format!("another action ({})", describe(&found.action)))
+    } else if found.continuous.unwrap_or_default() != given.continuous.unwrap_or_default() {
+        Some("another value of --continuous".to_owned())
+    } else {
+        (!is_same_plan || old != new).then(|| "another reason or other drain options".to_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_command_changes_only_what_it_gives_and_nothing_immutable() {
+        let gate = |name: &str, when: &str| json!({"name": name, "when": when, "expression": "true"});
+        let found = typed(json!({
+            "action": {"reboot": {}}, "template": {"reason": "kernel", "daemonSetPods": "Ignore"}, "maxUnavailable": 3,
+            "gates": [gate("a", "Before"), gate("b", "After")], "skippedNodes": ["x"],
+        }))
+        .unwrap();
+        let check = |given: Value| {
+            let given = merged(&json!({"action": {"reboot": {}}}), &given).unwrap();
+            changes("r", &found, &typed(given).unwrap()).map_err(|error| error.to_string())
+        };
+        assert_eq!(
+            check(json!({"template": {"reason": "kernel"}})),
+            Ok(json!({"timeouts": {}}))
+        );
+        assert_eq!(
+            check(json!({"maxFailed": 1, "gates": [gate("c", "Before")], "skippedNodes": ["y"]})),
+            Ok(
+                json!({"timeouts": {}, "maxFailed": 1, "gates": [gate("c", "Before"), gate("b", "After")], "skippedNodes": ["x", "y"]})
+            )
+        );
+        for (given, cause) in [
+            (json!({"nodeSelector": {}}), "other nodes"),
+            (json!({"action": {"reboot": null}}), "another action (reboot)"),
+            (json!({"continuous": true}), "--continuous"),
+            (json!({"template": {"emptyDirPods": "Block"}}), "drain options"),
+            (
+                json!({"template": {"drainPlan": [{"podType": "Default", "podPriority": 5}]}}),
+                "drain options",
+            ),
+        ] {
+            assert!(check(given).unwrap_err().contains(cause), "{cause}");
+        }
+    }
+}

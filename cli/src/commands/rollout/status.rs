@@ -1,0 +1,87 @@
+//! `rollout status`: the rollouts, or one of them.
+
+use drydock_client::noderollout::NodeRollout;
+use drydock_machinery::clock::Clock;
+use kube::Resource as _;
+use kube::api::ListParams;
+use serde_json::Value;
+
+use super::follow::{Goal, follow};
+use super::read::{bare, observe};
+use crate::api::Session;
+use crate::args::{Format, RolloutStatusFlags};
+use crate::commands::installation;
+use crate::commands::repeat::{Is, repeat};
+use crate::commands::status::warn_if_stale;
+use crate::error::Error;
+use crate::output::{as_list, print, print_as};
+use crate::rollout::advice::advise;
+use crate::rollout::progress::Progress;
+use crate::rollout::text;
+use crate::terminal::Terminal;
+
+pub(super) async fn run(
+    session: &Session,
+    flags: &RolloutStatusFlags,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
+    let is_wide = flags.output == Some(Format::Wide);
+    let is_text = is_wide || flags.output.is_none();
+    match flags.name.as_deref().map(bare) {
+        Some(name) if flags.watch => {
+            // Fails at once without a cluster, which `follow` would wait for.
+            session.get::<NodeRollout>(None, name).await?;
+            follow(session, name, Goal::Complete, flags.timeout, None, None, clock).await
+        }
+        Some(name) if is_text => print(&one(session, name, is_wide, clock).await?),
+        None if flags.watch => repeat(async || Ok((all(session, false, clock).await?, Is::GoingOn))).await,
+        None if is_text => print(&all(session, is_wide, clock).await?),
+        name => {
+            print_as(flags.output, &objects(session, name).await?)?;
+            warn_if_stale(&installation::controller(session, clock).await);
+            Ok(())
+        }
+    }
+}
+
+async fn one(session: &Session, name: &str, is_wide: bool, clock: &dyn Clock) -> Result<String, Error> {
+    let (rollout, progress) = observe(session, name, clock).await?;
+    let columns = if is_wide { usize::MAX } else { Terminal::size().0 };
+    let mut lines = text::screen(
+        &progress,
+        clock.now(),
+        (columns, usize::MAX),
+        Terminal::detect().colour,
+    );
+    if !advise(&rollout, &progress, None).is_empty() {
+        let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
+        lines.push(format!("What you can do: {explain}"));
+    }
+    Ok(lines.join("\n") + "\n")
+}
+
+async fn all(session: &Session, is_wide: bool, clock: &dyn Clock) -> Result<String, Error> {
+    let rollouts: Vec<NodeRollout> = session.all(None).await?;
+    let controller = installation::controller(session, clock).await;
+    let now = session.cluster_time(clock);
+    let rows: Vec<Progress> = rollouts
+        .iter()
+        .map(|one| Progress::of(one).with_controller(one, &controller, now))
+        .collect();
+    Ok(text::overview(&rows, now, is_wide))
+}
+
+async fn objects(session: &Session, name: Option<&str>) -> Result<Value, Error> {
+    if let Some(name) = name {
+        return session.get_as::<NodeRollout, _>(None, name).await;
+    }
+    let mut objects: Vec<Value> = session
+        .list_as::<NodeRollout, _>(None, &ListParams::default())
+        .await?;
+    // Items of a list do not repeat these.
+    for fields in objects.iter_mut().filter_map(Value::as_object_mut) {
+        fields.insert("apiVersion".to_owned(), NodeRollout::api_version(&()).into());
+        fields.insert("kind".to_owned(), NodeRollout::kind(&()).into());
+    }
+    Ok(as_list(&objects))
+}

@@ -1,0 +1,141 @@
+//! A rollout's status, with the conclusions that people and exit codes need.
+
+use drydock_client::noderollout::{
+    Action, BLOCKED, BlockedReason, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
+};
+use drydock_drain::explain::Blocked;
+use drydock_drain::rollout::{condition, entries, is_complete, is_retried};
+use drydock_drain::times::timestamp;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt as _;
+use serde::Serialize;
+
+use crate::controller::{CONTROLLER_DOWN, Liveness};
+
+/// In the order of attention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) enum State {
+    /// Nodes have failed, and nothing happens until they are retried or skipped.
+    Stopped,
+    /// A drain is blocked, or the controller is down.
+    Blocked,
+    Running,
+    Canceling,
+    Paused,
+    /// No node is active, and none can start.
+    Waiting,
+    /// A continuous rollout has no node to take.
+    Idle,
+    Complete,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Progress {
+    pub(crate) name: String,
+    pub(crate) state: State,
+    pub(crate) reason: String,
+    pub(crate) action: String,
+    pub(crate) since: Option<Timestamp>,
+    pub(crate) counts: Counts,
+    /// The failed nodes, then the active ones.
+    pub(crate) nodes: Vec<RolloutNode>,
+    pub(crate) blocked: Option<Blocked>,
+    pub(crate) next_window: Option<Timestamp>,
+}
+
+impl Progress {
+    pub(crate) fn of(rollout: &NodeRollout) -> Self {
+        let status = rollout.status.clone().unwrap_or_default();
+        let mut nodes = status.nodes;
+        nodes.sort_by_key(|node| node.phase != Phase::Failed);
+        // The controller's bookkeeping, which can be large.
+        nodes.iter_mut().for_each(|node| node.workloads.clear());
+        let blocked = holding(rollout, BLOCKED).map(|one| Blocked {
+            reason: one.reason.clone(),
+            since: Some(one.last_transition_time.0),
+            message: one.message.clone(),
+        });
+        Self {
+            name: rollout.name_any(),
+            state: state(rollout),
+            reason: rollout.spec.template.reason.clone(),
+            action: describe(&rollout.spec.action),
+            since: timestamp(rollout.metadata.creation_timestamp.as_ref()),
+            counts: status.counts,
+            nodes,
+            blocked,
+            next_window: timestamp(status.next_window.as_ref()),
+        }
+    }
+
+    /// Reports a controller that is down in place of the stale reason.
+    pub(crate) fn with_controller(
+        mut self,
+        rollout: &NodeRollout,
+        controller: &Liveness,
+        now: Timestamp,
+    ) -> Self {
+        let is_seen = rollout
+            .status
+            .iter()
+            .any(|status| status.observed_generation.is_some());
+        if self.state != State::Complete
+            && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now)
+        {
+            self.state = State::Blocked;
+            self.blocked = Some(Blocked {
+                reason: CONTROLLER_DOWN.to_owned(),
+                since: None,
+                message: why.to_owned(),
+            });
+        }
+        self
+    }
+
+    pub(crate) fn in_phase(&self, phase: Phase) -> impl Iterator<Item = &RolloutNode> {
+        self.nodes.iter().filter(move |node| node.phase == phase)
+    }
+}
+
+fn holding<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a Condition> {
+    condition(rollout, type_).filter(|one| one.status == "True")
+}
+
+fn state(rollout: &NodeRollout) -> State {
+    let status = rollout.status.as_ref();
+    let is_current = status.and_then(|status| status.observed_generation) >= rollout.metadata.generation;
+    let nodes = || entries(rollout).iter();
+    let is_active = nodes().any(|node| node.phase != Phase::Failed);
+    let reason = holding(rollout, BLOCKED).map(|one| BlockedReason::from(one.reason.as_str()));
+    let has_failed = holding(rollout, FAILED).is_some() || reason == Some(BlockedReason::NodeFailed);
+    let is_left = nodes().any(|node| !is_retried(rollout, node));
+    match reason {
+        _ if rollout.metadata.deletion_timestamp.is_some() => State::Canceling,
+        _ if is_complete(rollout) => State::Complete,
+        _ if has_failed && is_left && is_current && !is_active => State::Stopped,
+        Some(BlockedReason::Other(_)) => State::Blocked,
+        _ if rollout.spec.paused == Some(true) => State::Paused,
+        _ if is_active || !is_current => State::Running,
+        _ if rollout.spec.continuous == Some(true)
+            && status.is_some_and(|one| one.counts.pending + one.counts.failed == 0) =>
+        {
+            State::Idle
+        }
+        Some(_) => State::Waiting,
+        None => State::Running,
+    }
+}
+
+/// An action in a few words.
+pub(crate) fn describe(action: &Action) -> String {
+    match (&action.job, &action.reboot, &action.external) {
+        (Some(job), ..) => format!("Job from {}/{}", job.namespace, job.from_cron_job),
+        (_, Some(_), _) => "reboot".to_owned(),
+        (.., external) => {
+            let until = external.as_ref().map_or(&Until::Completed, |one| &one.until);
+            format!("external, until {}", until.as_str().to_lowercase())
+        }
+    }
+}

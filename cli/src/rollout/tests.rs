@@ -1,0 +1,249 @@
+use drydock_client::noderollout::{BlockedReason, NodeRollout};
+use drydock_drain::rollout::{OwnNodes, Pool};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use serde_json::{Value, json};
+
+use super::advice::Explained;
+use super::progress::{Progress, State};
+use super::{preview, text};
+use crate::api::{merged, typed};
+use crate::args::Program;
+use crate::controller::Liveness;
+use crate::same_cluster::SameCluster;
+use crate::terminal::Colour;
+use crate::{golden, selectors};
+
+const EARLIER: &str = "2026-01-02T11:50:00Z";
+
+/// A Friday.
+fn now() -> Timestamp {
+    "2026-01-02T12:00:00Z".parse().unwrap()
+}
+
+fn rollout(changes: &Value) -> NodeRollout {
+    let plain = json!({
+        "metadata": {"name": "kernel", "generation": 2, "creationTimestamp": "2026-01-02T10:00:00Z"},
+        "spec": {
+            "nodeSelector": selectors::nodes_by_labels("pool=old").unwrap(),
+            "template": {"reason": "Linux 6.12"}, "action": {"reboot": {}},
+        },
+        "status": {"observedGeneration": 2, "counts": {"total": 9, "done": 4, "pending": 5}},
+    });
+    typed(merged(&plain, changes).unwrap()).unwrap()
+}
+
+fn condition(type_: &str, reason: &str, message: &str) -> Value {
+    json!({"type": type_, "status": "True", "reason": reason, "message": message, "lastTransitionTime": EARLIER})
+}
+
+fn entry(name: &str, phase: &str, reason: &str, message: &str) -> Value {
+    json!({
+        "name": name, "phase": phase, "reason": reason, "message": message, "startTime": EARLIER, "phaseTime": EARLIER,
+        "maintenance": format!("kernel-{name}"), "job": format!("kernel-{name}"),
+    })
+}
+
+/// A rollout that waits for this reason.
+fn waiting(reason: &str) -> NodeRollout {
+    let nodes = match reason {
+        "NodeFailed" => vec![entry("node-e", "Failed", "JobFailed", "The Job has failed.")],
+        "Budget" => vec![entry(
+            "node-e",
+            "Draining",
+            "Budget",
+            "shop/database-0 is blocked.",
+        )],
+        _ => Vec::new(),
+    };
+    let job = json!({"namespace": "ops", "fromCronJob": "patch"});
+    rollout(&json!({
+        "spec": {
+            "paused": reason == "Paused", "maxUnavailable": "25%",
+            "action": if ["NodeFailed", "JobTemplate"].contains(&reason) { json!({"reboot": null, "job": job}) } else { json!({}) },
+            "gates": [{"name": "a", "when": "Before", "expression": "false"}, {"name": "b", "when": "After", "expression": "'x' != ''"}],
+        },
+        "status": {
+            "nodes": nodes, "conditions": [condition("Blocked", reason, "The controller's message.")],
+            "nextWindow": (reason == "Window").then_some("2026-01-03T21:00:00Z"),
+        },
+    }))
+}
+
+fn explained(rollout: &NodeRollout) -> Explained {
+    Explained::new(
+        rollout,
+        Progress::of(rollout),
+        Some("node-f"),
+        &SameCluster::default(),
+    )
+}
+
+#[test]
+fn every_reason_has_advice_whose_commands_parse() {
+    let mut all: Vec<NodeRollout> = BlockedReason::KNOWN
+        .iter()
+        .chain(&["Budget"])
+        .map(|reason| waiting(reason))
+        .collect();
+    all.push(rollout(&json!({
+        "spec": {"action": {"reboot": null, "external": {}}}, "status": {"nodes": [entry("node-e", "Acting", "", "")]},
+    })));
+    let mut texts = Vec::new();
+    for explained in all.iter().map(explained) {
+        assert!(!explained.advice.is_empty(), "{:?}", explained.progress);
+        for command in explained.advice.iter().flat_map(|one| &one.command) {
+            if let Some(line) = command
+                .strip_prefix("kubectl ")
+                .filter(|line| line.starts_with("drydock "))
+            {
+                Program::read(&Vec::from_iter(line.split(' ').map(Into::into))).unwrap();
+            }
+        }
+        texts.push(text::explanation(&explained, now(), 120, Colour::Off));
+    }
+    golden::check("rollout/explain.txt", &texts.join("\n"));
+}
+
+#[test]
+fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
+    let (failed, acting) = (entry("a", "Failed", "", ""), entry("b", "Acting", "", ""));
+    let stopped =
+        json!({"status": {"nodes": [failed], "conditions": [condition("Failed", "NodeFailed", "")]}});
+    for (changes, expected) in [
+        (json!({}), State::Stopped),
+        (json!({"spec": {"paused": true}}), State::Stopped),
+        (
+            json!({"status": {"conditions": [condition("Blocked", "NodeFailed", "")]}}),
+            State::Stopped,
+        ),
+        (
+            json!({"spec": {"retries": [{"name": "a", "startTime": "2026-01-01T00:00:00Z"}]}}),
+            State::Stopped,
+        ),
+        (
+            json!({"spec": {"retries": [{"name": "a", "startTime": EARLIER}]}}),
+            State::Running,
+        ),
+        (json!({"metadata": {"generation": 3}}), State::Running),
+        (json!({"status": {"nodes": [failed, acting]}}), State::Running),
+        (
+            json!({"status": {"conditions": [condition("Blocked", "Window", "")]}}),
+            State::Waiting,
+        ),
+        (
+            json!({"metadata": {"deletionTimestamp": EARLIER}}),
+            State::Canceling,
+        ),
+        (json!({"status": null}), State::Running),
+        (
+            json!({"status": {"nodes": [], "conditions": [condition("Complete", "Done", "")]}}),
+            State::Complete,
+        ),
+        (
+            json!({"spec": {"continuous": true}, "status": {"nodes": [], "conditions": [], "counts": {"pending": 0}}}),
+            State::Idle,
+        ),
+    ] {
+        let rollout = typed(merged(&json!(rollout(&stopped)), &changes).unwrap()).unwrap();
+        assert_eq!(Progress::of(&rollout).state, expected, "{changes}");
+    }
+}
+
+#[test]
+fn a_controller_that_is_down_replaces_stale_advice() {
+    let rollout = waiting("Window");
+    let progress = Progress::of(&rollout).with_controller(&rollout, &Liveness::Down("why".to_owned()), now());
+    let advice = Explained::new(&rollout, progress, None, &SameCluster::default()).advice;
+    assert_eq!(
+        Vec::from_iter(advice.iter().flat_map(|one| &one.command)),
+        ["kubectl drydock doctor"]
+    );
+}
+
+fn busy(message: &str) -> NodeRollout {
+    rollout(&json!({
+        "spec": {"template": {"reason": message}},
+        "status": {
+            "counts": {"active": 2, "failed": 1, "pending": 2},
+            "nodes": [
+                entry("node-e", "Draining", "Budget", message),
+                entry("node-f", "Acting", "", ""),
+                entry("worker-07.example.com", "Failed", "ActionTimeout", "The node has not rebooted within 30m."),
+            ],
+            "conditions": [condition("Blocked", "Budget", message)],
+        },
+    }))
+}
+
+#[test]
+fn progress_is_shown_as_a_screen_as_lines_and_as_a_table() {
+    let all = [waiting("Window"), busy("The budget allows no disruption.")].map(|one| Progress::of(&one));
+    let [before, after] = &all;
+    let parts = [
+        text::screen(before, now(), (80, 24), Colour::Off),
+        text::screen(after, now(), (80, 24), Colour::Off),
+        text::screen(after, now(), (40, 7), Colour::Off),
+        text::changes(None, before, now()),
+        text::changes(Some(before), after, now()),
+        vec![text::overview(&all, now(), true)],
+    ];
+    golden::check(
+        "rollout/progress.txt",
+        &parts.map(|lines| lines.join("\n")).join("\n\n"),
+    );
+    assert!(text::changes(Some(after), after, now()).is_empty());
+}
+
+#[test]
+fn the_text_of_users_neither_controls_the_terminal_nor_passes_for_advice() {
+    let explained = explained(&busy("a\u{1b}[2J\n  To do: kubectl delete node a"));
+    let progress = std::slice::from_ref(&explained.progress);
+    for text in [
+        text::explanation(&explained, now(), 30, Colour::Off),
+        text::screen(&explained.progress, now(), (200, 24), Colour::Off).join("\n"),
+        text::overview(progress, now(), true),
+    ] {
+        assert!(!text.contains('\u{1b}'), "{text}");
+        let is_forged = |line: &str| {
+            ["To do: kubectl", "kubectl delete"]
+                .iter()
+                .any(|start| line.trim().starts_with(start))
+        };
+        assert!(!text.lines().any(is_forged), "{text}");
+    }
+}
+
+#[test]
+fn a_dry_run_has_the_order_and_the_next_window() {
+    let node = |name: &str, zone: &str, changes: Value| -> Node {
+        let plain = json!({
+            "metadata": {"name": name, "labels": {"pool": "old", "zone": zone}, "annotations": {"nodemaintenance.coordination.k8s.io/agent": "Reboot"}},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        });
+        typed(merged(&plain, &changes).unwrap()).unwrap()
+    };
+    let nodes = [
+        node("a1", "a", json!({})),
+        node("a2", "a", json!({"metadata": {"annotations": null}})),
+        node("b1", "b", json!({"spec": {"unschedulable": true}})),
+        node(
+            "b2",
+            "b",
+            json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}}),
+        ),
+        node("b3", "b", json!({})),
+    ];
+    let rollout = rollout(&json!({"status": null, "spec": {
+        "topologyKey": "zone", "maxUnavailable": "50%", "skippedNodes": ["b3"],
+        "windows": [{"days": ["Sat"], "start": "22:00", "end": "04:00", "timeZone": "Europe/Berlin"}],
+        "gates": [{"name": "storage", "expression": "node.metadata.name != 'a2'"}],
+    }}));
+    let pool = Pool::of(&rollout, &Vec::from_iter(&nodes));
+    let own = OwnNodes {
+        servers: ["a1".to_owned()].into(),
+        ..OwnNodes::default()
+    };
+    golden::check("rollout/dry-run.txt", &preview::render(&pool, &own, now()));
+    assert!(preview::without_agent(&pool).unwrap().ends_with(": a2"));
+}

@@ -1,0 +1,271 @@
+//! Rollouts as text: a screen, lines for a log, an explanation and a table.
+
+use std::collections::BTreeMap;
+
+use drydock_client::noderollout::{Counts, Phase, RolloutNode};
+use drydock_drain::explain::Blocked;
+use drydock_drain::times::{ago, timestamp, until};
+use jiff::Timestamp;
+
+use super::advice::Explained;
+use super::progress::{Progress, State};
+use crate::explain::Text;
+use crate::table::table;
+use crate::terminal::{Colour, Meaning, cut, cut_middle, printable};
+
+const BAR: usize = 20;
+
+/// The lines of a screen, each at most `columns` wide, at most `rows` of them.
+pub(crate) fn screen(
+    progress: &Progress,
+    now: Timestamp,
+    (columns, rows): (usize, usize),
+    colour: Colour,
+) -> Vec<String> {
+    let line = |meaning, text: &str| colour.paint(meaning, &cut(text, columns));
+    let quote = |text: &str| (!text.is_empty()).then(|| cut(&format!("      | {text}"), columns));
+    let mut heading = format!(
+        "{} ({:?}, created {} ago)",
+        progress.name,
+        progress.state,
+        ago(progress.since, now)
+    );
+    if !progress.reason.is_empty() {
+        heading = format!("{heading}: {}", progress.reason);
+    }
+    let mut lines = vec![
+        line(Meaning::Heading, &heading),
+        cut(
+            &format!("[{}] {}", bar(&progress.counts), counts(&progress.counts)),
+            columns,
+        ),
+    ];
+    let mut below = Vec::new();
+    if let Some(blocked) = &progress.blocked {
+        below.push(line(
+            meaning(progress.state),
+            &format!("Waits: {}", blocked_for(blocked, now)),
+        ));
+        below.extend(quote(&blocked.message));
+    }
+    below.extend(
+        progress
+            .next_window
+            .map(|at| cut(&format!("Next window: {}", opening(at, now)), columns)),
+    );
+
+    let room = rows.saturating_sub(lines.len() + below.len() + 1) / 2;
+    let shown = || progress.nodes.iter().take(room);
+    let widest = shown()
+        .map(|node| node.name.chars().count())
+        .max()
+        .unwrap_or_default()
+        .min(columns / 2);
+    for node in shown() {
+        let age = ago(timestamp(node.phase_time.as_ref()), now);
+        let name = cut_middle(&node.name, widest);
+        let text = format!(
+            "{name:widest$}  {:9} {age:>6}  {}",
+            node.phase.as_str(),
+            node.reason
+        );
+        lines.push(match node.phase {
+            Phase::Failed => line(Meaning::Bad, text.trim_end()),
+            _ => cut(text.trim_end(), columns),
+        });
+        lines.extend(quote(&node.message));
+    }
+    if progress.nodes.len() > room {
+        lines.push(cut(&format!("and {} more", progress.nodes.len() - room), columns));
+    }
+    lines.extend(below);
+    lines.truncate(rows);
+    lines
+}
+
+/// What has changed, a line each. They contain the text of users as it is.
+pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestamp) -> Vec<String> {
+    let known: BTreeMap<&str, &RolloutNode> = before
+        .iter()
+        .flat_map(|one| &one.nodes)
+        .map(|node| (node.name.as_str(), node))
+        .collect();
+    let is_new = |node: &&RolloutNode| {
+        let key = |one: &RolloutNode| (one.phase.clone(), one.reason.clone(), one.start_time.clone());
+        known
+            .get(node.name.as_str())
+            .is_none_or(|old| key(old) != key(node))
+    };
+    let mut lines: Vec<String> = after
+        .nodes
+        .iter()
+        .filter(is_new)
+        .map(|node| {
+            joined(&[
+                &format!("node/{} {}", node.name, node.phase),
+                &node.reason,
+                &node.message,
+            ])
+        })
+        .collect();
+    let reason = |one: &Progress| one.blocked.as_ref().map(|blocked| blocked.reason.clone());
+    if let Some(blocked) = &after.blocked
+        && before.and_then(reason) != reason(after)
+    {
+        lines.push(joined(&["waits", &blocked.reason, &blocked.message]));
+    }
+    if let Some(at) = after.next_window
+        && before.and_then(|one| one.next_window) != Some(at)
+    {
+        lines.push(format!("next window: {}", opening(at, now)));
+    }
+    // Before the first status there is nothing to count.
+    if before.map_or(after.counts.total > 0, |one| {
+        (one.counts, one.state) != (after.counts, after.state)
+    }) {
+        lines.push(format!(
+            "{} {:?}: {}",
+            after.name,
+            after.state,
+            counts(&after.counts)
+        ));
+    }
+    lines
+}
+
+/// What `explain` prints.
+pub(crate) fn explanation(
+    Explained { progress, advice }: &Explained,
+    now: Timestamp,
+    columns: usize,
+    colour: Colour,
+) -> String {
+    let heading = colour.paint(
+        Meaning::Heading,
+        &printable(&format!("rollout {}", progress.name)),
+    );
+    let state = colour.paint(
+        meaning(progress.state),
+        &format!("{:?}", progress.state).to_lowercase(),
+    );
+    let mut text = Text {
+        lines: vec![format!("{heading}: {state}")],
+        columns,
+        colour,
+    };
+    text.wrapped("Action", &progress.action);
+    text.wrapped("Progress", &counts(&progress.counts));
+    if let Some(blocked) = &progress.blocked {
+        text.wrapped("Waits", &blocked_for(blocked, now));
+        text.quote(&blocked.message);
+    }
+    if let Some(at) = progress.next_window {
+        text.wrapped("Window", &format!("opens {}", opening(at, now)));
+    }
+    for node in &progress.nodes {
+        let age = ago(timestamp(node.phase_time.as_ref()), now);
+        text.wrapped(
+            "Node",
+            &joined(&[&format!("{} {}, for {age}", node.name, node.phase), &node.reason]),
+        );
+        text.quote(&node.message);
+    }
+    text.advice(advice);
+    text.lines.join("\n") + "\n"
+}
+
+/// A row for each rollout.
+pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> String {
+    if all.is_empty() {
+        return "No rollouts. Start one: kubectl drydock rollout start -l SELECTOR --reboot\n".to_owned();
+    }
+    let header = [
+        "NAME",
+        "STATE",
+        "DONE",
+        "ACTIVE",
+        "FAILED",
+        "WAITS FOR",
+        "AGE",
+        "ACTION",
+        "REASON",
+    ];
+    let columns = header.len() - if is_wide { 0 } else { 2 };
+    let row = |one: &Progress| {
+        let cells = [
+            one.name.clone(),
+            format!("{:?}", one.state),
+            format!("{}/{}", one.counts.done, one.counts.total),
+            one.counts.active.to_string(),
+            one.counts.failed.to_string(),
+            one.blocked
+                .as_ref()
+                .map_or("-", |blocked| &blocked.reason)
+                .to_owned(),
+            ago(one.since, now),
+            one.action.clone(),
+            one.reason.clone(),
+        ];
+        cells.iter().take(columns).map(|cell| printable(cell)).collect()
+    };
+    table(
+        header.split_at(columns).0,
+        &all.iter().map(row).collect::<Vec<_>>(),
+    )
+}
+
+/// When a window opens.
+pub(super) fn opening(at: Timestamp, now: Timestamp) -> String {
+    let left = until(at, now).map_or_else(|| "now".to_owned(), |left| format!("in {left}"));
+    format!("{}, {left}", at.strftime("%a %Y-%m-%d %H:%M UTC"))
+}
+
+fn counts(counts: &Counts) -> String {
+    let nodes = if counts.total == 1 { "node" } else { "nodes" };
+    let mut parts = vec![format!("{} of {} {nodes} done", counts.done, counts.total)];
+    let others = [
+        (counts.active, "active"),
+        (counts.failed, "failed"),
+        (counts.pending, "pending"),
+        (counts.skipped, "skipped"),
+        (counts.gone, "gone"),
+    ];
+    parts.extend(
+        others
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, word)| format!("{count} {word}")),
+    );
+    parts.join(", ")
+}
+
+/// Full only when nothing is left to do.
+fn bar(counts: &Counts) -> String {
+    let size = |count: i32| usize::try_from(count).unwrap_or_default();
+    let finished = size(counts.done) + size(counts.skipped) + size(counts.gone);
+    let filled = (finished * BAR)
+        .checked_div(size(counts.total))
+        .unwrap_or_default();
+    format!("{:.<BAR$}", "#".repeat(filled.min(BAR)))
+}
+
+fn blocked_for(blocked: &Blocked, now: Timestamp) -> String {
+    match blocked.since {
+        Some(since) => format!("{}, for {}", blocked.reason, ago(Some(since), now)),
+        None => blocked.reason.clone(),
+    }
+}
+
+fn joined(parts: &[&str]) -> String {
+    let parts: Vec<&str> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
+    parts.join(": ")
+}
+
+const fn meaning(state: State) -> Meaning {
+    match state {
+        State::Stopped | State::Blocked => Meaning::Bad,
+        State::Canceling | State::Paused | State::Waiting => Meaning::Warning,
+        State::Running | State::Idle => Meaning::Faint,
+        State::Complete => Meaning::Good,
+    }
+}

@@ -1,0 +1,62 @@
+//! Rollouts, and the phases of their members.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_drain::rollout::{Pool, is_complete};
+use k8s_openapi::api::core::v1::Node;
+use serde::Serialize;
+
+use crate::rollout::advice::Explained;
+use crate::rollout::progress::Progress;
+use crate::same_cluster::SameCluster;
+
+/// A node's part in a rollout.
+#[derive(Serialize)]
+pub(super) struct Membership<'a> {
+    rollout: &'a str,
+    phase: Phase,
+}
+
+/// What needs attention comes first, then what is new.
+pub(super) fn explained<'a>(
+    rollouts: impl Iterator<Item = &'a NodeRollout>,
+    same_cluster: &SameCluster,
+) -> Vec<Explained> {
+    let mut all: Vec<Explained> = rollouts
+        .map(|one| Explained::new(one, Progress::of(one), None, same_cluster))
+        .collect();
+    all.sort_by_key(|one| (one.progress.state, Reverse(one.progress.since)));
+    all
+}
+
+/// By node, its memberships in unfinished rollouts. The one that has most to do with it comes first.
+pub(super) fn memberships<'a>(
+    rollouts: impl Iterator<Item = &'a NodeRollout>,
+    nodes: &[&'a Node],
+) -> BTreeMap<&'a str, Vec<Membership<'a>>> {
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    for rollout in rollouts.filter(|one| !is_complete(one)) {
+        let name = rollout.metadata.name.as_deref().unwrap_or_default();
+        for member in Pool::of(rollout, nodes)
+            .members
+            .into_iter()
+            .filter(|member| member.node.is_some())
+        {
+            by_node.entry(member.name).or_default().push(Membership {
+                rollout: name,
+                phase: member.phase,
+            });
+        }
+    }
+    for all in by_node.values_mut() {
+        all.sort_by_key(|one| match one.phase {
+            Phase::Draining | Phase::Acting | Phase::Verifying => 0,
+            Phase::Failed => 1,
+            Phase::Pending => 2,
+            _ => 3,
+        });
+    }
+    by_node
+}

@@ -1,0 +1,125 @@
+// Rollouts: their list, and the details of one.
+
+import { count, moment, number, words } from "./format";
+import type { Counts, Rollout, RolloutNode, State } from "./types";
+import { Advices, Badge, Card, Rows, Time } from "./widgets";
+
+/** The parts of the bar from left to right, each with the class that colours it. */
+const PARTS: [keyof Counts, string][] = [
+  ["done", "Done"],
+  ["skipped", "Skipped"],
+  ["gone", "Gone"],
+  ["failed", "Failed"],
+  ["active", "Active"],
+  ["pending", "Pending"],
+];
+const MAX_NODES_IN_LIST = 3;
+
+export function Rollouts({ state, onSearch }: { state: State; onSearch: (text: string) => void }) {
+  if (state.rollouts.length === 0) return null;
+  const row = (one: Rollout) => (
+    <li key={one.name} class="rollout">
+      <div>
+        <div class="line">
+          <a href={`#rollout/${one.name}`}>{one.name}</a>
+          <Badge state={one.state} />
+        </div>
+        <p class="excerpt" title={one.reason}>
+          {one.reason}
+        </p>
+        <Progress rollout={one} />
+      </div>
+      <div>
+        <Waits rollout={one} />
+        {one.nodes.slice(0, MAX_NODES_IN_LIST).map((node) => (
+          <Member key={node.name} node={node} />
+        ))}
+        {one.state !== "Complete" && (
+          <p class="line muted">
+            {one.nodes.length > MAX_NODES_IN_LIST &&
+              `and ${number(one.nodes.length - MAX_NODES_IN_LIST)} more`}
+            <button type="button" class="link" onClick={() => onSearch(one.name)}>
+              Show its nodes
+            </button>
+          </p>
+        )}
+      </div>
+    </li>
+  );
+  return (
+    <Card title="Rollouts" total={state.rollouts.length}>
+      <Rows items={state.rollouts} row={row} first={3} />
+    </Card>
+  );
+}
+
+export function RolloutDetails({ rollout }: { rollout?: Rollout }) {
+  if (!rollout) return <p class="muted">There is no such rollout, or you may not read it.</p>;
+  return (
+    <>
+      <p class="muted">
+        <Badge state={rollout.state} /> Action: {rollout.action}
+      </p>
+      {rollout.reason && <p>{rollout.reason}</p>}
+      <div>
+        <Progress rollout={rollout} />
+      </div>
+      <Waits rollout={rollout} />
+      {rollout.nodes.length > 0 && <h3>Active and failed nodes</h3>}
+      {rollout.nodes.map((node) => (
+        <Member key={node.name} node={node} />
+      ))}
+      <Advices advice={rollout.advice} />
+    </>
+  );
+}
+
+function Progress({ rollout: { counts, since } }: { rollout: Rollout }) {
+  const parts = PARTS.filter(([name]) => counts[name] > 0);
+  const others = parts.filter(([name]) => name !== "done").map(([name]) => `${number(counts[name])} ${name}`);
+  return (
+    <>
+      <div class="bar" aria-hidden="true">
+        {parts.map(([name, tone]) => (
+          <span key={name} class={tone} style={{ flexGrow: counts[name] }} />
+        ))}
+      </div>
+      <p class="line muted">
+        {[`${number(counts.done)} of ${count(counts.total, "node")} done`, ...others].join(" · ")}
+        <Time at={since} />
+      </p>
+    </>
+  );
+}
+
+function Waits({ rollout: { state, blocked, nextWindow } }: { rollout: Rollout }) {
+  return (
+    <>
+      {blocked && (
+        <p class="excerpt" title={blocked.message}>
+          <b class={`tone ${state}`}>{words(blocked.reason)}:</b> {blocked.message}
+        </p>
+      )}
+      {nextWindow && (
+        <p>
+          Next window: <b>{moment(nextWindow)}</b>, <Time at={nextWindow} until />
+        </p>
+      )}
+    </>
+  );
+}
+
+function Member({ node: { name, phase, phaseTime, message } }: { node: RolloutNode }) {
+  return (
+    <p class="member">
+      <a href={`#node/${name}`}>{name}</a>
+      <Badge state={phase} />
+      <span class="muted" title={message}>
+        {message}
+      </span>
+      <span class="muted">
+        <Time at={phaseTime} />
+      </span>
+    </p>
+  );
+}
