@@ -38,7 +38,9 @@ pub(crate) fn render(pool: &Pool<'_>, own: &OwnNodes, now: Timestamp) -> String 
         ];
         let mut row = vec![(index + 1).to_string(), member.name.to_owned()];
         row.extend(has_zones.then(|| pool.zone(member).to_owned()));
-        row.push(printable(&Vec::from_iter(notes.into_iter().flatten()).join("; ")));
+        row.push(printable(
+            &notes.into_iter().flatten().collect::<Vec<_>>().join("; "),
+        ));
         rows.push(row);
     }
     let header: &[&str] = if has_zones {

@@ -51,7 +51,9 @@ impl Progress {
         let mut nodes = status.nodes;
         nodes.sort_by_key(|node| node.phase != Phase::Failed);
         // The controller's bookkeeping, which can be large.
-        nodes.iter_mut().for_each(|node| node.workloads.clear());
+        for node in &mut nodes {
+            node.workloads.clear();
+        }
         let blocked = holding(rollout, BLOCKED).map(|one| Blocked {
             reason: one.reason.clone(),
             since: Some(one.last_transition_time.0),

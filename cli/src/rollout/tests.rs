@@ -97,7 +97,7 @@ fn every_reason_has_advice_whose_commands_parse() {
                 .strip_prefix("kubectl ")
                 .filter(|line| line.starts_with("drydock "))
             {
-                Program::read(&Vec::from_iter(line.split(' ').map(Into::into))).unwrap();
+                Program::read(&line.split(' ').map(Into::into).collect::<Vec<_>>()).unwrap();
             }
         }
         texts.push(text::explanation(&explained, now(), 120, Colour::Off));
@@ -156,7 +156,7 @@ fn a_controller_that_is_down_replaces_stale_advice() {
     let progress = Progress::of(&rollout).with_controller(&rollout, &Liveness::Down("why".to_owned()), now());
     let advice = Explained::new(&rollout, progress, None, &SameCluster::default()).advice;
     assert_eq!(
-        Vec::from_iter(advice.iter().flat_map(|one| &one.command)),
+        advice.iter().flat_map(|one| &one.command).collect::<Vec<_>>(),
         ["kubectl drydock doctor"]
     );
 }

@@ -20,12 +20,12 @@ const SYMBOLS: Record<NodeState, string> = {
 
 /** Of the members of a rollout. A draining one has the symbol of its state. */
 const PHASES: Partial<Record<Phase, string>> = {
-  Pending: "·",
-  Acting: "▸",
-  Verifying: "?",
-  Done: "●",
-  Failed: "✗",
-  Skipped: "»",
+  Pending: "P",
+  Acting: "A",
+  Verifying: "V",
+  Done: "D",
+  Failed: "F",
+  Skipped: "S",
 };
 
 const ALL_SYMBOLS: Partial<Record<NodeState | Phase, string>> = { ...SYMBOLS, ...PHASES };
@@ -78,9 +78,21 @@ export function Nodes({
     .map((zone) => ({ ...zone, nodes: zone.nodes.filter((node) => matches(zone, node)) }))
     .filter((zone) => zone.nodes.length > 0);
   const dense = zones.reduce((sum, zone) => sum + zone.nodes.length, 0) > MAX_LABELLED;
-  const legend = Object.entries(ALL_SYMBOLS)
-    .map(([name, symbol]) => ({ name, symbol, total: all.filter((node) => isIn(node, name)).length }))
-    .filter(({ name, total }) => name in SYMBOLS || total > 0 || name === only);
+  const legend = (symbols: object) =>
+    Object.entries(symbols).map(([name, symbol]) => (
+      <button
+        key={name}
+        type="button"
+        class={name}
+        aria-pressed={only === name}
+        onClick={() => setOnly(only === name ? "" : name)}
+      >
+        <span class="symbol" aria-hidden="true">
+          {symbol}
+        </span>
+        {words(name)} <b>{number(all.filter((node) => isIn(node, name)).length)}</b>
+      </button>
+    ));
   const filter = (
     <input
       id="search"
@@ -94,22 +106,11 @@ export function Nodes({
   );
   return (
     <Card title="Nodes" total={all.length} tools={all.length > 0 && filter}>
-      {all.length > 0 && (
+      {all.length > 0 && <div class="legend">{legend(SYMBOLS)}</div>}
+      {(only in PHASES || all.some((node) => node.rollouts.length > 0)) && (
         <div class="legend">
-          {legend.map(({ name, symbol, total }) => (
-            <button
-              key={name}
-              type="button"
-              class={name}
-              aria-pressed={only === name}
-              onClick={() => setOnly(only === name ? "" : name)}
-            >
-              <span class="symbol" aria-hidden="true">
-                {symbol}
-              </span>
-              {words(name)} <b>{number(total)}</b>
-            </button>
-          ))}
+          {legend(PHASES)}
+          <span class="muted">in rollouts</span>
         </div>
       )}
       {zones.map((zone) => (

@@ -76,7 +76,9 @@ export function RolloutDetails({ rollout }: { rollout?: Rollout }) {
 
 function Progress({ rollout: { counts, since } }: { rollout: Rollout }) {
   const parts = PARTS.filter(([name]) => counts[name] > 0);
-  const others = parts.filter(([name]) => name !== "done").map(([name]) => `${number(counts[name])} ${name}`);
+  const others = parts
+    .filter(([name]) => name !== "done")
+    .map(([name]) => `${number(counts[name])}\u00a0${name}`);
   return (
     <>
       <div class="bar" aria-hidden="true">

@@ -143,6 +143,7 @@ async function itCatchesUpAfterAnOutage() {
 async function aRolloutShowsItsPhasesAndWhyItWaits() {
   const markup = "<script>alert(3)</script>";
   const rollouts = region("Rollouts");
+  await page.setViewportSize({ width: 1440, height: 1060 });
   await sh("kubectl drydock cancel kernel-upgrade rack-7 --wait && kubectl uncordon worker-b10");
   // Never today, so that the window is closed at any time of day.
   const day = new Date(Date.now() + 3 * 86_400_000).toUTCString().slice(0, 3);
@@ -150,17 +151,17 @@ async function aRolloutShowsItsPhasesAndWhyItWaits() {
     --window '${day} 22:00-04:00'`);
   await shows(rollouts, new RegExp(`firmware\\s*Waiting.*Next window: ${day}`));
   await sh(`kubectl drydock rollout start -l pool=old --name kernel --reason 'Upgrade the old pool to Linux 6.12' \\
-    --topology-key topology.kubernetes.io/zone --max-unavailable 2 --exec 'test $NODE != worker-b01' --skip-node worker-a02; test $? = 9`);
+    --topology-key topology.kubernetes.io/zone --exec 'test $NODE != worker-b01' --skip-node worker-a02; test $? = 9`);
   await shows(rollouts, /kernel\s*Stopped.*worker-b01\s*Failed.*exit status: 1/);
   await link("kernel").first().click();
   await shows(details, "kubectl drydock rollout retry kernel worker-b01");
   await screenshot("rollout-stopped");
-  await sh("kubectl drydock rollout start -l pool=old --name kernel --max-failed 1");
+  await sh("kubectl drydock rollout start -l pool=old --name kernel --max-failed 1 --max-unavailable 2");
   for (const tile of [
     "a01: Done",
     "a02: Skipped",
     "b01: Failed",
-    "b03: Acting",
+    "b02: Acting",
     "c01: Pending",
     "a04: Ready",
   ])

@@ -226,7 +226,10 @@ mod tests {
         }))
         .unwrap();
         let of = |names: &[&str]| {
-            Value::from_iter(names.iter().map(|name| json!({"name": name, "startTime": new})))
+            names
+                .iter()
+                .map(|name| json!({"name": name, "startTime": new}))
+                .collect::<Value>()
         };
         assert_eq!(
             json!(retries(&rollout, &["node/c".to_owned()]).unwrap()),

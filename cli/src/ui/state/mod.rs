@@ -114,7 +114,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster) -> State<'
             }),
         }
     }
-    let nodes = Vec::from_iter(cache.nodes.values());
+    let nodes: Vec<_> = cache.nodes.values().collect();
     let memberships = rollouts::memberships(cache.rollouts.values(), &nodes);
     State {
         sources: Sources {
