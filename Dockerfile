@@ -2,13 +2,15 @@
 #
 #   docker build --target drydock-apiserver --tag drydock-apiserver:0.1.1 .
 #   docker build --target drydock-controller --tag drydock-controller:0.1.1 .
+#   docker build --target drydock-node-agent --tag drydock-node-agent:0.1.1 .
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/root/.cache/drydock --mount=type=cache,target=/usr/local/cargo/registry \
     make build PROFILE=dist
 RUN deploy/images/rootfs.sh /rootfs/apiserver bin/drydock-apiserver \
-    && deploy/images/rootfs.sh /rootfs/controller bin/drydock-controller bin/drydock-installer
+    && deploy/images/rootfs.sh /rootfs/controller bin/drydock-controller bin/drydock-installer \
+    && deploy/images/rootfs.sh /rootfs/node-agent bin/drydock-node-agent
 
 FROM scratch AS base
 ARG VERSION=0.1.1
@@ -23,6 +25,11 @@ FROM base AS drydock-controller
 LABEL org.opencontainers.image.title=drydock-controller
 COPY --from=build /rootfs/controller /
 ENTRYPOINT ["/usr/local/bin/drydock-controller"]
+
+FROM base AS drydock-node-agent
+LABEL org.opencontainers.image.title=drydock-node-agent
+COPY --from=build /rootfs/node-agent /
+ENTRYPOINT ["/usr/local/bin/drydock-node-agent"]
 
 FROM base AS drydock-apiserver
 LABEL org.opencontainers.image.title=drydock-apiserver

@@ -19,7 +19,7 @@ tools: ## Installs the Debian packages that a build needs
 
 # A profile of Cargo.toml. Demos use dev, which builds soonest; images use dist, which runs fastest.
 PROFILE := release
-PROGRAMS := drydock-apiserver drydock-controller drydock-installer kubectl-drydock
+PROGRAMS := drydock-apiserver drydock-controller drydock-installer drydock-node-agent kubectl-drydock
 IMAGES := dist/images
 define build_programs
 @$(CARGO) build --locked --profile $(PROFILE) --workspace $(addprefix --bin ,$(PROGRAMS))
@@ -90,7 +90,7 @@ peer-binaries: ## Builds the aggregated server in Go for the benchmarks, once pe
 
 .PHONY: cluster
 cluster: tools cluster-binaries ## Starts a real control plane on loopback with Drydock; ETCD=1: three servers over its etcd
-	@$(CARGO) build --locked -p drydock-server -p drydock-controller -p drydock-cli -p drydock-installer -p drydock-tests
+	@$(CARGO) build --locked -p drydock-server -p drydock-controller -p drydock-cli -p drydock-installer -p drydock-node-agent -p drydock-tests
 	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" "$(CARGO_TARGET_DIR)"/debug/drydock-cluster up --kubernetes-version $(KUBERNETES_VERSION) $(if $(ETCD),--etcd-servers 3)
 
 .PHONY: cluster-down

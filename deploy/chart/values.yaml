@@ -71,6 +71,10 @@ admissionPolicies:
 surge:
   mode: all
 
+rollouts:
+  # Existing namespaces in which the controller may create the Jobs of rollouts.
+  jobNamespaces: []
+
 # Makes evictions by kubectl drain, autoscalers and the descheduler wait for interceptors. Without client certificates,
 # whoever reaches the controller's port can have pods evicted: see docs/integrations/eviction-bridge.md.
 bridge:
@@ -148,3 +152,40 @@ installer:
   resources:
     requests: {cpu: 10m, memory: 32Mi}
     limits: {memory: 512Mi}
+
+# A DaemonSet with access to the hosts: docs/guides/node-agent.md. Enable it and at least one duty.
+nodeAgent:
+  enabled: false
+  # It must allow the Pod Security level privileged, and contain image.pullSecrets.
+  namespace: drydock-node-agent
+  createNamespace: true
+  # Stops static pods during a drain.
+  staticPods:
+    enabled: false
+    # The kubelet's staticPodPath.
+    manifestDir: /etc/kubernetes/manifests
+    # Control-plane pods to stop too, as NAMESPACE/NAME in their manifests.
+    controlPlanePods: []
+  # Delays a shutdown until the node is drained, for at most logind's InhibitDelayMaxSec.
+  shutdown:
+    enabled: false
+    # Returns the node to service when it is ready again.
+    completeAfterBoot: false
+  # Reboots nodes for a NodeRollout with the action reboot.
+  reboot:
+    enabled: false
+  # Labels the node while this file exists.
+  sentinel:
+    enabled: false
+    path: /var/run/reboot-required
+  # The system bus, for shutdown and reboot.
+  dbusSocket: /run/dbus/system_bus_socket
+  priorityClassName: system-node-critical
+  extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  # The agent ignores the top-level nodeSelector, and tolerates every taint.
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 5m, memory: 20Mi}
+    limits: {memory: 128Mi}

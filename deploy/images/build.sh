@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs Drydock's two images from built programs, under the names that the manifests use.
+# Packs Drydock's images from built programs, under the names that the manifests use.
 #
 #   build.sh PROGRAM-DIRECTORY ARCHIVE-DIRECTORY
 set -euo pipefail
@@ -9,4 +9,5 @@ pack=$(dirname "${BASH_SOURCE[0]}")/pack.sh
 version=$("$1/drydock-apiserver" --version | cut -d ' ' -f 2)
 "$pack" "$2/drydock-apiserver.tar" "drydock-apiserver:$version" "$1/drydock-apiserver"
 "$pack" "$2/drydock-controller.tar" "drydock-controller:$version" "$1"/drydock-{controller,installer}
-du -h "$2"/drydock-{apiserver,controller}.tar >&2
+"$pack" "$2/drydock-node-agent.tar" "drydock-node-agent:$version" "$1/drydock-node-agent"
+du -h "$2"/drydock-{apiserver,controller,node-agent}.tar >&2

@@ -1,1 +1,119 @@
-//! The node agent.
+//! What only a program on the node can do for its maintenance: stop static pods, delay a shutdown, and reboot.
+//!
+//! Every duty follows the `record` that the controller keeps on the agent's Node, and reads other objects by name only.
+//! `publish` tells the cluster what the agent does. `logind` is the only way to the machine's power state.
+
+mod agent;
+mod args;
+mod error;
+#[cfg(test)]
+mod fixtures;
+mod logind;
+mod publish;
+mod reboot;
+mod record;
+mod shutdown;
+mod static_pods;
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_client::nodeagent::Duty;
+use drydock_connect::{Options, Target};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::agent::Agent;
+pub use self::args::Arguments;
+pub use self::error::Error;
+use self::logind::Bus;
+use self::static_pods::Manifests;
+
+const CLIENT: Options = Options::new(concat!("drydock-node-agent/", env!("CARGO_PKG_VERSION")));
+const RECONNECT_DELAY: Duration = Duration::from_secs(5);
+
+/// Runs the duties that are turned on, until SIGTERM or SIGINT.
+///
+/// # Errors
+/// A file that a flag names cannot be read. Failures of the API and of logind are logged and retried.
+pub async fn execute(arguments: &Arguments) -> Result<(), Error> {
+    let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signal)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signal)?;
+    let node = &arguments.node_name;
+    let manifests = arguments
+        .static_pod_dir
+        .as_deref()
+        .map(|directory| Manifests::open(directory, node, &arguments.stop_control_plane_pod))
+        .transpose()?;
+    let bus = arguments.dbus_socket.as_deref();
+    let boot_id = match bus {
+        Some(_) => boot_id(&arguments.boot_id_file)?,
+        None => String::new(),
+    };
+    let target = Target::load(arguments.kubeconfig.as_deref()).await?;
+    let agent = Arc::new(Agent::new(target.client(CLIENT), node, &boot_id));
+    tracing::info!(node, version = env!("CARGO_PKG_VERSION"), "starting");
+    let stop_pods = async {
+        match manifests {
+            Some(manifests) => static_pods::run(&agent, manifests).await,
+            None => pending().await,
+        }
+    };
+    let delay_shutdown = with_logind(
+        &agent,
+        Duty::Shutdown,
+        bus.filter(|_| arguments.shutdown),
+        async |bus| shutdown::run(&agent, bus, arguments.complete_after_boot).await,
+    );
+    let reboot = with_logind(
+        &agent,
+        Duty::Reboot,
+        bus.filter(|_| arguments.reboot),
+        async |bus| reboot::run(&agent, bus).await,
+    );
+    tokio::select! {
+        never = Box::pin(agent.watch_node()) => match never {},
+        never = Box::pin(publish::run(&agent, &arguments.pod, arguments.sentinel_file.as_deref())) => match never {},
+        never = Box::pin(stop_pods) => match never {},
+        never = Box::pin(delay_shutdown) => match never {},
+        never = Box::pin(reboot) => match never {},
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    publish::withdraw(&agent, &arguments.pod).await;
+    Ok(())
+}
+
+/// The Node's status is no source: after a reboot it shows the old ID for a while.
+fn boot_id(path: &Path) -> Result<String, Error> {
+    let text = std::fs::read_to_string(path).map_err(Error::file("read", path))?;
+    match text.trim() {
+        "" => Err(Error::NoBootId(path.to_owned())),
+        id => Ok(id.to_owned()),
+    }
+}
+
+/// Runs a duty, and publishes it, whenever logind responds. Without a socket the duty is off.
+async fn with_logind(
+    agent: &Agent,
+    duty: Duty,
+    socket: Option<&Path>,
+    run: impl AsyncFn(&Bus) -> Result<Infallible, Error>,
+) -> Infallible {
+    let Some(socket) = socket else {
+        return pending().await;
+    };
+    loop {
+        let Err(error) = async {
+            let bus = Bus::connect(socket).await?;
+            agent.set_duty(&duty, true);
+            run(&bus).await
+        }
+        .await;
+        agent.set_duty(&duty, false);
+        tracing::warn!(duty = duty.as_str(), %error, "retrying");
+        tokio::time::sleep(RECONNECT_DELAY).await;
+    }
+}

@@ -21,3 +21,11 @@
 {{- if and .Values.restore.id (not .Values.backup.enabled) }}
   {{- fail "restore.id needs backup.enabled, which mounts the volume with the backups" }}
 {{- end }}
+{{- with .Values.nodeAgent }}
+  {{- if and .enabled (not (or .staticPods.enabled .shutdown.enabled .reboot.enabled .sentinel.enabled)) }}
+    {{- fail "nodeAgent.enabled needs a duty: enable staticPods, shutdown, reboot or sentinel under nodeAgent" }}
+  {{- end }}
+  {{- if and .enabled (eq .namespace $.Release.Namespace) }}
+    {{- fail "nodeAgent.namespace must differ from the release's namespace: the agent needs the Pod Security level privileged" }}
+  {{- end }}
+{{- end }}

@@ -170,6 +170,8 @@ async fn build_own() -> Result<PathBuf> {
             "-p",
             "drydock-installer",
             "-p",
+            "drydock-node-agent",
+            "-p",
             "drydock-example",
             "-p",
             "drydock-tests",

@@ -44,6 +44,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("controller", &["client", "machinery", "drain", "connect"]),
     ("cli", &["client", "proto", "machinery", "drain", "connect"]),
     ("installer", &["client", "proto", "machinery", "drain", "connect"]),
+    ("node-agent", &["client", "machinery", "drain", "connect"]),
     ("examples/rust", &["client"]),
 ];
 
@@ -53,6 +54,7 @@ const NAMED_ONLY_UNDER: &[(&str, &[&str])] = &[
     // One crate reads kubeconfigs and builds clients.
     ("kube::config", &["connect/src", "standalone/src/kubeconfig.rs"]),
     ("hyper_rustls", &["connect/src"]),
+    ("zbus", &["node-agent/src/logind.rs"]),
     ("etcd_client", &["storage/src/etcd"]),
     (
         "tonic",

@@ -84,6 +84,7 @@ async fn the_page_lists_every_flag() {
         "drydock-controller",
         "drydock-apiserver",
         "drydock-installer",
+        "drydock-node-agent",
     ];
     check(
         "flags",

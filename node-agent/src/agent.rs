@@ -1,0 +1,108 @@
+//! What the duties share: the client, the agent's Node, and what they tell each other.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+
+use drydock_client::nodeagent::Duty;
+use drydock_client::nodemaintenance::NodeMaintenance;
+use futures_util::StreamExt;
+use k8s_openapi::api::core::v1::Node;
+use kube::runtime::WatchStreamExt;
+use kube::runtime::watcher::{self, watcher};
+use kube::{Api, Client};
+use tokio::sync::watch;
+
+use crate::record::Record;
+
+/// What the agent can do at the moment.
+#[derive(Debug, Default)]
+pub(crate) struct Offer {
+    pub(crate) duties: BTreeSet<String>,
+    /// Mirror pods, as `NAMESPACE/NAME`.
+    pub(crate) static_pods: BTreeSet<String>,
+}
+
+pub(crate) struct Agent {
+    pub(crate) client: Client,
+    pub(crate) node_name: String,
+    pub(crate) boot_id: String,
+    /// The last version that was seen.
+    pub(crate) node: watch::Sender<Option<Arc<Node>>>,
+    pub(crate) offer: watch::Sender<Offer>,
+    /// The UID of the maintenance for which logind was asked to reboot.
+    pub(crate) rebooting_for: watch::Sender<Option<String>>,
+}
+
+impl Agent {
+    pub(crate) fn new(client: Client, node_name: &str, boot_id: &str) -> Self {
+        Self {
+            client,
+            node_name: node_name.to_owned(),
+            boot_id: boot_id.to_owned(),
+            node: watch::Sender::default(),
+            offer: watch::Sender::default(),
+            rebooting_for: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> Api<Node> {
+        Api::all(self.client.clone())
+    }
+
+    pub(crate) fn maintenances(&self) -> Api<NodeMaintenance> {
+        Api::all(self.client.clone())
+    }
+
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+        self.node.borrow().clone()
+    }
+
+    /// `None` while it is unknown.
+    pub(crate) fn record(&self) -> Option<Record> {
+        Record::of(&*self.node()?)
+    }
+
+    /// Waits until the record is known and meets the condition.
+    pub(crate) async fn until_record(&self, holds: impl Fn(&Record) -> bool) {
+        let mut node = self.node.subscribe();
+        let holds = |node: &Option<Arc<Node>>| {
+            node.as_deref()
+                .and_then(Record::of)
+                .is_some_and(|one| holds(&one))
+        };
+        node.wait_for(holds).await.ok();
+    }
+
+    pub(crate) fn set_duty(&self, duty: &Duty, is_on: bool) {
+        self.offer.send_if_modified(|offer| {
+            if is_on {
+                offer.duties.insert(duty.as_str().to_owned())
+            } else {
+                offer.duties.remove(duty.as_str())
+            }
+        });
+    }
+
+    pub(crate) async fn watch_node(&self) -> Infallible {
+        let mut nodes = watcher(self.nodes(), by_name(&self.node_name))
+            .applied_objects()
+            .default_backoff()
+            .boxed();
+        while let Some(node) = nodes.next().await {
+            match node {
+                Ok(mut node) => {
+                    node.metadata.managed_fields = None;
+                    self.node.send_replace(Some(Arc::new(node)));
+                }
+                Err(error) => tracing::warn!(%error, "the watch of the Node failed; retrying"),
+            }
+        }
+        pending().await
+    }
+}
+
+pub(crate) fn by_name(name: &str) -> watcher::Config {
+    watcher::Config::default().fields(&format!("metadata.name={name}"))
+}

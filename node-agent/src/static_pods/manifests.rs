@@ -1,0 +1,189 @@
+//! The kubelet's directory of static pods. A manifest is moved aside by giving it a name with a leading dot, which the
+//! kubelet ignores. That is atomic, and the name is all the state that has to survive a reboot.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use drydock_machinery::codec::yaml;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde_json::Value;
+
+use crate::args::is_name;
+use crate::error::Error;
+
+const STOPPED: &str = ".drydock-stopped.";
+/// A stopped manifest whose name another file has taken meanwhile.
+const REPLACED: &str = ".drydock-replaced.";
+const MAX_BYTES: u64 = 256 * 1024;
+/// Parts of the names and images of pods without which the API may be unreachable.
+const CONTROL_PLANE: [&str; 9] = [
+    "apiserver",
+    "etcd",
+    "kube-scheduler",
+    "controller-manager",
+    "konnectivity",
+    "kube-vip",
+    "keepalived",
+    "haproxy",
+    "nginx-proxy",
+];
+
+#[derive(Debug)]
+pub(crate) struct Manifests {
+    directory: PathBuf,
+    node: String,
+    /// The control-plane pods that may be stopped, as `NAMESPACE/NAME`.
+    named: Vec<String>,
+}
+
+impl Manifests {
+    pub(crate) fn open(directory: &Path, node: &str, named: &[String]) -> Result<Self, Error> {
+        let manifests = Self {
+            directory: directory.to_owned(),
+            node: node.to_owned(),
+            named: named.to_vec(),
+        };
+        manifests.files()?;
+        Ok(manifests)
+    }
+
+    /// The mirror pods that may be stopped or have been, as `NAMESPACE/NAME`.
+    pub(super) fn pods(&self) -> Result<BTreeSet<String>, Error> {
+        let files = self.files()?.into_iter();
+        let manifests = files.filter(|file| !file.starts_with('.') || file.starts_with(STOPPED));
+        Ok(manifests.filter_map(|file| self.pod_in(&file)).collect())
+    }
+
+    /// The files from which the kubelet runs this pod. Of several it uses any.
+    pub(super) fn running(&self, pod: &str) -> Result<Vec<String>, Error> {
+        let mut files = self.files()?;
+        files.retain(|file| !file.starts_with('.') && self.pod_in(file).is_some_and(|one| one == pod));
+        Ok(files)
+    }
+
+    /// The original names of the files that are moved aside.
+    pub(super) fn stopped(&self) -> Result<Vec<String>, Error> {
+        let files = self.files()?.into_iter();
+        Ok(files
+            .filter_map(|file| Some(file.strip_prefix(STOPPED)?.to_owned()))
+            .collect())
+    }
+
+    pub(super) fn stop(&self, file: &str) -> Result<(), Error> {
+        self.rename(file, &format!("{STOPPED}{file}"), RenameFlags::empty())
+    }
+
+    /// A file that was written during the maintenance is newer, and stays.
+    pub(super) fn put_back(&self, file: &str) -> Result<(), Error> {
+        let stopped = format!("{STOPPED}{file}");
+        match self.rename(&stopped, file, RenameFlags::NOREPLACE) {
+            Err(Error::File(.., error)) if error.kind() == io::ErrorKind::AlreadyExists => {
+                tracing::warn!("{file} was written anew; the former manifest is {REPLACED}{file}");
+                self.rename(&stopped, &format!("{REPLACED}{file}"), RenameFlags::empty())
+            }
+            result => result,
+        }
+    }
+
+    fn rename(&self, from: &str, to: &str, flags: RenameFlags) -> Result<(), Error> {
+        let from = self.directory.join(from);
+        renameat_with(CWD, &from, CWD, self.directory.join(to), flags)
+            .map_err(io::Error::from)
+            .and_then(|()| File::open(&self.directory)?.sync_all())
+            .map_err(Error::file("move", &from))
+    }
+
+    fn files(&self) -> Result<Vec<String>, Error> {
+        let names: Vec<_> = fs::read_dir(&self.directory)
+            .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect())
+            .map_err(Error::file("read", &self.directory))?;
+        Ok(names
+            .into_iter()
+            .filter_map(|name| name.into_string().ok())
+            .collect())
+    }
+
+    /// `None` for a file that cannot be read, is no pod, or is protected.
+    fn pod_in(&self, file: &str) -> Option<String> {
+        let path = self.directory.join(file);
+        fs::metadata(&path)
+            .ok()
+            .filter(|one| one.is_file() && one.len() <= MAX_BYTES)?;
+        let manifest = yaml::decode(&fs::read(&path).ok()?).ok()?.value;
+        let namespace = text(&manifest, "/metadata/namespace").unwrap_or("default");
+        let name = text(&manifest, "/metadata/name")?;
+        let pod = format!("{namespace}/{name}");
+        let is_pod = text(&manifest, "/kind") == Some("Pod") && is_name(namespace) && is_name(name);
+        (is_pod && (!is_control_plane(&manifest) || self.named.contains(&pod)))
+            .then(|| format!("{pod}-{}", self.node))
+    }
+}
+
+/// A load balancer or a KMS plugin can have any name, so all of kube-system counts.
+fn is_control_plane(manifest: &Value) -> bool {
+    let containers = manifest.pointer("/spec/containers").and_then(Value::as_array);
+    let images = containers
+        .into_iter()
+        .flatten()
+        .filter_map(|one| text(one, "/image"));
+    let mut names = images.chain(text(manifest, "/metadata/name"));
+    text(manifest, "/metadata/namespace") == Some("kube-system")
+        || text(manifest, "/metadata/labels/tier") == Some("control-plane")
+        || names.any(|name| CONTROL_PLANE.iter().any(|part| name.contains(part)))
+}
+
+fn text<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
+    value.pointer(pointer)?.as_str().filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, members) in files {
+            fs::write(directory.path().join(name), format!("{{kind: Pod, {members}}}")).unwrap();
+        }
+        directory
+    }
+
+    #[test]
+    fn control_plane_pods_are_stopped_only_by_name() {
+        let directory = directory(&[
+            ("web", "metadata: {name: web}"),
+            ("kms", "metadata: {name: kms, namespace: kube-system}"),
+            ("tier", "metadata: {name: a, labels: {tier: control-plane}}"),
+            ("name", "metadata: {name: etcd, namespace: openshift-etcd}"),
+            (
+                "image",
+                "metadata: {name: lb}, spec: {containers: [{image: 'haproxy:3'}]}",
+            ),
+            (".hidden", "metadata: {name: hidden}"),
+            ("broken", "metadata: ["),
+            ("list", "metadata: {name: 'a,kube-system/etcd'}"),
+        ]);
+        fs::create_dir(directory.path().join("directory")).unwrap();
+        let open = |named: &[String]| Manifests::open(directory.path(), "n1", named).unwrap();
+        assert_eq!(Vec::from_iter(open(&[]).pods().unwrap()), ["default/web-n1"]);
+        assert!(open(&[]).running("kube-system/kms-n1").unwrap().is_empty());
+        let named = open(&["kube-system/kms".to_owned()]);
+        assert_eq!(named.running("kube-system/kms-n1").unwrap(), ["kms"]);
+    }
+
+    #[test]
+    fn a_manifest_that_was_written_meanwhile_is_not_overwritten() {
+        let directory = directory(&[("web", "metadata: {name: web}")]);
+        let manifests = Manifests::open(directory.path(), "n1", &[]).unwrap();
+        manifests.stop("web").unwrap();
+        assert_eq!(Vec::from_iter(manifests.pods().unwrap()), ["default/web-n1"]);
+        fs::write(directory.path().join("web"), "newer").unwrap();
+        manifests.put_back("web").unwrap();
+        let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
+        assert_eq!(read("web"), "newer");
+        assert!(read(".drydock-replaced.web").contains("name: web"));
+        assert!(manifests.stopped().unwrap().is_empty());
+    }
+}
