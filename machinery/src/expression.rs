@@ -94,10 +94,16 @@ impl Expression {
     /// # Errors
     /// The first reason to reject it.
     pub fn compile(source: &str) -> Result<Self, CompileError> {
+        Self::compile_over(&VARIABLES, source)
+    }
+
+    /// Compiles a condition over other variables.
+    pub(crate) fn compile_over(variables: &[&'static str], source: &str) -> Result<Self, CompileError> {
         let source = reserved::replace(source);
+        let variables: Vec<&str> = variables.iter().copied().map(reserved::stand_in).collect();
         let compile = move || {
             let declarations = Declarations {
-                variables: &VARIABLES.map(reserved::stand_in),
+                variables: &variables,
                 ..Declarations::default()
             };
             let program = Program::compile_as(Dialect::Rule, &source, &declarations).map_err(rejection)?;

@@ -14,6 +14,7 @@
 //! - [`own_pods`]: whether a drain may evict one of Drydock's own pods.
 //! - [`node_conditions`]: the conditions that maintenances set on a node.
 //! - [`node_release`]: the patch that takes a node back from its maintenances.
+//! - [`rollout`]: the windows, limit, gates and template of a NodeRollout.
 //! - [`expression`]: CEL conditions, compiled and evaluated under limits.
 //! - [`policy_expression`]: CEL of admission policies, as Kubernetes evaluates it.
 //! - [`table`]: columns and cells for `kubectl get`.
@@ -36,6 +37,7 @@ pub mod own_pods;
 pub mod patch;
 pub mod placement;
 pub mod policy_expression;
+pub mod rollout;
 pub mod schema;
 pub mod selector;
 pub mod table;

@@ -45,7 +45,7 @@ pub enum FieldKind {
     Time,
     /// `meta.v1.FieldsV1`: JSON text, which is an object in JSON.
     FieldSet,
-    /// Another message: an object.
+    /// Another message: an object, unless [`Message::is_int_or_string`].
     Message(&'static Message),
 }
 
@@ -84,6 +84,12 @@ impl Message {
         self.fields.get(at)
     }
 
+    /// Whether it is `intstr.IntOrString`, which is a number or a string in JSON.
+    #[must_use]
+    pub fn is_int_or_string(&self) -> bool {
+        std::ptr::eq(self, &raw const UTIL_INTSTR_INT_OR_STRING)
+    }
+
     /// The name without the package.
     #[must_use]
     pub fn short_name(&self) -> &'static str {
@@ -112,7 +118,8 @@ mod tests {
 
     /// Checks that a message has exactly the fields of a JSON schema, of the same types.
     fn check(message: &Message, schema: &Value, place: &str) {
-        let properties = schema["properties"].as_object().expect(place);
+        let none = serde_json::Map::new();
+        let properties = schema["properties"].as_object().unwrap_or(&none);
         let mut names: Vec<&str> = message.fields.iter().map(|field| field.name).collect();
         names.sort_unstable();
         let expected: Vec<&String> = properties.keys().collect();
@@ -161,6 +168,9 @@ mod tests {
             ),
             FieldKind::Boolean => assert_eq!(type_, "boolean", "{place}"),
             FieldKind::Map => assert_eq!(schema["additionalProperties"]["type"], "string", "{place}"),
+            FieldKind::Message(message) if message.is_int_or_string() => {
+                assert_eq!(schema["x-kubernetes-int-or-string"], true, "{place}");
+            }
             FieldKind::Message(message) => check(message, schema, place),
             FieldKind::Bytes | FieldKind::FieldSet => panic!("{place} has no form in JSON"),
         }
@@ -195,7 +205,7 @@ mod tests {
                 checked += 1;
             }
         }
-        assert!(checked >= 6, "our kinds have a protobuf form");
+        assert!(checked >= 7, "our kinds have a protobuf form");
     }
 
     #[test]

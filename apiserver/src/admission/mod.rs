@@ -15,13 +15,16 @@
 //! this server run on the final object:
 //!
 //! - [`namespace_lifecycle`]: no new objects in a namespace that is missing or being deleted;
+//! - [`agent_access`]: a node agent writes only what concerns its own node;
 //! - [`target_access`]: writing an EvictionRequest requires permission to delete its pod;
 //! - [`status_access`]: writing its status requires the right to act as an interceptor, or to coordinate;
 //! - [`owner_references`], if it is switched on: owners that the user may not block or have the object deleted by;
 //! - [`node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
+//! - [`rollout_access`]: so does a NodeRollout, besides the permissions for its template and its Jobs;
 //! - [`target_lookup`], last: an EvictionRequest or Evacuation that is created in `v1alpha1` names an existing pod, and gets
 //!   its interceptors ([`pod_interceptors`], from [`stored_rules`]).
 
+mod agent_access;
 pub mod attributes;
 pub mod cluster_policy;
 pub mod compiled;
@@ -37,6 +40,7 @@ mod owner_references;
 pub mod plugin;
 mod pod_interceptors;
 pub mod policy;
+mod rollout_access;
 mod rule;
 mod status_access;
 mod stored_rules;
@@ -50,6 +54,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
+use self::agent_access::{AgentAccess, Remaining};
 use self::cluster_policy::ClusterPolicy;
 pub use self::configuration::{AdmissionFileError, AdmissionSettings};
 pub use self::enabled::{EnabledPlugins, PluginName};
@@ -69,6 +74,7 @@ const UNSAFE_DELETE_VERB: &str = "unsafe-delete-ignore-read-errors";
 /// The admission rules and the policy of the cluster, in the order in which they run.
 pub struct Chain {
     host: Arc<dyn Host>,
+    agents: AgentAccess,
     rules: Vec<Box<dyn Rule>>,
     lookup: target_lookup::TargetLookup,
     authorizer: Arc<Authorizer>,
@@ -82,6 +88,11 @@ impl Chain {
     #[must_use]
     pub fn new(host: Arc<dyn Host>, authorizer: Arc<Authorizer>, own_node: Option<String>) -> Self {
         let access = Access::new(Arc::clone(&authorizer));
+        let nodes = node_access::NodeAccess {
+            access: access.clone(),
+            host: Arc::clone(&host),
+            own_node,
+        };
         let rules: Vec<Box<dyn Rule>> = vec![
             Box::new(target_access::TargetAccess {
                 access: access.clone(),
@@ -89,13 +100,14 @@ impl Chain {
             Box::new(status_access::StatusAccess {
                 access: access.clone(),
             }),
-            Box::new(node_access::NodeAccess {
-                access,
-                host: Arc::clone(&host),
-                own_node,
-            }),
+            Box::new(nodes.clone()),
+            Box::new(rollout_access::RolloutAccess { nodes }),
         ];
         Self {
+            agents: AgentAccess {
+                access,
+                host: Arc::clone(&host),
+            },
             lookup: target_lookup::TargetLookup {
                 host: Arc::clone(&host),
                 rules: OnceLock::new(),
@@ -209,8 +221,10 @@ impl Admission for Chain {
 
     fn check<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<Option<Value>, ApiError>> {
         async move {
-            for rule in &self.rules {
-                rule.admit(write).await?;
+            if self.agents.check(write).await? == Remaining::Rules {
+                for rule in &self.rules {
+                    rule.admit(write).await?;
+                }
             }
             self.lookup.complete(write).await
         }

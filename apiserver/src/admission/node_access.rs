@@ -8,6 +8,8 @@
 //! deletion was reviewed, and the controller, which carries it out, has no right to maintain nodes. For the same reason, whoever may
 //! uncordon the node may complete a maintenance with `completeOnUncordon`, and deleting a completed one with a TTL is free.
 //!
+//! For the maintenances of rollouts, the verb `coordinate` on `noderollouts` and `patch` on nodes stand for `maintain`.
+//!
 //! A grace period and escalation override what protects pods, so they also require `delete` on pods in all namespaces.
 
 use std::collections::BTreeSet;
@@ -16,17 +18,18 @@ use std::sync::Arc;
 use drydock_client::nodemaintenance::{
     Escalation, NodeMaintenanceSpec, NodeSelector, NodeSelectorTerm, Stage,
 };
+use drydock_client::noderollout::UID_LABEL;
 use drydock_machinery::field_error::quoted;
 use drydock_machinery::selector::NodeMatcher;
 use drydock_proto::kinds::GROUP;
-use drydock_proto::kinds::nodemaintenance;
+use drydock_proto::kinds::{nodemaintenance, noderollout};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::rule::{Access, Right, Rule};
+use super::rule::{Access, Right, Rule, metadata_entry};
 use crate::authorization::Decision;
 use crate::error::ApiError;
 use crate::host::{Host, NodeMetadata};
@@ -47,6 +50,17 @@ const MAX_COMPARISONS: usize = 1_000_000;
 /// The label of control-plane nodes.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
+/// The rights of the controller that carries out rollouts. The first is not enough, since a wildcard role for Leases has it.
+pub(super) const RUN_ROLLOUTS: [Right<'static>; 2] = [
+    Right {
+        group: GROUP,
+        version: "v1alpha3",
+        ..Right::core("coordinate", noderollout::KIND.plural, "")
+    },
+    Right::core("patch", "nodes", ""),
+];
+
+#[derive(Clone)]
 pub(super) struct NodeAccess {
     pub(super) access: Access,
     pub(super) host: Arc<dyn Host>,
@@ -107,6 +121,18 @@ fn only_ends(new: &Value, old: &Value) -> bool {
     *new == ended
 }
 
+/// Whether the spec overrides what protects pods.
+pub(super) fn is_forced(spec: &NodeMaintenanceSpec) -> bool {
+    let steps = spec.escalation.as_ref();
+    spec.grace_period_seconds.is_some() || steps.is_some_and(|steps| *steps != Escalation::default())
+}
+
+/// Whether a maintenance is the child of a rollout: it has the label, and names one node.
+fn is_child(object: &Value) -> bool {
+    metadata_entry(object, "labels", UID_LABEL).is_some()
+        && selector(object).is_some_and(|selector| listed(&selector).is_some_and(|names| names.len() == 1))
+}
+
 fn selected(nodes: &[NodeMetadata], selector: &NodeSelector) -> Vec<NodeMetadata> {
     // Validation has rejected selectors that cannot be parsed.
     let matcher = NodeMatcher::try_from(selector).unwrap_or_default();
@@ -136,15 +162,12 @@ impl NodeAccess {
         if ends && self.may_complete_by_uncordon(write).await? {
             return Ok(());
         }
-        self.check_nodes(write).await?;
+        let of_rollout = write.old.into_iter().chain(write.object).all(is_child);
+        if !(of_rollout && self.may_run_rollouts(write).await?) {
+            self.check_nodes(write).await?;
+        }
         // Any other change counts: a new stage or selector would turn somebody else's escalation on more pods.
-        let is_forced = !ends
-            && write.object.and_then(spec).is_some_and(|spec| {
-                spec.grace_period_seconds.is_some()
-                    || spec
-                        .escalation
-                        .is_some_and(|steps| steps != Escalation::default())
-            });
+        let is_forced = !ends && write.object.and_then(spec).as_ref().is_some_and(is_forced);
         let right = Right::core("delete", "pods", "");
         if is_forced && self.access.decide(write, right).await? != Decision::Allow {
             return Err(right.missing(
@@ -153,6 +176,11 @@ impl NodeAccess {
             ));
         }
         Ok(())
+    }
+
+    async fn may_run_rollouts(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
+        let [coordinate, patch] = RUN_ROLLOUTS;
+        Ok(self.access.allows(write, coordinate).await? && self.access.allows(write, patch).await?)
     }
 
     async fn may_complete_by_uncordon(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
@@ -173,7 +201,8 @@ impl NodeAccess {
         Ok(self.access.decide(write, right).await? == Decision::Allow)
     }
 
-    async fn check_nodes(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+    /// Requires the right for the nodes that `spec.nodeSelector` may match, before and after the write.
+    pub(super) async fn check_nodes(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         if self.may_maintain(write, "").await? {
             return Ok(());
         }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use drydock_machinery::field_error::quoted;
+use drydock_proto::kinds::{GROUP, Kind};
 use futures_util::future::BoxFuture;
+use serde_json::Value;
 
 use crate::authorization::{Authorizer, Decision};
 use crate::error::ApiError;
@@ -14,6 +16,16 @@ use crate::registry::admission::WriteAttributes;
 pub(super) trait Rule: Send + Sync {
     /// Allows or rejects the write. The write is rejected if the decision cannot be made.
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
+}
+
+/// Whether the write is to an object of this kind, in any version.
+pub(super) fn is_of(write: &WriteAttributes<'_>, kind: &Kind) -> bool {
+    write.resource.group == GROUP && write.resource.plural == kind.plural
+}
+
+/// An entry of the `labels` or `annotations` of an object.
+pub(super) fn metadata_entry<'a>(object: &'a Value, map: &str, key: &str) -> Option<&'a Value> {
+    object.get("metadata")?.get(map)?.get(key)
 }
 
 /// A verb on an object, or on all objects of a resource.
@@ -76,6 +88,28 @@ pub(super) struct Access {
 impl Access {
     pub(super) const fn new(authorizer: Arc<Authorizer>) -> Self {
         Self { authorizer }
+    }
+
+    /// [`Self::decide`], without the reason.
+    pub(super) async fn allows(
+        &self,
+        write: &WriteAttributes<'_>,
+        right: Right<'_>,
+    ) -> Result<bool, ApiError> {
+        Ok(self.decide(write, right).await? == Decision::Allow)
+    }
+
+    /// Rejects the write of a user without the right. `about` says what it is needed for.
+    pub(super) async fn require(
+        &self,
+        write: &WriteAttributes<'_>,
+        right: Right<'_>,
+        about: &str,
+    ) -> Result<(), ApiError> {
+        if self.allows(write, right).await? {
+            return Ok(());
+        }
+        Err(right.missing(write, about))
     }
 
     /// Whether the user who writes has the right.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_proto::kinds::evictionrequest;
-use drydock_proto::kinds::nodemaintenance;
+use drydock_proto::kinds::{nodemaintenance, noderollout};
 use drydock_storage::{Key, Value};
 use jiff::Timestamp;
 use serde::Deserialize as _;
@@ -61,6 +61,15 @@ fn annotation(kind: &str, object: &serde_json::Value) -> Option<&'static str> {
         let is_complete =
             NodeMaintenance::deserialize(object).is_ok_and(|it| it.spec.stage == Stage::Complete);
         (!is_complete).then_some(nodemaintenance::RESTORED_ANNOTATION)
+    } else if kind == noderollout::KIND.kind {
+        let conditions = object
+            .pointer("/status/conditions")
+            .and_then(|all| all.as_array());
+        let is_complete = conditions
+            .into_iter()
+            .flatten()
+            .any(|it| it["type"] == noderollout::COMPLETE && it["status"] == "True");
+        (!is_complete).then_some(nodemaintenance::RESTORED_ANNOTATION)
     } else if kind == evictionrequest::KIND.kind {
         let is_finished = EvictionRequest::deserialize(object).is_ok_and(|it| it.is_finished());
         (!is_finished).then_some(evictionrequest::RESTORED_ANNOTATION)
@@ -72,6 +81,13 @@ fn annotation(kind: &str, object: &serde_json::Value) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_complete_rollout_is_not_annotated() {
+        let rollout = |status| json!({"status": {"conditions": [{"type": "Complete", "status": status}]}});
+        assert_eq!(annotation("NodeRollout", &rollout("True")), None);
+        assert!(annotation("NodeRollout", &rollout("False")).is_some());
+    }
 
     #[test]
     fn only_unfinished_requests_are_annotated() {

@@ -8,6 +8,7 @@ pub mod evictioninterceptor;
 pub mod evictionrequest;
 mod hidden;
 pub mod nodemaintenance;
+pub mod noderollout;
 mod released;
 
 pub use drydock_client::GROUP;
@@ -208,7 +209,7 @@ impl Kind {
 #[macro_export]
 macro_rules! for_each_kind {
     ($table:ident) => {
-        $table! { evictionrequest, nodemaintenance, evictioninterceptor }
+        $table! { evictionrequest, nodemaintenance, evictioninterceptor, noderollout }
     };
 }
 

@@ -6,8 +6,8 @@ use drydock_proto::protobuf::{Field, FieldKind, Message};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-use super::Malformed;
 use super::wire::{Part, Reader};
+use super::{Malformed, int_or_string};
 use crate::schema::{Shape, Structural};
 
 /// Reads a message into an object. Fields that the message does not have are skipped.
@@ -41,6 +41,10 @@ pub fn decode_message(
             continue;
         }
         match field.kind {
+            // It is a pointer in Go, so zero is a value.
+            FieldKind::Message(inner) if inner.is_int_or_string() => {
+                object.extend(value(field, part, None)?.map(|value| (field.name.to_owned(), value)));
+            }
             FieldKind::Message(inner) => {
                 // A message that is repeated although the field is not a list is merged.
                 let bytes = part.bytes(field.name)?;
@@ -162,7 +166,11 @@ pub(super) fn value(
         FieldKind::Message(inner) => {
             let mut members = Map::new();
             decode_message(part.bytes(name)?, inner, schema, &mut members)?;
-            Some(Value::Object(members))
+            Some(if inner.is_int_or_string() {
+                int_or_string::value(members)
+            } else {
+                Value::Object(members)
+            })
         }
         FieldKind::Map => None,
     })

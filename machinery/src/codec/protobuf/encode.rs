@@ -4,6 +4,7 @@ use drydock_proto::protobuf::{Field, FieldKind, Message};
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::int_or_string;
 use super::wire::{write_bytes_key, write_varint, write_varint_key};
 use crate::schema::time;
 
@@ -118,6 +119,12 @@ fn write(value: &Value, field: &Field, sets: FieldSets, out: &mut Vec<u8>) -> Re
                 write_bytes_key(1, json.len(), out);
                 out.extend_from_slice(&json);
                 Ok(())
+            })?;
+        }
+        (FieldKind::Message(inner), value) if inner.is_int_or_string() => {
+            let fields = int_or_string::fields(value).ok_or(Unfit::Here)?;
+            delimited(number, out, |out| {
+                write_message(&fields, inner, sets, out).map_err(Unfit::Below)
             })?;
         }
         (FieldKind::Message(inner), Value::Object(_)) => {

@@ -11,6 +11,7 @@
 
 mod decode;
 mod encode;
+mod int_or_string;
 mod view;
 mod wire;
 

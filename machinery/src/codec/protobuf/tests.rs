@@ -76,6 +76,18 @@ fn maps_times_and_field_sets_are_read() {
 }
 
 #[test]
+fn an_int_or_string_is_read_as_go_writes_it() {
+    let spec = |fields: &[u8]| {
+        let mut object = Map::new();
+        let message = &drydock_proto::protobuf::COORDINATION_V1ALPHA3_NODE_ROLLOUT_SPEC;
+        decode_message(&field(3, fields), message, None, &mut object).unwrap();
+        object["maxUnavailable"].clone()
+    };
+    assert_eq!(spec(b"\x08\x00\x10\x02\x1a\x00"), 2);
+    assert_eq!(spec(b"\x08\x01\x10\x00\x1a\x025%"), "5%");
+}
+
+#[test]
 fn negative_numbers_take_ten_bytes() {
     let raw = [&[1 << 3][..], &[0xff; 9], &[1]].concat();
     let options = decode(&envelope(&raw), &META_V1_DELETE_OPTIONS, None).unwrap();
@@ -234,7 +246,7 @@ fn without_empty_texts(object: &Value, message: &'static Message) -> Value {
                 .iter()
                 .map(|item| without_empty_texts(item, inner))
                 .collect(),
-            (FieldKind::Message(inner), value) => without_empty_texts(value, inner),
+            (FieldKind::Message(inner), Value::Object(_)) => without_empty_texts(value, inner),
             (FieldKind::Text | FieldKind::Bytes, value) if value == "" => return None,
             (_, value) => value.clone(),
         };
@@ -262,6 +274,11 @@ fn any_object(message: &'static Message) -> BoxedStrategy<Value> {
                     .prop_map(|second| jiff::Timestamp::from_second(second).unwrap().to_string().into())
                     .boxed(),
                 FieldKind::FieldSet => Just(json!({"f:a": {}})).boxed(),
+                FieldKind::Message(inner) if inner.is_int_or_string() => prop_oneof![
+                    (-1..3_i32).prop_map(Value::from),
+                    "[0-9%]{0,2}".prop_map(Value::from)
+                ]
+                .boxed(),
                 FieldKind::Message(inner) => any_object(inner),
             };
             let value = if field.is_repeated {

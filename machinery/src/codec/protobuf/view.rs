@@ -70,7 +70,7 @@ impl<'a> MessageView<'a> {
                     let entries: Result<BTreeMap<_, _>, _> = entries.collect();
                     object.serialize_entry(field.name, &entries.map_err(M::Error::custom)?)?;
                 }
-                FieldKind::Message(message) => {
+                FieldKind::Message(message) if !message.is_int_or_string() => {
                     // A message that is repeated although the field is not a list is merged.
                     let mut view = MessageView {
                         message,
@@ -118,7 +118,7 @@ impl<'a> Item<'a> {
     fn of(field: &Field, part: Part<'a>) -> Result<Option<Self>, Malformed> {
         Ok(match field.kind {
             FieldKind::Text | FieldKind::Bytes => Some(Self::Text(part.text(field.name)?)),
-            FieldKind::Message(message) => {
+            FieldKind::Message(message) if !message.is_int_or_string() => {
                 Some(Self::Message(MessageView::new(part.bytes(field.name)?, message)?))
             }
             _ => value(field, part, None)?.map(Self::Other),

@@ -1,0 +1,117 @@
+//! A node agent writes only what concerns its own node, as the `NodeRestriction` plugin has it for kubelets.
+//!
+//! An agent is a service account with the verb `maintain-own` on nodes that may not `maintain` all of them. Its node is the one
+//! that its token is bound to. It may write:
+//!
+//! - the maintenances for a shutdown of exactly that node, with a grace period and escalation too;
+//! - the status of requests for mirror pods of that node, as far as [`super::status_access`] allows it.
+
+use std::sync::Arc;
+
+use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
+use drydock_client::nodemaintenance::NodeSelector;
+use drydock_machinery::field_error::quoted;
+use drydock_machinery::rollout::selector_of;
+use drydock_proto::kinds::{evictionrequest, nodemaintenance};
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::rollout_access::is_marked;
+use super::rule::{Access, Right, is_of, metadata_entry};
+use crate::error::ApiError;
+use crate::host::Host;
+use crate::registry::admission::WriteAttributes;
+use crate::registry::part::Part;
+
+const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
+/// The attribute of a user whose token is bound to a node, or to a pod on it.
+const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
+const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+
+pub(super) struct AgentAccess {
+    pub(super) access: Access,
+    pub(super) host: Arc<dyn Host>,
+}
+
+/// What remains to be checked of a write that is not rejected.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Remaining {
+    /// An agent writes its own maintenance, which requires no other permission.
+    Nothing,
+    /// The rules that apply to every user.
+    Rules,
+}
+
+impl AgentAccess {
+    /// # Errors
+    /// 403 for a write that an agent may not make, 500 if the host cannot be asked.
+    pub(super) async fn check(&self, write: &WriteAttributes<'_>) -> Result<Remaining, ApiError> {
+        if !self.is_agent(write).await? {
+            return Ok(Remaining::Rules);
+        }
+        let outcome = self.check_agent(write).await;
+        write.record_target_authorization(outcome)?;
+        Ok(match write.part {
+            Part::Main => Remaining::Nothing,
+            Part::Status => Remaining::Rules,
+        })
+    }
+
+    async fn is_agent(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
+        let may = |verb| self.access.allows(write, Right::core(verb, "nodes", ""));
+        // A role with all verbs has both.
+        Ok(write.caller.user.name.starts_with(SERVICE_ACCOUNT_PREFIX)
+            && may("maintain-own").await?
+            && !may("maintain").await?)
+    }
+
+    async fn check_agent(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        let user = write.caller.user;
+        let forbid = |why: &str| {
+            let why = format!("User {} is a node agent, and {why}", quoted(&user.name));
+            ApiError::forbidden(write.endpoint.group_resource(), &write.shown_name(), why)
+        };
+        let Some([node]) = user.extra.get(NODE_NAME).map(Vec::as_slice) else {
+            return Err(forbid("its token is not bound to a node"));
+        };
+        let is_own = match write.part {
+            Part::Main if is_of(write, &nodemaintenance::KIND) => {
+                let mut objects = write.object.into_iter().chain(write.old);
+                objects.all(|object| is_shutdown_of(object, node))
+            }
+            Part::Status if is_of(write, &evictionrequest::KIND) => {
+                self.is_for_mirror_pod(write, node).await?
+            }
+            _ => false,
+        };
+        if is_own {
+            return Ok(());
+        }
+        Err(forbid(&format!(
+            "may write only the shutdown maintenances of node {} and the status of requests for its mirror pods",
+            quoted(node)
+        )))
+    }
+
+    async fn is_for_mirror_pod(&self, write: &WriteAttributes<'_>, node: &str) -> Result<bool, ApiError> {
+        let target = |field| write.old?.pointer("/spec/target/pod")?.get(field)?.as_str();
+        let (Some(name), Some(uid)) = (target("name"), target("uid")) else {
+            return Ok(false);
+        };
+        let pod = self.host.pod(write.namespace, name).await;
+        let pod = pod.map_err(|error| ApiError::internal("the pod could not be looked up").because(error))?;
+        Ok(pod.is_some_and(|pod| {
+            let text = |pointer| pod.pointer(pointer).and_then(Value::as_str);
+            text("/metadata/uid") == Some(uid)
+                && text("/spec/nodeName") == Some(node)
+                && metadata_entry(&pod, "annotations", MIRROR_ANNOTATION).is_some()
+        }))
+    }
+}
+
+fn is_shutdown_of(maintenance: &Value, node: &str) -> bool {
+    let selector = maintenance.pointer("/spec/nodeSelector");
+    selector.and_then(|selector| NodeSelector::deserialize(selector).ok()) == Some(selector_of(node))
+        && metadata_entry(maintenance, "annotations", SHUTDOWN_ANNOTATION).is_some()
+        && !is_marked(maintenance)
+}

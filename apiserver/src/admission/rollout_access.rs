@@ -1,0 +1,135 @@
+//! Writing a NodeRollout requires what its author would need to do the same by hand, since the controller does it with its own
+//! permissions: those of [`super::node_access`] for the maintenances, and `create` on Jobs for a Job action. Pausing and deleting
+//! start nothing, so they require only the permission for the nodes.
+//!
+//! The labels and annotations by which a maintenance is the child of a rollout can make a node reboot, and exempt pods from
+//! drains. The controller drains the nodes that a rollout's status lists. Writing either requires its rights: [`RUN_ROLLOUTS`].
+
+use drydock_client::noderollout::{
+    JOB_ANNOTATION, NAME_LABEL, NodeRolloutSpec, REBOOT_ANNOTATION, UID_LABEL,
+};
+use drydock_machinery::field_error::quoted;
+use drydock_machinery::rollout::child_spec;
+use drydock_proto::kinds::{nodemaintenance, noderollout};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::node_access::{NodeAccess, RUN_ROLLOUTS, is_forced};
+use super::rule::{Right, Rule, is_of, metadata_entry};
+use crate::error::ApiError;
+use crate::registry::admission::WriteAttributes;
+use crate::registry::part::Part;
+
+const MARKS: [(&str, &str); 4] = [
+    ("labels", NAME_LABEL),
+    ("labels", UID_LABEL),
+    ("annotations", REBOOT_ANNOTATION),
+    ("annotations", JOB_ANNOTATION),
+];
+
+pub(super) struct RolloutAccess {
+    pub(super) nodes: NodeAccess,
+}
+
+/// Whether a maintenance has a label or annotation that only the controller of rollouts sets.
+pub(super) fn is_marked(object: &Value) -> bool {
+    let mut marks = MARKS.into_iter();
+    marks.any(|(map, key)| metadata_entry(object, map, key).is_some())
+}
+
+fn spec(object: &Value) -> Option<NodeRolloutSpec> {
+    NodeRolloutSpec::deserialize(object.get("spec")?).ok()
+}
+
+impl RolloutAccess {
+    async fn check(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        if write.part == Part::Status {
+            return self.check_status(write).await;
+        }
+        if is_of(write, &nodemaintenance::KIND) {
+            return self.check_marks(write).await;
+        }
+        let keeps_spec = write
+            .object
+            .zip(write.old)
+            .is_some_and(|(new, old)| new.get("spec") == old.get("spec"));
+        if !is_of(write, &noderollout::KIND) || keeps_spec {
+            return Ok(());
+        }
+        write.record_target_authorization(self.check_author(write).await)
+    }
+
+    async fn check_author(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        self.nodes.check_nodes(write).await?;
+        let Some(object) = write.object else {
+            return Ok(());
+        };
+        let new = spec(object).ok_or_else(|| ApiError::internal("the spec cannot be read"))?;
+        let paused = write.old.and_then(spec).map(|old| NodeRolloutSpec {
+            paused: Some(true),
+            ..old
+        });
+        if paused.as_ref() == Some(&new) {
+            return Ok(());
+        }
+        let access = &self.nodes.access;
+        if is_forced(&child_spec(&new.template, "")) {
+            let about =
+                "spec.template.gracePeriodSeconds and spec.template.escalation require this permission";
+            access
+                .require(write, Right::core("delete", "pods", ""), about)
+                .await?;
+        }
+        if let Some(job) = &new.action.job {
+            let right = Right {
+                group: "batch",
+                ..Right::core("create", "jobs", &job.namespace)
+            };
+            access
+                .require(write, right, "spec.action.job requires this permission")
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn check_marks(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        let set = MARKS.into_iter().find(|(map, key)| {
+            let [new, old] = [write.object, write.old].map(|object| metadata_entry(object?, map, key));
+            new.is_some() && new != old
+        });
+        let Some((_, key)) = set else {
+            return Ok(());
+        };
+        let about = format!("setting {} requires this permission", quoted(key));
+        self.require_controller(write, &about).await
+    }
+
+    async fn check_status(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        let is_changed = |pointer| {
+            let [new, old] = [write.object, write.old].map(|object| object?.pointer(pointer));
+            new != old
+        };
+        if !is_of(write, &noderollout::KIND)
+            || !(is_changed("/status/nodes") || is_changed("/status/jobTemplateHash"))
+        {
+            return Ok(());
+        }
+        let about = "status.nodes and status.jobTemplateHash require this permission";
+        self.require_controller(write, about).await
+    }
+
+    async fn require_controller(&self, write: &WriteAttributes<'_>, about: &str) -> Result<(), ApiError> {
+        for right in RUN_ROLLOUTS {
+            self.nodes.access.require(write, right, about).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Rule for RolloutAccess {
+    fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
+        self.check(write).boxed()
+    }
+}

@@ -1,0 +1,67 @@
+//! Validation of the status of a rollout.
+
+use std::collections::BTreeSet;
+
+use drydock_client::noderollout::{
+    MAX_LISTED_NODES, MAX_NODE_MESSAGE_BYTES, NodeRolloutStatus, Phase, RolloutNode,
+};
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
+use drydock_machinery::names::dns_subdomain_errors;
+
+use super::validation::name_errors;
+use crate::registry::conditions::validate_conditions;
+use crate::registry::numbers::negative_error;
+
+/// All errors of a status.
+pub(super) fn validate(status: &NodeRolloutStatus) -> ErrorList {
+    let path = FieldPath::new("status");
+    let mut errors = ErrorList::new();
+    let generation = status.observed_generation.unwrap_or_default();
+    errors.extend(negative_error(&path.child("observedGeneration"), generation));
+    let counts = status.counts;
+    for (name, count) in [
+        ("total", counts.total),
+        ("pending", counts.pending),
+        ("active", counts.active),
+        ("done", counts.done),
+        ("failed", counts.failed),
+        ("skipped", counts.skipped),
+        ("gone", counts.gone),
+    ] {
+        errors.extend(negative_error(&path.child("counts").child(name), count));
+    }
+    errors.extend(node_errors(&status.nodes, &path.child("nodes")));
+    errors.extend(validate_conditions(&status.conditions, &path.child("conditions")));
+    errors
+}
+
+fn node_errors(nodes: &[RolloutNode], path: &FieldPath) -> ErrorList {
+    if nodes.len() > MAX_LISTED_NODES {
+        return FieldError::too_many(path, nodes.len(), MAX_LISTED_NODES).into();
+    }
+    let (mut errors, mut seen) = (ErrorList::new(), BTreeSet::new());
+    for (index, node) in nodes.iter().enumerate() {
+        let path = path.index(index);
+        errors.extend(name_errors(&node.name, dns_subdomain_errors, &path.child("name")));
+        if !seen.insert(&node.name) {
+            errors.push(FieldError::duplicate(&path.child("name"), node.name.as_str()));
+        }
+        if node.uid.is_empty() {
+            errors.push(FieldError::required(&path.child("uid"), ""));
+        }
+        if let Phase::Other(other) = &node.phase {
+            errors.push(FieldError::not_supported(
+                &path.child("phase"),
+                other.as_str(),
+                Phase::KNOWN,
+            ));
+        }
+        if node.message.len() > MAX_NODE_MESSAGE_BYTES {
+            errors.push(FieldError::too_long(
+                &path.child("message"),
+                MAX_NODE_MESSAGE_BYTES,
+            ));
+        }
+    }
+    errors
+}

@@ -1,0 +1,70 @@
+//! The strategy of NodeRollout: which rules run in which hook.
+
+use drydock_client::nodemaintenance::DaemonSetPods;
+use drydock_client::noderollout::NodeRolloutSpec;
+use drydock_machinery::field_error::ErrorList;
+use drydock_proto::kinds::noderollout::v1alpha3::default_action;
+use serde_json::{Map, Value};
+
+use super::{status, validation};
+use crate::registry::nodemaintenance::NodeMaintenanceStrategy;
+use crate::registry::strategy::{Strategy, WriteContext};
+use crate::registry::view::{part, text};
+
+/// The rules of NodeRollout.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NodeRolloutStrategy;
+
+impl Strategy for NodeRolloutStrategy {
+    /// Gates are compiled.
+    fn is_heavy(&self) -> bool {
+        true
+    }
+
+    fn prepare_for_create(&self, object: &mut Value, _: &WriteContext) {
+        // Typed clients send an empty object for an action that is not set.
+        if let Some(action) = object.pointer_mut("/spec/action")
+            && action.as_object().is_some_and(Map::is_empty)
+        {
+            *action = default_action();
+        }
+    }
+
+    fn validate(&self, object: &Value, context: &WriteContext) -> ErrorList {
+        part(object, "spec").map_or_else(
+            |errors| errors,
+            |spec| validation::validate(text(object, "/metadata/name"), &spec, context),
+        )
+    }
+
+    fn warnings_on_create(&self, object: &Value) -> Vec<String> {
+        // The selector has the same path in both kinds.
+        let mut warnings = NodeMaintenanceStrategy.warnings_on_create(object);
+        let spec: NodeRolloutSpec = part(object, "spec").unwrap_or_default();
+        if spec.template.daemon_set_pods == Some(DaemonSetPods::Drain) && spec.action.external.is_none() {
+            warnings.push(
+                "spec.template.daemonSetPods: Drain removes DaemonSet pods that a Job or a booting node may need"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
+
+    fn prepare_for_update(&self, new: &mut Value, _: &Value, context: &WriteContext) {
+        self.prepare_for_create(new, context);
+    }
+
+    fn validate_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {
+        let errors = || {
+            Ok(validation::validate_change(
+                &part(new, "spec")?,
+                &part(old, "spec")?,
+            ))
+        };
+        errors().unwrap_or_else(|errors: ErrorList| errors)
+    }
+
+    fn validate_status_update(&self, new: &Value, _: &Value, _: &WriteContext) -> ErrorList {
+        part(new, "status").map_or_else(|errors| errors, |new| status::validate(&new))
+    }
+}

@@ -1,0 +1,80 @@
+//! The NodeMaintenance that a rollout creates for a node.
+
+use drydock_client::nodemaintenance::{
+    DaemonSetPods, NodeMaintenanceSpec, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Stage,
+};
+use drydock_client::noderollout::MaintenanceTemplate;
+use drydock_proto::kinds::noderollout::v1alpha3::{ENTRY_TIMEOUT_SECONDS, VOLUME_DETACH_TIMEOUT_SECONDS};
+
+/// The selector that names one node.
+#[must_use]
+pub fn selector_of(node: &str) -> NodeSelector {
+    NodeSelector {
+        node_selector_terms: vec![NodeSelectorTerm {
+            match_expressions: Vec::new(),
+            match_fields: vec![NodeSelectorRequirement {
+                key: "metadata.name".to_owned(),
+                operator: "In".to_owned(),
+                values: vec![node.to_owned()],
+            }],
+        }],
+    }
+}
+
+/// The spec that drains `node` with the options of the template, and with its defaults.
+#[must_use]
+pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenanceSpec {
+    let template = template.clone();
+    NodeMaintenanceSpec {
+        node_selector: Some(selector_of(node)),
+        stage: Stage::Drain,
+        drain_plan: template.drain_plan,
+        reason: template.reason,
+        pod_selector: template.pod_selector,
+        daemon_set_pods: template.daemon_set_pods.or(Some(DaemonSetPods::Ignore)),
+        unmanaged_pods: template.unmanaged_pods,
+        empty_dir_pods: template.empty_dir_pods,
+        complete_on_uncordon: template.complete_on_uncordon,
+        entry_timeout_seconds: template.entry_timeout_seconds.or(Some(ENTRY_TIMEOUT_SECONDS)),
+        volume_detach_timeout_seconds: template
+            .volume_detach_timeout_seconds
+            .or(Some(VOLUME_DETACH_TIMEOUT_SECONDS)),
+        grace_period_seconds: template.grace_period_seconds,
+        escalation: template.escalation,
+        ttl_seconds_after_complete: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn child(template: &Value) -> Value {
+        json!(child_spec(&from_value(template.clone()).unwrap(), "n1"))
+    }
+
+    #[test]
+    fn an_empty_template_drains_the_one_node_with_the_defaults() {
+        let name = json!({"key": "metadata.name", "operator": "In", "values": ["n1"]});
+        assert_eq!(
+            child(&json!({})),
+            json!({"nodeSelector": {"nodeSelectorTerms": [{"matchFields": [name]}]}, "stage": "Drain",
+                "daemonSetPods": "Ignore", "entryTimeoutSeconds": 30, "volumeDetachTimeoutSeconds": 300})
+        );
+    }
+
+    #[test]
+    fn every_option_reaches_the_child() {
+        let template = json!({"drainPlan": [{"podType": "Default", "podPriority": 1}], "reason": "kernel",
+            "podSelector": {"matchLabels": {"a": "b"}}, "daemonSetPods": "Drain", "unmanagedPods": "Block",
+            "emptyDirPods": "Evict", "completeOnUncordon": true, "entryTimeoutSeconds": 0,
+            "volumeDetachTimeoutSeconds": 1, "gracePeriodSeconds": 2,
+            "escalation": {"ignoreBudgetsAfterSeconds": 3}});
+        let child = child(&template);
+        for (name, value) in template.as_object().unwrap() {
+            assert_eq!(&child[name], value, "{name}");
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! NodeRollout: takes a pool of nodes through maintenance, a few at a time.
+
+pub mod v1alpha3;
+
+pub use drydock_client::noderollout::*;
+
+use super::{Face, Kind, Scope};
+
+/// The names, scope and faces of the kind.
+pub const KIND: Kind = Kind {
+    kind: "NodeRollout",
+    plural: "noderollouts",
+    singular: "noderollout",
+    short_names: &["nr"],
+    categories: &["drydock"],
+    scope: Scope::Cluster,
+    description: "NodeRollout takes a pool of nodes through maintenance, a few at a time.",
+    faces: &[Face::stored(
+        "v1alpha3",
+        v1alpha3::spec_schema,
+        v1alpha3::status_schema,
+    )],
+};
