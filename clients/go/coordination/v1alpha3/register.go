@@ -23,6 +23,7 @@ func addKnownTypes(scheme *runtime.Scheme) error {
 	scheme.AddKnownTypes(SchemeGroupVersion,
 		&EvictionRequest{}, &EvictionRequestList{},
 		&NodeMaintenance{}, &NodeMaintenanceList{},
+		&NodeRollout{}, &NodeRolloutList{},
 		&EvictionInterceptor{}, &EvictionInterceptorList{})
 	metav1.AddToGroupVersion(scheme, SchemeGroupVersion)
 	return nil

@@ -6,7 +6,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
+
+// +structType=atomic
+type Action struct {
+	// A person or another program works on the node.
+	External *ExternalAction `json:"external,omitempty"`
+	// A Job runs on the node.
+	Job *JobAction `json:"job,omitempty"`
+	// The node agent reboots the node.
+	Reboot *RebootAction `json:"reboot,omitempty"`
+}
 
 type Blocker struct {
 	// A human readable message with names. At most 1024 bytes.
@@ -23,6 +34,23 @@ type Blocker struct {
 	Request string `json:"request,omitempty"`
 	// Since when the drain is blocked.
 	Since metav1.Time `json:"since"`
+}
+
+type Counts struct {
+	// Members that are draining, acting or verifying.
+	Active int32 `json:"active"`
+	// Members that are finished.
+	Done int32 `json:"done"`
+	// Members that have failed.
+	Failed int32 `json:"failed"`
+	// Members whose Node was deleted.
+	Gone int32 `json:"gone"`
+	// Members that have not started.
+	Pending int32 `json:"pending"`
+	// Members that are skipped.
+	Skipped int32 `json:"skipped"`
+	// All members: the sum of the others.
+	Total int32 `json:"total"`
 }
 
 type DrainPlanEntry struct {
@@ -173,6 +201,21 @@ type EvictionTarget struct {
 	Pod *PodReference `json:"pod,omitempty"`
 }
 
+type ExternalAction struct {
+	// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, or it is
+	// Drained and stays out of service.
+	Until string `json:"until,omitempty"`
+}
+
+type Gate struct {
+	// A CEL expression over the variable node that yields a boolean. An error counts as false.
+	Expression string `json:"expression"`
+	// A name for messages.
+	Name string `json:"name"`
+	// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
+	When string `json:"when,omitempty"`
+}
+
 type InterceptorStatus struct {
 	// When the controller made the interceptor active. The first deadline counts from here. Kept if a write omits it.
 	ActivationTime *metav1.Time `json:"activationTime,omitempty"`
@@ -189,6 +232,41 @@ type InterceptorStatus struct {
 	Name string `json:"name"`
 	// When the interceptor started. Set together with the first heartbeat. Immutable.
 	StartTime *metav1.Time `json:"startTime,omitempty"`
+}
+
+type JobAction struct {
+	// The Job reboots the node: the action ends when the node has a new boot ID and is ready.
+	ExpectReboot *bool `json:"expectReboot,omitempty"`
+	// The name of a suspended CronJob whose job template is copied. No node starts after the template changes.
+	FromCronJob string `json:"fromCronJob"`
+	// The namespace of the CronJob and of the Jobs.
+	Namespace string `json:"namespace"`
+}
+
+type MaintenanceTemplate struct {
+	// As in a NodeMaintenance. Only with the action external, until Completed.
+	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
+	// As in a NodeMaintenance, but defaults to Ignore: Jobs and a booting node need DaemonSet pods.
+	DaemonSetPods string `json:"daemonSetPods,omitempty"`
+	// As in a NodeMaintenance.
+	// +listType=atomic
+	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
+	// As in a NodeMaintenance.
+	EmptyDirPods string `json:"emptyDirPods,omitempty"`
+	// As in a NodeMaintenance, but defaults to 30.
+	EntryTimeoutSeconds *int32 `json:"entryTimeoutSeconds,omitempty"`
+	// As in a NodeMaintenance.
+	Escalation *Escalation `json:"escalation,omitempty"`
+	// As in a NodeMaintenance.
+	GracePeriodSeconds *int64 `json:"gracePeriodSeconds,omitempty"`
+	// As in a NodeMaintenance.
+	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
+	// As in a NodeMaintenance.
+	Reason string `json:"reason,omitempty"`
+	// As in a NodeMaintenance.
+	UnmanagedPods string `json:"unmanagedPods,omitempty"`
+	// As in a NodeMaintenance, but defaults to 300.
+	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
 }
 
 type MatchCondition struct {
@@ -287,6 +365,81 @@ type NodeReference struct {
 	Name string `json:"name"`
 }
 
+// NodeRollout takes a pool of nodes through maintenance, a few at a time.
+//
+// +genclient
+// +genclient:nonNamespaced
+// +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
+type NodeRollout struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+	Spec              NodeRolloutSpec   `json:"spec"`
+	Status            NodeRolloutStatus `json:"status,omitempty"`
+}
+
+// +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
+type NodeRolloutList struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata,omitempty"`
+	Items           []NodeRollout `json:"items"`
+}
+
+type NodeRolloutSpec struct {
+	// What happens to a drained node. Defaults to external, until Completed. Immutable.
+	Action *Action `json:"action,omitempty"`
+	// The rollout never completes, and takes a node each time it comes to match the selector. Immutable.
+	Continuous *bool `json:"continuous,omitempty"`
+	// Conditions that a node must meet before it starts, or before it is done.
+	// +listType=map
+	// +listMapKey=name
+	Gates []Gate `json:"gates,omitempty"`
+	// While more nodes than this have failed, no node starts. Defaults to 0.
+	MaxFailed *int32 `json:"maxFailed,omitempty"`
+	// How many selected nodes may be unavailable, for whatever reason: a number, or a percentage that is rounded down
+	// and is at least 1. Defaults to 1.
+	MaxUnavailable *intstr.IntOrString `json:"maxUnavailable,omitempty"`
+	// How many seconds a returned node, its DaemonSet pods and its After gates must be good before it is done.
+	MinReadySeconds *int32 `json:"minReadySeconds,omitempty"`
+	// The pool. Its members are the matching nodes that are older than the rollout. Immutable.
+	NodeSelector *corev1.NodeSelector `json:"nodeSelector,omitempty"`
+	// No node starts. Nodes that have started finish.
+	Paused *bool `json:"paused,omitempty"`
+	// Failed nodes that start again.
+	// +listType=map
+	// +listMapKey=name
+	Retries []Retry `json:"retries,omitempty"`
+	// Pending or failed nodes that the rollout leaves as they are. They count neither as failed nor as unavailable.
+	// +listType=set
+	SkippedNodes []string `json:"skippedNodes,omitempty"`
+	// The options of each node's NodeMaintenance. Immutable.
+	Template *MaintenanceTemplate `json:"template,omitempty"`
+	// When a node has failed.
+	Timeouts *Timeouts `json:"timeouts,omitempty"`
+	// A node label. All nodes with one value of it are finished before the next value starts.
+	TopologyKey string `json:"topologyKey,omitempty"`
+	// When a node may start. If empty, at any time. A node that has started finishes outside the windows too.
+	// +listType=atomic
+	Windows []Window `json:"windows,omitempty"`
+}
+
+type NodeRolloutStatus struct {
+	// Complete, Failed and Blocked.
+	// +listType=map
+	// +listMapKey=type
+	Conditions []metav1.Condition `json:"conditions,omitempty"`
+	// The number of members in each phase.
+	Counts *Counts `json:"counts,omitempty"`
+	// A digest of the CronJob's job template when the rollout first read it.
+	JobTemplateHash string `json:"jobTemplateHash,omitempty"`
+	// When the next window opens. Set while none is open.
+	NextWindow *metav1.Time `json:"nextWindow,omitempty"`
+	// The nodes that are draining, acting, verifying or failed. At most 500: no further node starts.
+	// +listType=atomic
+	Nodes []RolloutNode `json:"nodes,omitempty"`
+	// The generation of the spec that this status describes.
+	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
+}
+
 type NodeStatus struct {
 	// The number of active EvictionRequests of targeted pods.
 	ActiveEvictionRequests int32 `json:"activeEvictionRequests"`
@@ -318,6 +471,9 @@ type PodReference struct {
 	UID types.UID `json:"uid"`
 }
 
+type RebootAction struct {
+}
+
 // +structType=atomic
 type Requester struct {
 	// When the remaining interceptors are skipped and the pod is evicted. The earliest among the requesters applies.
@@ -331,6 +487,47 @@ type Requester struct {
 	Name string `json:"name"`
 }
 
+type Retry struct {
+	// The name of the node.
+	Name string `json:"name"`
+	// The startTime of the failed attempt in status.nodes, so that each failure is retried once.
+	StartTime metav1.Time `json:"startTime"`
+}
+
+type RolloutNode struct {
+	// The boot ID of the node when the action started.
+	BootID string `json:"bootID,omitempty"`
+	// The name of the node's Job.
+	Job string `json:"job,omitempty"`
+	// The UID of the Job, once it exists. One that is deleted is not created again.
+	JobUID string `json:"jobUID,omitempty"`
+	// The name of the node's NodeMaintenance.
+	Maintenance string `json:"maintenance,omitempty"`
+	// The UID of the NodeMaintenance, once it exists. One that is deleted is not created again.
+	MaintenanceUID string `json:"maintenanceUID,omitempty"`
+	// A human readable message with names. At most 512 bytes.
+	Message string `json:"message,omitempty"`
+	// The name of the node.
+	Name string `json:"name"`
+	// Draining, Acting, Verifying or Failed.
+	Phase string `json:"phase"`
+	// When the phase started.
+	PhaseTime *metav1.Time `json:"phaseTime,omitempty"`
+	// Since when the returned node has been good, for spec.minReadySeconds.
+	ReadyTime *metav1.Time `json:"readyTime,omitempty"`
+	// Why the node failed, or what it waits for, in one word.
+	Reason string `json:"reason,omitempty"`
+	// The name of the node that replaces this one, after its Node was deleted.
+	Replacement string `json:"replacement,omitempty"`
+	// When this attempt started.
+	StartTime *metav1.Time `json:"startTime,omitempty"`
+	// The UID of the node.
+	UID types.UID `json:"uid"`
+	// The workloads that had a ready pod on the node when it started. They must recover before it is done.
+	// +listType=atomic
+	Workloads []Workload `json:"workloads,omitempty"`
+}
+
 type StageStatus struct {
 	// The stage.
 	Name string `json:"name"`
@@ -342,4 +539,37 @@ type StageStatus struct {
 type TargetInterceptor struct {
 	// The name of the interceptor. Unique in the list.
 	Name string `json:"name"`
+}
+
+type Timeouts struct {
+	// For the action. A node that misses it stays cordoned. Defaults to 1800.
+	ActionSeconds *int32 `json:"actionSeconds,omitempty"`
+	// For the drain. A node that misses it returns to service. Defaults to 3600.
+	DrainSeconds *int32 `json:"drainSeconds,omitempty"`
+	// For the node, or its replacement, and the evicted workloads to be ready. A node that misses it is cordoned again.
+	// Defaults to 900.
+	ReturnSeconds *int32 `json:"returnSeconds,omitempty"`
+}
+
+type Window struct {
+	// The days on which the window opens: Mon, Tue, Wed, Thu, Fri, Sat or Sun. If empty, every day.
+	// +listType=atomic
+	Days []string `json:"days,omitempty"`
+	// When it closes, as HH:MM. A time that is not after the start is on the next day.
+	End string `json:"end"`
+	// When it opens, as HH:MM.
+	Start string `json:"start"`
+	// An IANA time zone, such as Europe/Berlin. If empty, UTC.
+	TimeZone string `json:"timeZone,omitempty"`
+}
+
+type Workload struct {
+	// Its kind, such as Deployment.
+	Kind string `json:"kind,omitempty"`
+	// Its name.
+	Name string `json:"name,omitempty"`
+	// Its namespace.
+	Namespace string `json:"namespace,omitempty"`
+	// How many of its pods were ready when the node started.
+	Ready int32 `json:"ready"`
 }
