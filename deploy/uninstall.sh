@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Removes what `kubectl apply -k deploy` installed, with its namespace and data. It refuses while nodes are under maintenance:
-# see docs/install/uninstall.md.
+# Removes what `kubectl apply -k deploy` installed, with its namespace and data. It refuses while nodes are under maintenance
+# or a rollout is unfinished: see docs/install/uninstall.md.
 set -euo pipefail
 
 usage() {

@@ -50,6 +50,7 @@ spec:
         startupProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2
+          timeoutSeconds: 5
           failureThreshold: 300
         livenessProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}

@@ -79,6 +79,14 @@ rules:
 - apiGroups: [coordination.k8s.io]
   resources: [nodemaintenances, evictionrequests]
   verbs: [list, patch, delete]
+- apiGroups: [coordination.k8s.io]
+  resources: [noderollouts]
+  verbs: [get, list, patch, delete]
+# It stops the node agents, which would annotate their nodes again.
+- apiGroups: [apps]
+  resources: [daemonsets]
+  resourceNames: [drydock-node-agent]
+  verbs: [delete]
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, patch, maintain]
@@ -245,12 +253,51 @@ rules:
   resources: [horizontalpodautoscalers]
   verbs: [list, watch, patch]
 ---
+# Rollouts. Drains work without this role.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-rollouts
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+# "coordinate" is the right to maintain nodes through the maintenances of rollouts, and through no others.
+- apiGroups: [coordination.k8s.io]
+  resources: [noderollouts]
+  verbs: [get, list, watch, patch, coordinate]
+- apiGroups: [coordination.k8s.io]
+  resources: [noderollouts/status]
+  verbs: [patch]
+- apiGroups: [coordination.k8s.io]
+  resources: [nodemaintenances]
+  verbs: [get, create]
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
+# A node does not wait for the pods of a workload that was scaled down meanwhile.
+- apiGroups: [apps]
+  resources: [deployments/scale, replicasets/scale, statefulsets/scale]
+  verbs: [get]
+---
+# The Jobs of rollouts. Bind it to the controller with a RoleBinding in each namespace that runs them, never cluster-wide.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-rollout-jobs
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [batch]
+  resources: [cronjobs]
+  verbs: [get]
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [list, create, delete]
+---
 # Roles for users and for other programs. The first is aggregated into the built-in roles view, edit and
 # admin; the others must be bound where they are needed.
 #
 # Writing an EvictionRequest also requires the right to delete the pod it names, and changing the spec of a
-# NodeMaintenance the right to maintain nodes: all of them, or, where nodeSelector lists nodes by
-# matchFields of metadata.name alone, each of those. The roles below include these rights for all.
+# NodeMaintenance or NodeRollout the right to maintain nodes: all of them, or, where nodeSelector lists
+# nodes by matchFields of metadata.name alone, each of those. The roles below include these rights for all.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -346,7 +393,7 @@ rules:
   resources: [pods]
   verbs: [delete]
 ---
-# Creates NodeMaintenances and EvictionInterceptors. Bind it with a ClusterRoleBinding.
+# Creates NodeMaintenances, NodeRollouts and EvictionInterceptors. Bind it with a ClusterRoleBinding.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -354,11 +401,12 @@ metadata:
   labels: {app.kubernetes.io/part-of: drydock}
 rules:
 - apiGroups: [coordination.k8s.io]
-  resources: [nodemaintenances, evictioninterceptors]
+  resources: [nodemaintenances, noderollouts, evictioninterceptors]
   verbs: [get, list, watch, create, update, patch, delete]
 - apiGroups: [coordination.k8s.io]
   resources:
   - nodemaintenances/status
+  - noderollouts/status
   - evictioninterceptors/status
   - evictionrequests
   - evictionrequests/status
@@ -372,6 +420,9 @@ rules:
 - apiGroups: [""]
   resources: [pods, namespaces, persistentvolumeclaims, persistentvolumes]
   verbs: [get, list, watch]
+- apiGroups: [storage.k8s.io]
+  resources: [volumeattachments]
+  verbs: [get, list]
 - apiGroups: [apps]
   resources: [deployments, replicasets, statefulsets]
   verbs: [get, list]
@@ -493,6 +544,20 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: drydock-controller-surge
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-rollouts
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-rollouts
 subjects:
 - kind: ServiceAccount
   name: drydock-controller
@@ -843,6 +908,7 @@ spec:
         startupProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}
           periodSeconds: 2
+          timeoutSeconds: 5
           failureThreshold: 300
         livenessProbe:
           httpGet: {path: "/livez?exclude=kms-providers", port: https, scheme: HTTPS}

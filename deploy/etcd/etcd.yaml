@@ -84,6 +84,9 @@ spec:
         - --peer-cert-file=/etc/etcd/tls.crt
         - --peer-key-file=/etc/etcd/tls.key
         - --quota-backend-bytes=8589934592
+        # Members share their nodes with workloads, and during a drain both remaining ones are needed.
+        - --heartbeat-interval=250
+        - --election-timeout=2500
         env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -94,6 +97,7 @@ spec:
         startupProbe:
           httpGet: {path: /readyz, port: metrics}
           periodSeconds: 2
+          timeoutSeconds: 5
           failureThreshold: 150
         livenessProbe:
           httpGet: {path: /livez, port: metrics}

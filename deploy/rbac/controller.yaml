@@ -104,6 +104,45 @@ rules:
   resources: [horizontalpodautoscalers]
   verbs: [list, watch, patch]
 ---
+# Rollouts. Drains work without this role.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-rollouts
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+# "coordinate" is the right to maintain nodes through the maintenances of rollouts, and through no others.
+- apiGroups: [coordination.k8s.io]
+  resources: [noderollouts]
+  verbs: [get, list, watch, patch, coordinate]
+- apiGroups: [coordination.k8s.io]
+  resources: [noderollouts/status]
+  verbs: [patch]
+- apiGroups: [coordination.k8s.io]
+  resources: [nodemaintenances]
+  verbs: [get, create]
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
+# A node does not wait for the pods of a workload that was scaled down meanwhile.
+- apiGroups: [apps]
+  resources: [deployments/scale, replicasets/scale, statefulsets/scale]
+  verbs: [get]
+---
+# The Jobs of rollouts. Bind it to the controller with a RoleBinding in each namespace that runs them, never cluster-wide.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-rollout-jobs
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [batch]
+  resources: [cronjobs]
+  verbs: [get]
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [list, create, delete]
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
@@ -142,6 +181,20 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: drydock-controller-surge
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-rollouts
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-rollouts
 subjects:
 - kind: ServiceAccount
   name: drydock-controller

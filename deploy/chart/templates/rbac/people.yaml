@@ -2,8 +2,8 @@
 # admin; the others must be bound where they are needed.
 #
 # Writing an EvictionRequest also requires the right to delete the pod it names, and changing the spec of a
-# NodeMaintenance the right to maintain nodes: all of them, or, where nodeSelector lists nodes by
-# matchFields of metadata.name alone, each of those. The roles below include these rights for all.
+# NodeMaintenance or NodeRollout the right to maintain nodes: all of them, or, where nodeSelector lists
+# nodes by matchFields of metadata.name alone, each of those. The roles below include these rights for all.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -99,7 +99,7 @@ rules:
   resources: [pods]
   verbs: [delete]
 ---
-# Creates NodeMaintenances and EvictionInterceptors. Bind it with a ClusterRoleBinding.
+# Creates NodeMaintenances, NodeRollouts and EvictionInterceptors. Bind it with a ClusterRoleBinding.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -107,11 +107,12 @@ metadata:
   labels: {app.kubernetes.io/part-of: drydock}
 rules:
 - apiGroups: [coordination.k8s.io]
-  resources: [nodemaintenances, evictioninterceptors]
+  resources: [nodemaintenances, noderollouts, evictioninterceptors]
   verbs: [get, list, watch, create, update, patch, delete]
 - apiGroups: [coordination.k8s.io]
   resources:
   - nodemaintenances/status
+  - noderollouts/status
   - evictioninterceptors/status
   - evictionrequests
   - evictionrequests/status
