@@ -12,6 +12,8 @@ use crate::string_enum::string_enum;
 
 /// Condition type: every member is done, skipped or gone. It is final.
 pub const COMPLETE: &str = "Complete";
+/// Reason of [`COMPLETE`] while it is still False: every member is finished, and the marks on the nodes are being removed.
+pub const CLEANING_UP: &str = "CleaningUp";
 /// Condition type: more than `spec.maxFailed` nodes have failed, so no node starts.
 pub const FAILED: &str = "Failed";
 /// Condition type: the rollout waits, for a [`BlockedReason`] or for the blocker of a node's maintenance.
@@ -30,6 +32,9 @@ pub const REBOOT_ANNOTATION: &str = "noderollout.coordination.k8s.io/reboot";
 pub const FAILED_ANNOTATION: &str = "noderollout.coordination.k8s.io/failed";
 /// The annotation of a rollout's maintenance for whose node `kubectl drydock rollout start --exec` has started its command.
 pub const EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/exec";
+/// The annotation of a rollout's maintenance that names the node's Job, as `NAMESPACE/NAME`. No drain of the node evicts
+/// the pods of that Job.
+pub const JOB_ANNOTATION: &str = "noderollout.coordination.k8s.io/job";
 /// The taint of members that have not started, so that evicted pods prefer nodes that are done.
 pub const PENDING_TAINT: &str = "noderollout.coordination.k8s.io/pending";
 /// The effect of [`PENDING_TAINT`].
@@ -365,6 +370,46 @@ string_enum! {
     }
 }
 
+string_enum! {
+    /// The reason of a node in `status.nodes`, unless it repeats the blocker of the node's maintenance.
+    NodeReason {
+        /// Its maintenance cannot be created.
+        MaintenanceRejected = "MaintenanceRejected",
+        /// Its Job cannot be created.
+        JobTemplate = "JobTemplate",
+        /// It has the only copy of Drydock's store.
+        OwnStore = "OwnStore",
+        /// The rollout is being deleted, so it returns to service.
+        Canceled = "Canceled",
+        /// The action has not ended.
+        Action = "Action",
+        /// It is not ready, or its maintenance has not released it yet.
+        NodeNotReady = "NodeNotReady",
+        /// One of its DaemonSet pods is not ready.
+        DaemonSetNotReady = "DaemonSetNotReady",
+        /// An evicted workload has fewer ready pods than before.
+        WorkloadNotReady = "WorkloadNotReady",
+        /// It fails an `After` gate.
+        Gate = "Gate",
+        /// It has not been good for `spec.minReadySeconds`.
+        MinReadySeconds = "MinReadySeconds",
+        /// Its Node was deleted, and no new node matches the selector.
+        NoReplacement = "NoReplacement",
+        /// It missed `drainSeconds`, and returns to service.
+        DrainTimeout = "DrainTimeout",
+        /// Somebody ended its maintenance before the action, so it is in service.
+        MaintenanceEnded = "MaintenanceEnded",
+        /// It missed `actionSeconds`.
+        ActionTimeout = "ActionTimeout",
+        /// The external action reported a failure.
+        ActionFailed = "ActionFailed",
+        /// Its Job failed or was deleted.
+        JobFailed = "JobFailed",
+        /// It missed `returnSeconds`.
+        ReturnTimeout = "ReturnTimeout",
+    }
+}
+
 /// The observed progress of the rollout.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -462,4 +507,35 @@ pub struct RolloutNode {
     /// A human readable message with names. At most 512 bytes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The UID of the NodeMaintenance, once it exists. One that is deleted is not created again.
+    #[serde(default, rename = "maintenanceUID", skip_serializing_if = "String::is_empty")]
+    pub maintenance_uid: String,
+    /// The UID of the Job, once it exists. One that is deleted is not created again.
+    #[serde(default, rename = "jobUID", skip_serializing_if = "String::is_empty")]
+    pub job_uid: String,
+    /// The name of the node that replaces this one, after its Node was deleted.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub replacement: String,
+    /// The workloads that had a ready pod on the node when it started. They must recover before it is done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub workloads: Vec<Workload>,
+}
+
+/// A workload whose pods a drain evicts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Workload {
+    /// Its namespace.
+    #[serde(default)]
+    pub namespace: String,
+    /// Its kind, such as Deployment.
+    #[serde(default)]
+    pub kind: String,
+    /// Its name.
+    #[serde(default)]
+    pub name: String,
+    /// How many of its pods were ready when the node started.
+    #[serde(default)]
+    pub ready: i32,
 }

@@ -1,5 +1,6 @@
 //! The rules of a drain as pure functions, so that the plugin predicts what the controller does.
 
+pub mod agent;
 pub mod budgets;
 pub mod explain;
 pub mod groups;
@@ -9,6 +10,7 @@ pub mod plan;
 pub mod pod_fields;
 pub mod pods;
 pub mod preflight;
+pub mod rollout;
 pub mod shell;
 pub mod surge;
 pub mod times;

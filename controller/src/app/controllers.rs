@@ -27,8 +27,10 @@ macro_rules! list {
 list! {
     evictionrequest: controllers::evictionrequest::register::Flags,
     nodemaintenance: controllers::nodemaintenance::register::Flags,
+    noderollout: controllers::noderollout::register::Flags,
     evictioninterceptor: controllers::evictioninterceptor::register::Flags,
     daemonset: interceptors::daemonset::register::Flags,
+    static_pods: interceptors::static_pods::Flags,
     workloads: interceptors::workloads::register::Flags,
     bridge: integrations::bridge::register::Flags,
     // After the bridge, on which a default depends.

@@ -3,4 +3,5 @@
 pub mod evictioninterceptor;
 pub mod evictionrequest;
 pub mod nodemaintenance;
+pub mod noderollout;
 pub mod rejection;

@@ -13,7 +13,6 @@ use drydock_machinery::names::AllowedNames;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Extensions;
-use kube::Client;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -82,17 +81,22 @@ impl std::fmt::Debug for Parts {
 }
 
 trait AnyInformer: Any + Send {
-    fn start(self: Box<Self>, client: Client, cancel: CancellationToken) -> BoxFuture<'static, ()>;
+    fn start(self: Box<Self>, clients: &Clients, cancel: CancellationToken) -> BoxFuture<'static, ()>;
 }
 
 impl<K: Cached> AnyInformer for Informer<K> {
-    fn start(self: Box<Self>, client: Client, cancel: CancellationToken) -> BoxFuture<'static, ()> {
-        self.run(client, cancel).boxed()
+    fn start(self: Box<Self>, clients: &Clients, cancel: CancellationToken) -> BoxFuture<'static, ()> {
+        let client = if K::IS_OURS {
+            &clients.drydock
+        } else {
+            &clients.host
+        };
+        self.run(client.clone(), cancel).boxed()
     }
 }
 
 impl Registry {
-    /// The watch of a kind of the host, shared by all that ask for this type. It is optional, since an upgraded controller may
+    /// The watch of a further kind, shared by all that ask for this type. It is optional, since an upgraded controller may
     /// run under older roles: the process works without it, and `Store::unavailable` says why it is missing.
     pub fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
         let informer = self.parts.watches.entry(TypeId::of::<K>()).or_insert_with(|| {
@@ -183,7 +187,7 @@ impl Registry {
     ) -> (SecurePort, Vec<Task>) {
         self.informers.spawn(watches, cancel, tasks);
         for informer in self.parts.watches.into_values() {
-            tasks.spawn(informer.start(watches.host.clone(), cancel.clone()));
+            tasks.spawn(informer.start(watches, cancel.clone()));
         }
         for task in self.parts.background {
             tasks.spawn(task(cancel.clone()));

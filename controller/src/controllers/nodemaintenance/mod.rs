@@ -18,6 +18,7 @@ pub mod recovery;
 pub mod register;
 pub mod replacement;
 pub mod request_facts;
+mod rollout_jobs;
 #[cfg(test)]
 mod scale;
 pub mod shared;

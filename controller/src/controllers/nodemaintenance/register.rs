@@ -38,7 +38,8 @@ impl Register for Flags {
         });
 
         let queue = registry.queue("nodemaintenances", |()| false);
-        let (index, deleted, debounce) = Default::default();
+        let index = registry.shared();
+        let (deleted, debounce) = Default::default();
         add_handlers(
             &mut registry.informers,
             &context.stores,

@@ -1,0 +1,37 @@
+//! The pods of a rollout's Job, which no drain of its node evicts.
+//!
+//! The rollout's maintenance names the Job, before the Job exists. Labels of a pod count for nothing: any tenant can set them.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{JOB_ANNOTATION, UID_LABEL};
+
+use super::model::Maintenance;
+use crate::cache::pod::Pod;
+
+/// The index of the node, and the namespace and name of the Job.
+pub(super) struct RolloutJobs<'a>(HashSet<(usize, &'a str, &'a str)>);
+
+impl<'a> RolloutJobs<'a> {
+    /// `objects` has the same indexes as `maintenances`.
+    pub(super) fn of(maintenances: &[Maintenance], objects: &'a [Arc<NodeMaintenance>]) -> Self {
+        let mut jobs = HashSet::new();
+        for (maintenance, object) in maintenances.iter().zip(objects) {
+            let metadata = &object.metadata;
+            let is_child = metadata.labels.iter().any(|all| all.contains_key(UID_LABEL));
+            let job = metadata.annotations.as_ref().filter(|_| is_child);
+            if let Some((namespace, name)) = job.and_then(|all| all.get(JOB_ANNOTATION)?.split_once('/')) {
+                jobs.extend(maintenance.nodes.iter().map(|node| (*node, namespace, name)));
+            }
+        }
+        Self(jobs)
+    }
+
+    /// Whether the pod belongs to the Job of the node with this index.
+    pub(super) fn own(&self, node: usize, pod: &Pod) -> bool {
+        let job = pod.controller_owner().filter(|(kind, _)| *kind == "Job");
+        job.is_some_and(|(_, name)| self.0.contains(&(node, pod.namespace(), name)))
+    }
+}

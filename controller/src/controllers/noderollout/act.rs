@@ -1,0 +1,167 @@
+//! Executes a plan: for each rollout the status first, then what follows from it.
+
+use std::collections::HashMap;
+
+use drydock_client::metadata::Lean;
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::NodeRollout;
+use futures_util::{StreamExt, stream};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use serde_json::{Value, json};
+
+use super::children::name_of;
+use super::metrics::RolloutMetrics;
+use super::model::{Plan, RolloutPlan, Write};
+use crate::cache::context::Context;
+use crate::runtime::api::{self, Error, call, merge_patch, merge_patch_status, status_patch};
+use crate::runtime::events::object_reference;
+
+/// How many writes are sent at a time.
+const CONCURRENCY: usize = 16;
+/// How many nodes a round patches, so that tainting a large pool does not delay the nodes that have started.
+const MAX_NODE_PATCHES: usize = 256;
+
+/// What the writes of a round came to.
+#[derive(Debug, Default)]
+pub(super) struct Executed {
+    /// Why a maintenance or Job was not created, by its name.
+    pub(super) rejections: HashMap<String, String>,
+    /// The versions of nodes that are patched already, by name. Patching them again would only conflict.
+    pub(super) patched: HashMap<String, Option<String>>,
+    /// Whether a write lost against another, or was left for the next round.
+    pub(super) is_unfinished: bool,
+    /// Whether a write failed for another reason.
+    pub(super) has_failed: bool,
+}
+
+impl Executed {
+    fn note(&mut self, error: &Error, what: &str, name: &str) {
+        if error.is_conflict() || error.is_not_found() {
+            self.is_unfinished = true;
+        } else {
+            tracing::warn!(%error, cause = error.cause(), name, "cannot write {what}");
+            self.has_failed = true;
+        }
+    }
+}
+
+/// Executes the plan. `patched` is that of the last round.
+pub(super) async fn execute(
+    context: &Context,
+    plan: Plan<'_>,
+    patched: &HashMap<String, Option<String>>,
+) -> Executed {
+    let mut executed = Executed::default();
+    for rollout in plan.rollouts {
+        execute_rollout(context, rollout, &mut executed).await;
+    }
+    let is_patched = |node: &Node| patched.get(name_of(node)) == Some(&node.metadata.resource_version);
+    let (done, mut due): (Vec<_>, Vec<_>) = plan.nodes.into_iter().partition(|(node, _)| is_patched(node));
+    executed.is_unfinished |= due.len() > MAX_NODE_PATCHES;
+    due.truncate(MAX_NODE_PATCHES);
+    let nodes: Api<Node> = Api::all(context.clients.host.clone());
+    let calls: Vec<_> = due
+        .iter()
+        .map(|(node, patch)| patch_node(&nodes, node, patch))
+        .collect();
+    let results: Vec<_> = stream::iter(calls).buffered(CONCURRENCY).collect().await;
+    let results = results.into_iter().chain(done.iter().map(|_| Ok(())));
+    for ((node, _), result) in due.iter().chain(&done).zip(results) {
+        let (name, version) = (name_of(*node), &node.metadata.resource_version);
+        match result {
+            Ok(()) => drop(executed.patched.insert(name.to_owned(), version.clone())),
+            Err(error) => executed.note(&error, "the marks of rollouts on a node", name),
+        }
+    }
+    executed
+}
+
+async fn patch_node(nodes: &Api<Node>, node: &Node, patch: &Value) -> Result<(), Error> {
+    let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
+    call(nodes.patch_metadata(name_of(node), &params, &patch))
+        .await
+        .map(drop)
+}
+
+async fn execute_rollout(context: &Context, plan: RolloutPlan<'_>, executed: &mut Executed) {
+    let rollout = plan.rollout;
+    let version = rollout.metadata.resource_version.as_deref();
+    let patch = plan
+        .status
+        .and_then(|status| status_patch(version, rollout.status.as_ref(), &status));
+    if let Some(patch) = patch {
+        let rollouts: Api<Lean<NodeRollout>> = Api::all(context.clients.drydock.clone());
+        if let Err(error) = merge_patch_status(&rollouts, name_of(rollout), &patch).await {
+            return executed.note(&error, "the status of a rollout", name_of(rollout));
+        }
+    }
+    for event in plan.events {
+        tracing::info!(
+            rollout = name_of(rollout),
+            reason = event.reason,
+            "{}",
+            event.note
+        );
+        context.events.publish(&object_reference(rollout), event);
+    }
+    for result in &plan.results {
+        context.metrics.of::<RolloutMetrics>().count_result(result);
+    }
+    let calls: Vec<_> = plan
+        .writes
+        .iter()
+        .map(|one| Box::pin(write(context, rollout, one)))
+        .collect();
+    let results: Vec<_> = stream::iter(calls).buffered(CONCURRENCY).collect().await;
+    for (write, result) in plan.writes.iter().zip(results) {
+        let Err(error) = result else { continue };
+        let created = match write {
+            Write::CreateMaintenance(child) => Some(name_of(&**child)),
+            Write::CreateJob(job) => Some(name_of(&**job)),
+            _ => None,
+        };
+        let is_rejected = error.status().is_some_and(|status| status.code != 409);
+        if let Some(name) = created.filter(|_| is_rejected) {
+            executed.rejections.insert(name.to_owned(), error.to_string());
+        }
+        executed.note(&error, "an object of a rollout", name_of(rollout));
+    }
+}
+
+async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Result<(), Error> {
+    let clients = &context.clients;
+    let maintenances: Api<NodeMaintenance> = Api::all(clients.drydock.clone());
+    let jobs = |namespace: &str| Api::<Job>::namespaced(clients.host.clone(), namespace);
+    match write {
+        Write::Finalizers(finalizers) => {
+            let rollouts: Api<Lean<NodeRollout>> = Api::all(clients.drydock.clone());
+            let version = &rollout.metadata.resource_version;
+            let patch = json!({"metadata": {"resourceVersion": version, "finalizers": finalizers}});
+            merge_patch(&rollouts, name_of(rollout), &patch).await.map(drop)
+        }
+        Write::CreateMaintenance(child) => call(maintenances.create(&PostParams::default(), child))
+            .await
+            .map(drop),
+        Write::DeleteMaintenance { name, uid } => {
+            let same = Preconditions {
+                uid: Some(uid.clone()),
+                resource_version: None,
+            };
+            api::delete(&maintenances, name, same).await
+        }
+        Write::Reboot { name, patch } => merge_patch(&maintenances, name, patch).await.map(drop),
+        Write::CreateJob(job) => {
+            let jobs = jobs(job.metadata.namespace.as_deref().unwrap_or_default());
+            call(jobs.create(&PostParams::default(), job)).await.map(drop)
+        }
+        // By default, the pods of a deleted Job are orphaned.
+        Write::DeleteJob { namespace, name } => {
+            call(jobs(namespace).delete(name, &DeleteParams::background()))
+                .await
+                .map(drop)
+        }
+    }
+}

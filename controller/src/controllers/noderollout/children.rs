@@ -1,0 +1,193 @@
+//! The maintenances and Jobs that a rollout creates. Pure functions.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, DRAINED, NodeMaintenance, Stage};
+use drydock_client::noderollout::{
+    JOB_ANNOTATION, JobAction, MAX_NAME_LENGTH, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
+};
+use drydock_drain::rollout::subject;
+use drydock_machinery::rollout::child_spec;
+use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::{Job, JobCondition, JobTemplateSpec};
+use k8s_openapi::api::core::v1::Toleration;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Resource, ResourceExt};
+
+/// How many digits of a digest tell attempts apart.
+const SUFFIX_LENGTH: usize = 10;
+
+/// The UID of an object.
+pub fn uid_of(object: &impl Resource) -> &str {
+    object.meta().uid.as_deref().unwrap_or_default()
+}
+
+/// The name of an object.
+pub fn name_of(object: &impl Resource) -> &str {
+    object.meta().name.as_deref().unwrap_or_default()
+}
+
+/// The UID of the rollout that created the object.
+pub fn rollout_of(object: &impl Resource) -> Option<&str> {
+    object.meta().labels.as_ref()?.get(UID_LABEL).map(String::as_str)
+}
+
+/// The name of the child of an attempt, in its current phase. It fits the value of a label, as that of a Job must.
+#[must_use]
+pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
+    let start = entry.start_time.as_ref().map_or(0, |time| time.0.as_second());
+    let mut suffix = hex_digest(&format!(
+        "{}/{}/{start}/{}",
+        uid_of(rollout),
+        entry.uid,
+        entry.phase
+    ));
+    suffix.truncate(SUFFIX_LENGTH);
+    let mut stem = format!("{}-{}", name_of(rollout), subject(entry)).replace('.', "-");
+    stem.truncate(stem.floor_char_boundary(MAX_NAME_LENGTH - SUFFIX_LENGTH - 1));
+    format!("{}-{suffix}", stem.trim_end_matches('-'))
+}
+
+/// The digest of a Job template.
+#[must_use]
+pub fn template_hash(template: &JobTemplateSpec) -> String {
+    hex_digest(&serde_json::to_string(template).unwrap_or_default())
+}
+
+fn hex_digest(text: &str) -> String {
+    let mut hex = String::new();
+    for byte in digest(&SHA256, text.as_bytes()).as_ref() {
+        write!(hex, "{byte:02x}").unwrap_or_default();
+    }
+    hex
+}
+
+fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
+    let labels = [(NAME_LABEL, name_of(rollout)), (UID_LABEL, uid_of(rollout))];
+    BTreeMap::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned())))
+}
+
+/// The maintenance of a node: it drains the node, or keeps a failed one cordoned.
+///
+/// It has no owner, or the garbage collector would uncordon a node in the middle of its action.
+#[must_use]
+pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenance {
+    let mut spec = child_spec(&rollout.spec.template, subject(entry));
+    if entry.phase == Phase::Failed {
+        spec.stage = Stage::Cordon;
+    }
+    let job = rollout.spec.action.job.as_ref();
+    let job = job.map(|action| {
+        (
+            JOB_ANNOTATION.to_owned(),
+            format!("{}/{}", action.namespace, entry.job),
+        )
+    });
+    NodeMaintenance {
+        metadata: ObjectMeta {
+            name: Some(entry.maintenance.clone()),
+            labels: Some(labels(rollout)),
+            annotations: job.map(|job| BTreeMap::from([job])),
+            ..ObjectMeta::default()
+        },
+        spec,
+        status: None,
+    }
+}
+
+/// The node of a rollout's maintenance.
+#[must_use]
+pub fn node_of(child: &NodeMaintenance) -> Option<&str> {
+    let term = child.spec.node_selector.as_ref()?.node_selector_terms.first()?;
+    term.match_fields.first()?.values.first().map(String::as_str)
+}
+
+/// Whether the maintenance is completed or being deleted.
+#[must_use]
+pub fn is_ended(child: &NodeMaintenance) -> bool {
+    child.spec.stage == Stage::Complete || child.metadata.deletion_timestamp.is_some()
+}
+
+/// Whether the maintenance may have its node cordoned.
+#[must_use]
+pub fn is_holding(child: &NodeMaintenance) -> bool {
+    child.finalizers().iter().any(|one| one == COMPLETION_FINALIZER)
+}
+
+/// Whether the maintenance has ended and returned its node.
+#[must_use]
+pub fn is_released(child: &NodeMaintenance) -> bool {
+    is_ended(child) && !is_holding(child)
+}
+
+/// Since when the node is drained. A completed maintenance keeps the condition.
+#[must_use]
+pub fn drained_since(child: &NodeMaintenance) -> Option<Timestamp> {
+    let mut conditions = child.status.as_ref()?.conditions.iter();
+    let drained = conditions.find(|one| one.type_ == DRAINED && one.status == "True")?;
+    Some(drained.last_transition_time.0)
+}
+
+/// The Job of this name for a node.
+#[must_use]
+pub fn job(
+    rollout: &NodeRollout,
+    action: &JobAction,
+    template: &JobTemplateSpec,
+    name: &str,
+    node: &str,
+) -> Job {
+    let template = template.clone();
+    let (metadata, mut spec) = (
+        template.metadata.unwrap_or_default(),
+        template.spec.unwrap_or_default(),
+    );
+    // The rollout has to see the result, and deletes the Job afterwards.
+    spec.ttl_seconds_after_finished = None;
+    let pod_metadata = spec.template.metadata.get_or_insert_default();
+    pod_metadata
+        .labels
+        .get_or_insert_default()
+        .extend(labels(rollout));
+    let pod = spec.template.spec.get_or_insert_default();
+    pod.node_name = Some(node.to_owned());
+    // A NoExecute taint, such as that of an unready node, must not interrupt the work.
+    pod.tolerations = Some(vec![Toleration {
+        operator: Some("Exists".to_owned()),
+        ..Toleration::default()
+    }]);
+    if action.expect_reboot == Some(true) {
+        // The reboot kills the pod. Another one would reboot the node again.
+        pod.restart_policy = Some("Never".to_owned());
+        spec.backoff_limit = Some(0);
+        spec.pod_failure_policy = None;
+        spec.pod_replacement_policy = None;
+    }
+    Job {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            namespace: Some(action.namespace.clone()),
+            labels: Some(
+                metadata
+                    .labels
+                    .into_iter()
+                    .flatten()
+                    .chain(labels(rollout))
+                    .collect(),
+            ),
+            annotations: metadata.annotations,
+            ..ObjectMeta::default()
+        },
+        spec: Some(spec),
+        status: None,
+    }
+}
+
+/// The Job's condition of this type, if it is True.
+#[must_use]
+pub fn job_condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
+    let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|one| one.type_ == type_ && one.status == "True")
+}

@@ -1,0 +1,196 @@
+//! The noderollout controller. One round plans all rollouts, since they share nodes: it lists them, lets the planner ask for
+//! live reads until it has enough, and writes. Start at [`Controller::reconcile`]; the rules are in [`plan`].
+
+mod act;
+pub mod children;
+pub mod metrics;
+pub mod model;
+pub mod plan;
+mod read;
+pub mod register;
+mod triggers;
+pub mod workloads;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::metadata::Lean;
+use drydock_client::noderollout::NodeRollout;
+use drydock_drain::rollout::is_complete;
+use drydock_machinery::rollout::Gates;
+use kube::Api;
+use kube::api::ListParams;
+
+use self::children::uid_of;
+use self::model::{Cluster, Details, Live};
+use self::plan::Planner;
+use self::read::{CompiledGates, Reader};
+use self::workloads::Tally;
+use crate::cache::context::Context;
+use crate::controllers::nodemaintenance::ClusterIndex;
+use crate::controllers::nodemaintenance::own_pods::inventory::Lookup;
+use crate::runtime::api::call;
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::Outcome;
+
+/// Collects a burst of changes into one round, and lets the caches see the writes of the last one.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// When a round follows one whose write lost against another.
+const CONFLICT_RETRY: Duration = Duration::from_millis(250);
+/// When a round follows one with a failed call.
+const RETRY: Duration = Duration::from_secs(3);
+/// How often a round reads. What is still missing then waits for the next round, so that a large pool with gates does not
+/// delay the started nodes.
+const MAX_PASSES: usize = 8;
+
+/// The noderollout controller.
+#[derive(Debug)]
+pub struct Controller {
+    context: Arc<Context>,
+    pods: Arc<ClusterIndex>,
+    workloads: Arc<Tally>,
+    own_pods: Lookup,
+    memory: Mutex<Memory>,
+}
+
+/// What saves the next round calls. No decision depends on it.
+#[derive(Debug, Default)]
+struct Memory {
+    gates: Arc<CompiledGates>,
+    details: HashMap<String, Details>,
+    last: act::Executed,
+}
+
+impl Controller {
+    /// Reconciles all rollouts.
+    pub async fn reconcile(&self) -> Outcome {
+        tokio::time::sleep(DEBOUNCE).await;
+        let Context {
+            clients,
+            stores,
+            clock,
+            ..
+        } = &*self.context;
+        // The slots are in their status, so a cache will not do. It also shows that the server is up.
+        let api: Api<Lean<NodeRollout>> = Api::all(clients.drydock.clone());
+        let rollouts: Vec<NodeRollout> = match call(api.list(&ListParams::default())).await {
+            Ok(list) => list.into_iter().map(|Lean(rollout)| rollout).collect(),
+            Err(error) => {
+                tracing::warn!(%error, cause = error.cause(), "cannot list rollouts");
+                return if error.is_forbidden() {
+                    Outcome::Retry
+                } else {
+                    self.after(RETRY)
+                };
+            }
+        };
+        let is_running = !rollouts.iter().all(is_complete);
+        let own = if is_running {
+            self.own_pods.read().await
+        } else {
+            Arc::default()
+        };
+        let mut memory = std::mem::take(&mut *lock(&self.memory));
+        memory.compile(&rollouts).await;
+        let (nodes, maintenances) = (stores.nodes.all(), stores.maintenances.all());
+        let cluster = Cluster {
+            rollouts: rollouts.iter().collect(),
+            nodes: nodes.iter().map(Arc::as_ref).collect(),
+            maintenances: maintenances.iter().map(Arc::as_ref).collect(),
+            pods: &self.pods,
+            workloads: &self.workloads,
+            own: &own,
+            is_blind: stores.nodes.unavailable().or(stores.pods.unavailable()).is_some(),
+            now: clock.now(),
+        };
+        let reader = Reader {
+            clients,
+            rollouts: &rollouts,
+            gates: Arc::clone(&memory.gates),
+        };
+        let mut live = Live {
+            details: memory.details,
+            rejections: memory.last.rejections,
+            ..Live::default()
+        };
+        let planner = Planner::new(&cluster);
+        let (mut passes, mut is_read) = (0, true);
+        let plan = loop {
+            let plan = planner.plan(&live);
+            if plan.reads.is_empty() {
+                break plan;
+            }
+            let reads = plan.reads;
+            passes += 1;
+            if passes > MAX_PASSES {
+                live.tried.extend(reads);
+            } else {
+                is_read &= reader.read(reads, &mut live).await;
+            }
+        };
+        let next = plan.next;
+        let last = act::execute(&self.context, plan, &memory.last.patched).await;
+        let retry = if last.is_unfinished || passes > MAX_PASSES {
+            Some(CONFLICT_RETRY)
+        } else {
+            (last.has_failed || !is_read).then_some(RETRY)
+        };
+        let mut details = live.details;
+        details.retain(|name, details| {
+            let cached = stores.nodes.get("", name);
+            is_running && cached.is_some_and(|node| node.metadata.resource_version == details.version)
+        });
+        let gates = memory.gates;
+        *lock(&self.memory) = Memory { gates, details, last };
+        let retry = retry.and_then(|delay| clock.now().checked_add(delay).ok());
+        Outcome::Wait(next.into_iter().chain(retry).min())
+    }
+
+    fn after(&self, delay: Duration) -> Outcome {
+        Outcome::Wait(self.context.clock.now().checked_add(delay).ok())
+    }
+}
+
+impl Memory {
+    /// Compiles the gates if a rollout with gates has changed, and then forgets what they said of nodes.
+    async fn compile(&mut self, rollouts: &[NodeRollout]) {
+        let gated = rollouts
+            .iter()
+            .filter(|one| !one.spec.gates.is_empty() && !is_complete(one));
+        let gated: Vec<_> = gated
+            .map(|one| {
+                (
+                    uid_of(one).to_owned(),
+                    one.metadata.generation,
+                    one.spec.gates.clone(),
+                )
+            })
+            .collect();
+        let is_current = gated.len() == self.gates.len()
+            && gated
+                .iter()
+                .all(|(uid, generation, _)| self.gates.get(uid).is_some_and(|known| known.0 == *generation));
+        if is_current {
+            return;
+        }
+        let compiled = tokio::task::spawn_blocking(move || {
+            let compiled = gated.into_iter().map(|(uid, generation, gates)| {
+                (
+                    uid,
+                    (
+                        generation,
+                        Gates::compile(&gates).map_err(|errors| errors.to_string()),
+                    ),
+                )
+            });
+            compiled.collect()
+        });
+        match compiled.await {
+            Ok(gates) => self.gates = Arc::new(gates),
+            // Without its gates, a rollout would start any node.
+            Err(error) => std::panic::resume_unwind(Box::new(error)),
+        }
+        self.details.clear();
+    }
+}

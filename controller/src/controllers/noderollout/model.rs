@@ -1,0 +1,183 @@
+//! The input and the output of the planner.
+
+use std::collections::{BTreeSet, HashMap};
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{GateTime, NodeRollout, NodeRolloutStatus, Phase};
+use drydock_machinery::node_conditions;
+use drydock_machinery::rollout::Gates;
+use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
+use k8s_openapi::api::core::v1::Node;
+use serde_json::{Value, json};
+
+use super::workloads::{Tally, WorkloadKey};
+use crate::controllers::nodemaintenance::ClusterIndex;
+use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
+use crate::runtime::events::EventContent;
+
+/// What a round starts from.
+#[derive(Debug)]
+pub struct Cluster<'a> {
+    /// All rollouts, as the server listed them in this round.
+    pub rollouts: Vec<&'a NodeRollout>,
+    /// The cached nodes.
+    pub nodes: Vec<&'a Node>,
+    /// The cached maintenances.
+    pub maintenances: Vec<&'a NodeMaintenance>,
+    /// The cached pods, by node.
+    pub pods: &'a ClusterIndex,
+    /// The cached pods, by workload.
+    pub workloads: &'a Tally,
+    /// Drydock's own pods.
+    pub own: &'a Inventory,
+    /// Whether the watch of nodes or pods fails.
+    pub is_blind: bool,
+    /// The time.
+    pub now: Timestamp,
+}
+
+/// Something that the planner has to know from the API, and not from a cache.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Read {
+    /// The node of this name.
+    Node(String),
+    /// The maintenance of this name.
+    Maintenance(String),
+    /// The names of all cordoned nodes.
+    Cordoned,
+    /// The Jobs of the rollout of this UID.
+    Jobs(String),
+    /// The Job template of the rollout of this UID.
+    Template(String),
+    /// How many replicas the workload should have.
+    Replicas(WorkloadKey),
+}
+
+/// The results of [`Read`]s in this round. One that failed has none.
+#[derive(Debug, Default)]
+pub struct Live {
+    /// All that were tried.
+    pub tried: BTreeSet<Read>,
+    /// By name; `None` if it does not exist.
+    pub nodes: HashMap<String, Option<Node>>,
+    /// By name; `None` if it does not exist.
+    pub maintenances: HashMap<String, Option<NodeMaintenance>>,
+    /// The names of the cordoned nodes.
+    pub cordoned: Option<Vec<String>>,
+    /// By the UID of the rollout; or why they may not be read.
+    pub jobs: HashMap<String, Result<Vec<Job>, String>>,
+    /// By the UID of the rollout; or why no Job can be created from it.
+    pub templates: HashMap<String, Result<JobTemplateSpec, String>>,
+    /// `None` if that cannot be known.
+    pub replicas: HashMap<WorkloadKey, Option<i32>>,
+    /// By the name of the node. They are kept across rounds.
+    pub details: HashMap<String, Details>,
+    /// Why the last round could not create a maintenance or Job, by its name.
+    pub rejections: HashMap<String, String>,
+}
+
+/// What the cache of nodes lacks, at one version of a node.
+#[derive(Debug, Clone, Default)]
+pub struct Details {
+    /// The resource version.
+    pub version: Option<String>,
+    /// Its boot ID.
+    pub boot_id: String,
+    /// When the kubelet last reported the condition Ready.
+    pub heartbeat: Option<Timestamp>,
+    /// When that condition last changed.
+    pub ready_since: Option<Timestamp>,
+    /// The gates that it fails, by the UID of the rollout.
+    pub closed: HashMap<(String, GateTime), String>,
+}
+
+impl Details {
+    /// Reads a complete Node, and evaluates the gates of each rollout on it. Blocks.
+    pub fn of<'a>(
+        node: &Node,
+        gates: impl IntoIterator<Item = (&'a str, &'a Result<Gates, String>)>,
+    ) -> Self {
+        let mut closed = HashMap::new();
+        let mut value = None;
+        for (uid, gates) in gates {
+            let value = value.get_or_insert_with(|| json!(node));
+            for when in [GateTime::Before, GateTime::After] {
+                let cause = match gates {
+                    Ok(gates) => gates.check(&when, value).err().map(|gate| gate.to_string()),
+                    Err(error) => Some(format!("the gates do not compile: {error}")),
+                };
+                closed.extend(cause.map(|cause| ((uid.to_owned(), when), cause)));
+            }
+        }
+        let ready = node_conditions::find(node, "Ready");
+        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+        Self {
+            version: node.metadata.resource_version.clone(),
+            boot_id: info.map(|info| info.boot_id.clone()).unwrap_or_default(),
+            heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
+            ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
+            closed,
+        }
+    }
+}
+
+/// What to do.
+#[derive(Debug, Default)]
+pub struct Plan<'a> {
+    /// What to read before planning again. Only a plan without any is complete.
+    pub reads: BTreeSet<Read>,
+    /// The oldest rollout first.
+    pub rollouts: Vec<RolloutPlan<'a>>,
+    /// Merge patches of nodes, the most urgent first.
+    pub nodes: Vec<(&'a Node, Value)>,
+    /// When to plan again without a change.
+    pub next: Option<Timestamp>,
+}
+
+/// What to do for one rollout.
+#[derive(Debug)]
+pub struct RolloutPlan<'a> {
+    /// The rollout. Its resource version is the precondition of the status and the finalizer.
+    pub rollout: &'a NodeRollout,
+    /// The new status. Nothing below happens unless it is stored.
+    pub status: Option<NodeRolloutStatus>,
+    /// What follows from the status, in any order.
+    pub writes: Vec<Write>,
+    /// Events about the rollout.
+    pub events: Vec<EventContent>,
+    /// For each node that has ended: Done, Failed or Gone.
+    pub results: Vec<Phase>,
+}
+
+/// A write that may be repeated.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Write {
+    /// Replaces the rollout's finalizers.
+    Finalizers(Vec<String>),
+    /// Creates a maintenance.
+    CreateMaintenance(Box<NodeMaintenance>),
+    /// Deletes a maintenance, which completes it first.
+    DeleteMaintenance {
+        /// Its name.
+        name: String,
+        /// Its UID.
+        uid: String,
+    },
+    /// Asks the node agent for a reboot.
+    Reboot {
+        /// The name of the maintenance.
+        name: String,
+        /// The merge patch.
+        patch: Value,
+    },
+    /// Creates a Job.
+    CreateJob(Box<Job>),
+    /// Deletes a Job with its pods.
+    DeleteJob {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+}

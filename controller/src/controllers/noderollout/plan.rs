@@ -1,0 +1,210 @@
+//! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
+//!
+//! # Invariants
+//!
+//! - A node holds its slot from the status write that starts it until the one that removes it. Children, Jobs and reboots
+//!   follow from a stored status, and have names that it records, so repeating a round repeats no action.
+//! - No node starts or changes its phase on cached data alone. The planner asks for the live reads that it needs.
+//! - A node leaves the status only after its Node records that it is done, so the status stays small.
+
+mod admit;
+mod advance;
+mod attempt;
+mod effects;
+mod limits;
+mod marks;
+mod report;
+mod scene;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+use std::collections::{HashMap, HashSet};
+
+use drydock_client::noderollout::{FINALIZER, NodeRollout, NodeRolloutStatus, Phase};
+use drydock_drain::rollout::{Marks, Pool, entries, is_complete, is_finished, subject};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+use serde_json::Value;
+
+use self::limits::Limits;
+use self::report::Report;
+use self::scene::{Indexed, Scene, is_deleting, is_restored};
+use super::children::{template_hash, uid_of};
+use super::model::{Cluster, Live, Plan, RolloutPlan, Write};
+use crate::runtime::conditions::whole_seconds;
+
+/// The longest time without a plan while a rollout runs, in seconds. It notices that a window has closed.
+const RESYNC: i32 = 60;
+
+/// Plans one round.
+#[derive(Debug)]
+pub struct Planner<'a>(Indexed<'a>);
+
+impl<'a> Planner<'a> {
+    /// Indexes the caches.
+    #[must_use]
+    pub fn new(cluster: &'a Cluster<'a>) -> Self {
+        Self(Indexed::of(cluster))
+    }
+
+    /// Plans with the reads so far. If the plan asks for more, read them and plan again.
+    #[must_use]
+    pub fn plan<'b>(&'b self, live: &'b Live) -> Plan<'b> {
+        let indexed: &Indexed<'b> = &self.0;
+        let scene = Scene::new(indexed, live);
+        let mut limits = Limits::of(&scene);
+        let mut plan = Plan::default();
+        let mut verified = HashMap::new();
+        for pool in indexed.pools.iter().filter(|pool| !marks::is_over(pool)) {
+            scene.poll(RESYNC);
+            plan.rollouts.push(run(&scene, &mut limits, pool, &mut verified));
+        }
+        if scene.reads.borrow().is_empty() {
+            plan.nodes = marks::patches(indexed, &verified);
+            let over = indexed.pools.iter().filter(|pool| marks::is_over(pool));
+            plan.rollouts
+                .extend(over.map(|pool| clean_up(&scene, pool, &plan.nodes)));
+            let complete = indexed.cluster.rollouts.iter().filter(|one| is_complete(one));
+            plan.rollouts.extend(complete.map(|one| release(one)));
+        }
+        plan.next = scene.next.get();
+        plan.reads = scene.reads.into_inner();
+        plan
+    }
+}
+
+fn unchanged(rollout: &NodeRollout) -> RolloutPlan<'_> {
+    RolloutPlan {
+        rollout,
+        status: None,
+        writes: Vec::new(),
+        events: Vec::new(),
+        results: Vec::new(),
+    }
+}
+
+fn stored_status(rollout: &NodeRollout) -> NodeRolloutStatus {
+    NodeRolloutStatus {
+        observed_generation: rollout.metadata.generation,
+        ..rollout.status.clone().unwrap_or_default()
+    }
+}
+
+/// The write that adds or removes the finalizer, unless that is done.
+fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
+    let (ours, mut others): (Vec<_>, Vec<_>) = rollout
+        .finalizers()
+        .iter()
+        .cloned()
+        .partition(|one| one == FINALIZER);
+    others.extend(is_wanted.then(|| FINALIZER.to_owned()));
+    (ours.is_empty() == is_wanted).then_some(Write::Finalizers(others))
+}
+
+/// Plans a rollout that has nodes to take or to finish.
+fn run<'a>(
+    scene: &Scene<'a>,
+    limits: &mut Limits<'a>,
+    pool: &'a Pool<'a>,
+    verified: &mut HashMap<String, &'a str>,
+) -> RolloutPlan<'a> {
+    let rollout = pool.rollout;
+    let mut plan = unchanged(rollout);
+    if let Some(write) = set_finalizer(rollout, true).filter(|_| !is_deleting(rollout)) {
+        plan.writes.push(write);
+        return plan;
+    }
+    let names = entries(rollout)
+        .iter()
+        .flat_map(|one| [one.name.as_str(), subject(one)]);
+    let mut taken: HashSet<String> = names.map(str::to_owned).collect();
+    let mut steps = Vec::new();
+    for entry in entries(rollout) {
+        let step = advance::advance(scene, pool, entry, &taken);
+        let phase = &step.entry.phase;
+        taken.insert(subject(&step.entry).to_owned());
+        if step.is_verified {
+            verified.insert(subject(entry).to_owned(), uid_of(rollout));
+        }
+        if *phase != entry.phase {
+            plan.events.extend(report::event(&step.entry));
+            let has_ended = matches!(phase, Phase::Done | Phase::Failed | Phase::Gone);
+            plan.results.extend(has_ended.then(|| phase.clone()));
+        }
+        steps.push(step);
+    }
+    let mut status = stored_status(rollout);
+    let listed = steps.iter().filter(|step| step.is_listed());
+    status.nodes = listed.map(|step| step.entry.clone()).collect();
+
+    let is_running = !is_deleting(rollout) && !is_restored(rollout);
+    if is_running && rollout.spec.action.job.is_some() && status.job_template_hash.is_empty() {
+        let template = scene.template(rollout).and_then(Result::ok);
+        status.job_template_hash = template.map(template_hash).unwrap_or_default();
+    }
+    let admission = is_running
+        .then(|| admit::admit(scene, limits, pool, &status.nodes))
+        .flatten();
+    let starts = admission.as_ref().map_or(&[][..], |one| &one.starts);
+    status
+        .nodes
+        .retain(|old| starts.iter().all(|new| new.uid != old.uid));
+    status.nodes.extend(starts.iter().cloned());
+    plan.events.extend(starts.iter().filter_map(report::event));
+    status.counts = report::counts(pool, &steps, starts, &status.nodes);
+    let opening = admit::next_window(rollout, scene.now).ok().flatten();
+    scene.wake(opening);
+    status.next_window = opening.map(whole_seconds);
+
+    if is_running || is_deleting(rollout) {
+        for entry in &status.nodes {
+            plan.writes.extend(effects::for_entry(scene, pool, entry));
+        }
+        effects::sweep(scene, rollout, &status.nodes, &mut plan.writes);
+    }
+    Report {
+        rollout,
+        status: &mut status,
+        events: &mut plan.events,
+        now: scene.now,
+    }
+    .running(admission.as_ref());
+    plan.status = Some(status).filter(|status| rollout.status.as_ref() != Some(status));
+    plan
+}
+
+/// Completes a rollout, or lets it be deleted, once nothing of it is left.
+fn clean_up<'a>(scene: &Scene<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
+    let rollout = pool.rollout;
+    let mut plan = unchanged(rollout);
+    let is_marked = |node: &Node| {
+        Marks::is_done(node, uid_of(rollout)) || (Marks::of(node).is_pending && pool.selection.contains(node))
+    };
+    let is_swept = effects::sweep(scene, rollout, &[], &mut plan.writes);
+    if !is_swept || patches.iter().any(|(node, _)| is_marked(node)) {
+        scene.poll(1);
+    } else if is_finished(rollout) {
+        let mut status = stored_status(rollout);
+        Report {
+            rollout,
+            status: &mut status,
+            events: &mut plan.events,
+            now: scene.now,
+        }
+        .complete();
+        plan.status = Some(status);
+    } else {
+        plan.writes.extend(set_finalizer(rollout, false));
+    }
+    plan
+}
+
+/// A complete rollout needs no finalizer.
+fn release(rollout: &NodeRollout) -> RolloutPlan<'_> {
+    let mut plan = unchanged(rollout);
+    plan.writes.extend(set_finalizer(rollout, false));
+    let status = Some(stored_status(rollout)).filter(|status| rollout.status.as_ref() != Some(status));
+    plan.status = status.filter(|_| plan.writes.is_empty());
+    plan
+}

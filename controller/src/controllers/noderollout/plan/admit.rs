@@ -1,0 +1,325 @@
+//! Which waiting members start now, or why none does.
+
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty};
+use drydock_client::nodemaintenance::DaemonSetPods;
+use drydock_client::noderollout::{
+    BlockedReason, GateTime, MAX_LISTED_NODES, NodeRollout, Phase, RolloutNode, Until, Workload,
+};
+use drydock_drain::agent::Agent;
+use drydock_drain::plan::after;
+use drydock_drain::rollout::{Marks, Member, Pool, Unavailable, until};
+use drydock_machinery::rollout::Windows;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+
+use super::limits::{Limits, Obstacle, first_of};
+use super::scene::Scene;
+use crate::cache::node_state;
+use crate::cache::pod::Pod;
+use crate::controllers::noderollout::children::{child_name, name_of, uid_of};
+use crate::controllers::noderollout::workloads::DAEMON_SET;
+use crate::runtime::conditions::whole_seconds;
+
+/// No node starts while the workloads in a status take more bytes. It keeps the status below 1 MiB.
+const MAX_WORKLOAD_BYTES: usize = 192 * 1024;
+/// How many nodes are read at a time for their gates.
+const GATE_BATCH: usize = 32;
+/// How often a start that waits for something without a watch is tried, in seconds.
+const POLL: i32 = 2;
+
+/// The result of admission.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    pub(super) starts: Vec<RolloutNode>,
+    /// Why the first waiting member does not start.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+/// The failed nodes that are not skipped.
+pub(super) fn failures<'a>(rollout: &NodeRollout, entries: &'a [RolloutNode]) -> Vec<&'a RolloutNode> {
+    let failed = entries.iter().filter(|entry| entry.phase == Phase::Failed);
+    failed
+        .filter(|entry| !rollout.spec.skipped_nodes.contains(&entry.name))
+        .collect()
+}
+
+/// Whether so many failed nodes stop the rollout.
+pub(super) fn is_stopped(rollout: &NodeRollout, failed: usize) -> bool {
+    failed > usize::try_from(rollout.spec.max_failed.unwrap_or_default()).unwrap_or_default()
+}
+
+/// The failed nodes, for people.
+pub(super) fn describe_failures(failed: &[&RolloutNode]) -> String {
+    match failed {
+        [one] => format!("Node {} has failed; retry or skip it. {}", one.name, one.message),
+        _ => {
+            let names = failed.iter().map(|one| format!("{} ({})", one.name, one.reason));
+            format!("Nodes have failed; retry or skip them: {}.", first_of(names))
+        }
+    }
+}
+
+/// When the next window opens; `None` while one is open.
+pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Option<Timestamp>, String> {
+    let windows = Windows::parse(&rollout.spec.windows).map_err(|errors| errors.to_string())?;
+    Ok(windows.next_opening(now))
+}
+
+/// Starts as many members as there is room for. `entries` is what has become of the started ones. `None` until all is read.
+pub(super) fn admit<'a>(
+    scene: &Scene<'a>,
+    limits: &mut Limits<'a>,
+    pool: &'a Pool<'a>,
+    entries: &[RolloutNode],
+) -> Option<Admission> {
+    let rollout = pool.rollout;
+    let blocked = |obstacle| {
+        Some(Admission {
+            starts: Vec::new(),
+            obstacle,
+        })
+    };
+    let failed = failures(rollout, entries);
+    let is_stopped = is_stopped(rollout, failed.len());
+    // A retry is somebody's decision about a failure, so failures do not stop it.
+    let may_start = |member: &Member<'_>| pool.is_waiting(member) && (member.entry.is_some() || !is_stopped);
+    if !pool.members.iter().any(may_start) {
+        let failure = (!failed.is_empty()).then(|| (BlockedReason::NodeFailed, describe_failures(&failed)));
+        return blocked(failure);
+    }
+    if let Err(obstacle) = check_schedule(rollout, scene.now) {
+        return blocked(Some(obstacle));
+    }
+    let active: Vec<_> = pool.members.iter().filter(|member| member.is_active()).collect();
+    if active.len() >= pool.limit() {
+        return blocked(None);
+    }
+    if scene.indexed.cluster.is_blind || scene.indexed.cluster.own.is_incomplete {
+        scene.poll(POLL);
+        return None;
+    }
+    let mut waiting = pool.order(&scene.indexed.own);
+    waiting.retain(|member| may_start(member));
+    // The zone of a deleted node is not known.
+    let known = active.iter().find(|member| member.node.is_some());
+    if known.is_none() && !active.is_empty() && !rollout.spec.topology_key.is_empty() {
+        return blocked(None);
+    }
+    let zone = known.or(waiting.first()).map(|member| pool.zone(member));
+    waiting.retain(|member| Some(pool.zone(member)) == zone);
+    let mut admission = choose(scene, limits, pool, entries, &waiting, active.len())?;
+    if !active.is_empty() {
+        admission.obstacle = None;
+    }
+    Some(admission)
+}
+
+fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle> {
+    if rollout.spec.paused == Some(true) {
+        return Err((BlockedReason::Paused, "The rollout is paused.".to_owned()));
+    }
+    match next_window(rollout, now) {
+        Ok(None) => Ok(()),
+        Ok(Some(at)) => Err((BlockedReason::Window, format!("The next window opens at {at}."))),
+        Err(error) => Err((BlockedReason::Window, format!("The windows are invalid: {error}"))),
+    }
+}
+
+/// Goes through the waiting members of a zone, and passes over those that cannot start.
+fn choose<'a>(
+    scene: &Scene<'a>,
+    limits: &mut Limits<'a>,
+    pool: &'a Pool<'a>,
+    entries: &[RolloutNode],
+    waiting: &[&Member<'a>],
+    mut active: usize,
+) -> Option<Admission> {
+    let is_server =
+        |member: &Member<'_>| member.entry.is_none() && scene.indexed.own.servers.contains(member.name);
+    let has_others = waiting.iter().any(|member| !is_server(member));
+    let mut bytes: usize = entries
+        .iter()
+        .flat_map(|entry| &entry.workloads)
+        .map(size_of_workload)
+        .sum();
+    let mut admission = Admission::default();
+    let (mut is_known, mut unread) = (true, 0);
+    for member in waiting {
+        let Some(node) = member.node else { continue };
+        if active >= pool.limit() || unread >= GATE_BATCH {
+            break;
+        }
+        let is_replacement = entries.iter().any(|entry| entry.replacement == member.name);
+        if is_replacement || (is_server(member) && (has_others || active > 0)) {
+            continue;
+        }
+        let is_full =
+            entries.len() + admission.starts.len() >= MAX_LISTED_NODES || bytes > MAX_WORKLOAD_BYTES;
+        if is_full && member.entry.is_none() {
+            let message = "The status has no room for another node. Retry or skip failed nodes.";
+            admission.obstacle = Some((BlockedReason::NodeFailed, message.to_owned()));
+            break;
+        }
+        match check(scene, limits, pool, member, node) {
+            None => (is_known, unread) = (false, unread + 1),
+            Some(Err(obstacle @ (BlockedReason::JobTemplate, _))) => {
+                admission.obstacle = Some(obstacle);
+                break;
+            }
+            Some(Err(obstacle)) => drop(admission.obstacle.get_or_insert(obstacle)),
+            Some(Ok(())) => {
+                // The slot is taken also while the reads are missing, so that those of all starts are asked for at once.
+                let start = start(scene, limits, pool, member, node);
+                limits.take(pool, node);
+                active += 1;
+                is_known &= start.is_some();
+                bytes += start
+                    .iter()
+                    .flat_map(|one| &one.workloads)
+                    .map(size_of_workload)
+                    .sum::<usize>();
+                admission.starts.extend(start);
+            }
+        }
+    }
+    if !is_known {
+        scene.poll(1);
+    }
+    is_known.then_some(admission)
+}
+
+fn size_of_workload(workload: &Workload) -> usize {
+    /// The keys and punctuation of its JSON.
+    const FRAME: usize = 56;
+    workload.namespace.len() + workload.kind.len() + workload.name.len() + FRAME
+}
+
+/// Whether the member may start.
+fn check(
+    scene: &Scene<'_>,
+    limits: &Limits<'_>,
+    pool: &Pool<'_>,
+    member: &Member<'_>,
+    node: &Node,
+) -> Option<Result<(), Obstacle>> {
+    let (rollout, name) = (pool.rollout, member.name);
+    let obstacle = |reason, message| Some(Err((reason, message)));
+    if let Some(other) = other_maintenance(limits, rollout, member, node) {
+        return obstacle(
+            BlockedReason::OtherMaintenance,
+            format!("Node {name} is {other}."),
+        );
+    }
+    if let Err(full) = limits.check(pool, node) {
+        return Some(Err(full));
+    }
+    if matches!(until(rollout), Some(Until::Deleted | Until::Drained))
+        && let Some(cause) = scene.pinned(name)
+    {
+        let message = format!("Node {name} stays: {cause}. Move the store, or skip the node.");
+        return obstacle(BlockedReason::OwnStore, message);
+    }
+    if rollout.spec.action.reboot.is_some() && !can_reboot(scene, node) {
+        scene.poll(POLL);
+        let message =
+            format!("Node {name} has no ready node agent that reboots. Set nodeAgent.reboot.enabled.");
+        return obstacle(BlockedReason::NoAgent, message);
+    }
+    if let Err(gate) = scene.gates(rollout, node, GateTime::Before)? {
+        return obstacle(BlockedReason::Gate, format!("On node {name}, {gate}."));
+    }
+    if rollout.spec.action.job.is_some()
+        && let Err(cause) = scene.template(rollout)?
+    {
+        return obstacle(BlockedReason::JobTemplate, cause);
+    }
+    Some(Ok(()))
+}
+
+/// Who else has the node, for people.
+fn other_maintenance(
+    limits: &Limits<'_>,
+    rollout: &NodeRollout,
+    member: &Member<'_>,
+    node: &Node,
+) -> Option<String> {
+    match limits.activity.unavailable(node)? {
+        slot @ Unavailable::Active(_) => return Some(slot.to_string()),
+        slot @ Unavailable::Failed(other) if other != name_of(rollout) => return Some(slot.to_string()),
+        _ => {}
+    }
+    let Some(mut record) = node_state::record(node) else {
+        let is_closing = limits.activity.is_under_maintenance(node);
+        return is_closing.then(|| Unavailable::Maintenance.to_string());
+    };
+    let own = member.entry.map(|entry| &entry.maintenance);
+    record.maintenances.retain(|one| Some(&one.name) != own);
+    (!record.maintenances.is_empty()).then(|| format!("under maintenance {}", record.names()))
+}
+
+fn can_reboot(scene: &Scene<'_>, node: &Node) -> bool {
+    let agent = Agent::of(node, |namespace, name| {
+        let is_agent = |pod: &Pod| (pod.namespace(), pod.name()) == (namespace, name) && pod.is_ready();
+        scene.pods_on(name_of(node)).iter().any(|pod| is_agent(pod))
+    });
+    let duties = node.annotations().get(DUTIES_ANNOTATION);
+    agent.is_some() && duties.is_some_and(|duties| Duty::Reboot.is_in(duties))
+}
+
+/// The entry of a member that starts. `None` until live reads have confirmed what the caches say.
+fn start(
+    scene: &Scene<'_>,
+    limits: &Limits<'_>,
+    pool: &Pool<'_>,
+    member: &Member<'_>,
+    cached: &Node,
+) -> Option<RolloutNode> {
+    let rollout = pool.rollout;
+    let (cordoned, node) = (scene.cordoned(), scene.node(member.name));
+    let node = cordoned.and(node)?.as_ref()?;
+    let is_same = uid_of(node) == uid_of(cached)
+        && node.labels() == cached.labels()
+        && !Marks::is_done(node, uid_of(rollout))
+        && limits.activity.unavailable(node) == limits.activity.unavailable(cached)
+        && other_maintenance(limits, rollout, member, node).is_none();
+    // A retry names its attempt by the start time, so no two have the same.
+    let earliest = member
+        .entry
+        .and_then(|entry| after(entry.start_time.as_ref()?.0, Some(1)));
+    if !is_same || earliest.is_some_and(|at| at > scene.now) {
+        return None;
+    }
+    let mut workloads = member
+        .entry
+        .map(|entry| entry.workloads.clone())
+        .unwrap_or_default();
+    let drains_daemon_sets = rollout.spec.template.daemon_set_pods == Some(DaemonSetPods::Drain);
+    for new in scene
+        .indexed
+        .cluster
+        .workloads
+        .record(&scene.pods_on(member.name))
+    {
+        let is_new =
+            |old: &Workload| (&old.namespace, &old.kind, &old.name) != (&new.namespace, &new.kind, &new.name);
+        if (drains_daemon_sets || new.kind != DAEMON_SET) && workloads.iter().all(is_new) {
+            workloads.push(new);
+        }
+    }
+    let mut entry = RolloutNode {
+        name: member.name.to_owned(),
+        uid: uid_of(node).to_owned(),
+        phase: Phase::Draining,
+        start_time: Some(whole_seconds(scene.now)),
+        phase_time: Some(whole_seconds(scene.now)),
+        boot_id: scene.details(node)?.boot_id.clone(),
+        workloads,
+        ..RolloutNode::default()
+    };
+    entry.maintenance = child_name(rollout, &entry);
+    if rollout.spec.action.job.is_some() {
+        entry.job.clone_from(&entry.maintenance);
+    }
+    Some(entry)
+}

@@ -1,0 +1,321 @@
+//! Moves a started node through its phases.
+
+use std::collections::HashSet;
+
+use drydock_client::nodemaintenance::OWN_POD;
+use drydock_client::noderollout::{
+    FAILED_ANNOTATION, JobAction, NodeReason, Phase, RolloutNode, Timeouts, Until,
+};
+use drydock_drain::rollout::{Marks, Pool, holds_slot, is_retried, until};
+use drydock_machinery::placement::is_node_ready;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+
+use super::attempt::{Attempt, Step};
+use super::scene::{Scene, is_deleting, is_restored};
+use super::verify::{replacement, verifying};
+use crate::controllers::noderollout::children::{drained_since, job_condition, name_of, rollout_of, uid_of};
+use crate::runtime::conditions::whole_seconds;
+
+/// How often a running Job is read, in seconds. Jobs are not watched: the permission is for single namespaces.
+const JOB_POLL: i32 = 2;
+/// How long a node may stay ready after the failure of a Job that reboots it, in seconds: the shutdown kills the pod.
+const SHUTDOWN_GRACE: i32 = 120;
+
+/// What becomes of the node. `taken` has the nodes that cannot be its replacement.
+///
+/// The caches propose a step, and live reads have to confirm one that cannot be taken back.
+pub(super) fn advance(
+    scene: &Scene<'_>,
+    pool: &Pool<'_>,
+    entry: &RolloutNode,
+    taken: &HashSet<String>,
+) -> Step {
+    let confirmed = || {
+        let proposed = step(&Attempt::cached(scene, pool, entry), taken)?;
+        if !is_decisive(entry, &proposed) {
+            return Some(proposed);
+        }
+        let live = step(&Attempt::live(scene, pool, entry)?, taken)?;
+        (live.entry.phase == proposed.entry.phase).then_some(live)
+    };
+    confirmed().unwrap_or_else(|| {
+        scene.poll(1);
+        Step::of(entry.clone())
+    })
+}
+
+fn is_decisive(old: &RolloutNode, step: &Step) -> bool {
+    let new = &step.entry;
+    step.is_verified
+        || (&old.phase, &old.maintenance, &old.replacement, &old.boot_id)
+            != (&new.phase, &new.maintenance, &new.replacement, &new.boot_id)
+        || (old.reason != new.reason && new.reason == NodeReason::Canceled.as_str())
+}
+
+fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Option<Step> {
+    let rollout = attempt.rollout;
+    if is_restored(rollout) && !is_deleting(rollout) {
+        return Some(attempt.stay());
+    }
+    // Only after a restore can a node be done in another phase than Verifying.
+    let is_done = attempt
+        .node
+        .is_some_and(|node| Marks::is_done(node, uid_of(rollout)));
+    match (&attempt.entry.phase, attempt.node) {
+        (Phase::Verifying, _) => verifying(attempt, taken),
+        _ if is_done => Some(attempt.enter(Phase::Verifying)),
+        (Phase::Failed, _) => Some(failed(attempt, taken)),
+        (Phase::Draining, Some(node)) => draining(attempt, node),
+        // What the status of a backup says about an action may be long past.
+        (Phase::Acting, Some(_)) if is_restored(rollout) => Some(attempt.enter(Phase::Pending)),
+        (Phase::Acting, Some(node)) => acting(attempt, node),
+        (Phase::Draining | Phase::Acting, None) => Some(attempt.enter(Phase::Verifying)),
+        _ => Some(attempt.stay()),
+    }
+}
+
+fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
+    let (rollout, name) = (attempt.rollout, &attempt.entry.maintenance);
+    let is_drained = attempt.child.and_then(drained_since).is_some();
+    // An external action may have begun as soon as the node was drained.
+    let may_be_acting = is_drained && until(rollout).is_some();
+    let is_canceled = attempt.entry.reason == NodeReason::Canceled.as_str();
+    if is_deleting(rollout) && (is_canceled || !may_be_acting) {
+        return Some(if attempt.is_released() {
+            attempt.enter(Phase::Pending)
+        } else {
+            attempt.wait(&NodeReason::Canceled, "The node returns to service.")
+        });
+    }
+    if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
+        let message = format!("Maintenance {name} was ended before the action.");
+        return Some(attempt.fail_in_service(&NodeReason::MaintenanceEnded, &message));
+    }
+    let step = if is_drained {
+        begin_action(attempt, node)?
+    } else {
+        blocker(attempt)
+    };
+    let seconds = rollout
+        .spec
+        .timeouts
+        .drain_seconds
+        .unwrap_or(Timeouts::DRAIN_SECONDS);
+    if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
+        let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
+        return Some(attempt.fail_in_service(&NodeReason::DrainTimeout, message.trim_end()));
+    }
+    Some(step)
+}
+
+/// What the drain waits for.
+fn blocker(attempt: &Attempt<'_>) -> Step {
+    let rejection = attempt.scene.live.rejections.get(&attempt.entry.maintenance);
+    if let (None, Some(cause)) = (attempt.child, rejection) {
+        let message = format!("The maintenance cannot be created: {cause}");
+        return attempt.wait(&NodeReason::MaintenanceRejected, &message);
+    }
+    let status = attempt.child.and_then(|child| child.status.as_ref());
+    let mut blockers = status.iter().flat_map(|status| &status.blockers);
+    match blockers.find(|blocker| blocker.reason != OWN_POD) {
+        Some(blocker) if blocker.pod.is_empty() => attempt.stay().because(&blocker.reason, &blocker.message),
+        Some(blocker) => {
+            let message = format!("Pod {}/{}: {}", blocker.namespace, blocker.pod, blocker.message);
+            attempt.stay().because(&blocker.reason, &message)
+        }
+        None => attempt.stay().because("", ""),
+    }
+}
+
+fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
+    let (scene, rollout) = (attempt.scene, attempt.rollout);
+    let until = until(rollout);
+    if matches!(until, Some(Until::Deleted | Until::Drained))
+        && let Some(cause) = scene.pinned(name_of(node))
+    {
+        return Some(attempt.wait(&NodeReason::OwnStore, &format!("{cause}.")));
+    }
+    if rollout.spec.action.job.is_some() {
+        if let Err(cause) = scene.template(rollout)? {
+            return Some(attempt.wait(&NodeReason::JobTemplate, &cause));
+        }
+        let pods = scene.pods_on(name_of(node));
+        let mut earlier = pods
+            .iter()
+            .filter(|pod| rollout_of(&***pod) == Some(uid_of(rollout)));
+        if earlier.any(|pod| !pod.is_terminal()) {
+            return Some(
+                attempt
+                    .stay()
+                    .because("", "A pod of the last attempt's Job still runs."),
+            );
+        }
+    }
+    if until == Some(Until::Drained) {
+        return Some(attempt.enter(Phase::Verifying));
+    }
+    let mut step = attempt.enter(Phase::Acting);
+    if until.is_some() {
+        // The other program does not wait for this write, so the boot ID is that of the start.
+        let since = attempt.child.and_then(drained_since);
+        step.entry.phase_time = since.map(|since| whole_seconds(since.min(scene.now)));
+    } else {
+        step.entry.boot_id.clone_from(&scene.details(node)?.boot_id);
+    }
+    Some(step.because(NodeReason::Action.as_str(), &awaited(attempt)))
+}
+
+/// What ends the action, for people.
+fn awaited(attempt: &Attempt<'_>) -> String {
+    let RolloutNode { maintenance, job, .. } = &attempt.entry;
+    match (until(attempt.rollout), &attempt.rollout.spec.action.job) {
+        (Some(Until::Rebooted), _) | (None, None) => {
+            "Waiting for the node to reboot and be ready.".to_owned()
+        }
+        (Some(Until::Deleted), _) => "Waiting for the Node to be deleted.".to_owned(),
+        (Some(_), _) => format!("Waiting for maintenance {maintenance} to be completed."),
+        (None, Some(action)) if action.expect_reboot == Some(true) => {
+            format!("Waiting for Job {}/{job} to reboot the node.", action.namespace)
+        }
+        (None, Some(action)) => format!("Waiting for Job {}/{job}.", action.namespace),
+    }
+}
+
+fn acting(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
+    let rollout = attempt.rollout;
+    if let Some(message) = attempt
+        .child
+        .and_then(|child| child.annotations().get(FAILED_ANNOTATION))
+    {
+        let message = format!("The action failed: {message}");
+        return Some(attempt.fail(&NodeReason::ActionFailed, &message));
+    }
+    let step = match (until(rollout), &rollout.spec.action.job) {
+        (None, Some(action)) => run_job(attempt, node, action)?,
+        (Some(Until::Completed), _) if attempt.is_child_ended() => attempt.enter(Phase::Verifying),
+        (Some(Until::Rebooted) | None, _) if has_rebooted(attempt, node)? => attempt.enter(Phase::Verifying),
+        (None, None) if attempt.is_child_ended() => ended_early(attempt),
+        _ => attempt.stay(),
+    };
+    let seconds = rollout
+        .spec
+        .timeouts
+        .action_seconds
+        .unwrap_or(Timeouts::ACTION_SECONDS);
+    if step.entry.phase == Phase::Acting && attempt.is_overdue(seconds) {
+        let state = if is_node_ready(node) {
+            ""
+        } else {
+            " The node is not ready."
+        };
+        let message = format!(
+            "The action took more than {seconds} s.{state} {}",
+            step.entry.message
+        );
+        return Some(attempt.fail(&NodeReason::ActionTimeout, &message));
+    }
+    Some(step)
+}
+
+fn ended_early(attempt: &Attempt<'_>) -> Step {
+    let name = &attempt.entry.maintenance;
+    let message = format!("Maintenance {name} was ended before the action.");
+    attempt.fail_in_service(&NodeReason::MaintenanceEnded, &message)
+}
+
+/// Whether the node has another boot ID, and has reported since the action began that it is ready.
+fn has_rebooted(attempt: &Attempt<'_>, node: &Node) -> Option<bool> {
+    let details = attempt.scene.details(node)?;
+    let begun = attempt.entry.phase_time.as_ref().map(|time| time.0);
+    let is_new_boot = !details.boot_id.is_empty() && details.boot_id != attempt.entry.boot_id;
+    Some(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
+}
+
+fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Option<Step> {
+    let (scene, entry) = (attempt.scene, &attempt.entry);
+    scene.poll(JOB_POLL);
+    let name = format!("{}/{}", action.namespace, entry.job);
+    let expects_reboot = action.expect_reboot == Some(true);
+    let job = match scene.jobs(attempt.rollout)? {
+        Ok(jobs) => jobs.iter().find(|job| name_of(*job) == entry.job),
+        Err(cause) => return Some(attempt.wait(&NodeReason::JobTemplate, cause)),
+    };
+    if job.is_none() && entry.job_uid.is_empty() {
+        return before_job(attempt, node);
+    }
+    let failure = job.and_then(|job| job_condition(job, "Failed"));
+    let has_succeeded = if expects_reboot {
+        has_rebooted(attempt, node)?
+    } else {
+        job.is_some_and(|job| job_condition(job, "Complete").is_some())
+    };
+    let mut step = match (job, failure) {
+        _ if has_succeeded => attempt.enter(Phase::Verifying),
+        (None, _) => attempt.fail(&NodeReason::JobFailed, &format!("Job {name} was deleted.")),
+        (_, Some(failure)) => {
+            let cause = failure.message.as_ref().or(failure.reason.as_ref());
+            let message = format!(
+                "Job {name} failed: {}",
+                cause.map_or("no reason is given", String::as_str)
+            );
+            let since = failure.last_transition_time.as_ref();
+            if expects_reboot && !(is_node_ready(node) && scene.has_passed(since, SHUTDOWN_GRACE)) {
+                attempt.wait(&NodeReason::Action, &format!("Waiting for the reboot. {message}"))
+            } else {
+                attempt.fail(&NodeReason::JobFailed, &message)
+            }
+        }
+        _ => attempt.wait(&NodeReason::Action, &awaited(attempt)),
+    };
+    if let Some(job) = job {
+        uid_of(job).clone_into(&mut step.entry.job_uid);
+    }
+    Some(step)
+}
+
+fn before_job(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
+    let scene = attempt.scene;
+    if attempt.is_child_ended() {
+        return Some(ended_early(attempt));
+    }
+    let rejection = scene.live.rejections.get(&attempt.entry.job);
+    let rejection = rejection.map(|cause| format!("The Job cannot be created: {cause}"));
+    let mut step = match scene.template(attempt.rollout)?.err().or(rejection) {
+        Some(cause) => attempt.wait(&NodeReason::JobTemplate, &cause),
+        None => attempt.wait(&NodeReason::Action, &awaited(attempt)),
+    };
+    // A reboot before the Job is not the Job's.
+    step.entry.boot_id.clone_from(&scene.details(node)?.boot_id);
+    Some(step)
+}
+
+fn failed(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Step {
+    let (scene, rollout, entry) = (attempt.scene, attempt.rollout, &attempt.entry);
+    let is_kept = holds_slot(entry) && attempt.node.is_some() && !entry.maintenance.is_empty();
+    let is_settled = if is_kept {
+        !entry.maintenance_uid.is_empty() || scene.live.rejections.contains_key(&entry.maintenance)
+    } else {
+        attempt.is_released()
+    };
+    if is_settled && rollout.spec.skipped_nodes.contains(&entry.name) {
+        return attempt.enter(Phase::Skipped);
+    }
+    if is_settled && is_deleting(rollout) {
+        return attempt.enter(Phase::Pending);
+    }
+    let mut step = attempt.stay();
+    if is_retried(rollout, entry) && (attempt.node.is_none() || !entry.replacement.is_empty()) {
+        // The node itself is gone: only the wait for its replacement can be repeated.
+        step = attempt.enter(Phase::Verifying);
+        if attempt.node.is_none() {
+            step.entry.replacement = replacement(attempt, taken).unwrap_or_default().to_owned();
+        }
+        step.entry.start_time.clone_from(&step.entry.phase_time);
+    } else if attempt.node.is_none() {
+        // The maintenance would cordon the next node of this name.
+        step.entry.maintenance.clear();
+        step.entry.maintenance_uid.clear();
+    }
+    step
+}

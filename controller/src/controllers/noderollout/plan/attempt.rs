@@ -1,0 +1,164 @@
+//! One started node as the rules see it, and what can become of it.
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, RolloutNode};
+use drydock_drain::rollout::{Pool, subject};
+use drydock_machinery::excerpt::cut;
+use k8s_openapi::api::core::v1::Node;
+
+use super::scene::Scene;
+use crate::controllers::noderollout::children::{
+    child_name, is_ended, is_released, name_of, rollout_of, uid_of,
+};
+use crate::runtime::conditions::whole_seconds;
+
+/// What becomes of a started node.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Step {
+    /// Its entry. With the phase Done, Gone, Skipped or Pending it leaves the status.
+    pub(super) entry: RolloutNode,
+    /// Whether its Node is to record that it is done.
+    pub(super) is_verified: bool,
+}
+
+impl Step {
+    pub(super) const fn of(entry: RolloutNode) -> Self {
+        Self {
+            entry,
+            is_verified: false,
+        }
+    }
+
+    /// Whether the node stays in the status.
+    pub(super) fn is_listed(&self) -> bool {
+        !matches!(
+            self.entry.phase,
+            Phase::Done | Phase::Gone | Phase::Skipped | Phase::Pending
+        )
+    }
+
+    pub(super) fn because(mut self, reason: &str, message: &str) -> Self {
+        reason.clone_into(&mut self.entry.reason);
+        self.entry.message = cut(message, MAX_NODE_MESSAGE_BYTES - "...".len()).into_owned();
+        self
+    }
+}
+
+/// A started node, from the caches or from live reads.
+pub(super) struct Attempt<'a> {
+    pub(super) scene: &'a Scene<'a>,
+    pub(super) pool: &'a Pool<'a>,
+    pub(super) rollout: &'a NodeRollout,
+    /// With the UID of the child, if that exists.
+    pub(super) entry: RolloutNode,
+    /// The node, or its replacement once it has one. `None` if it is deleted.
+    pub(super) node: Option<&'a Node>,
+    /// The maintenance that the entry names.
+    pub(super) child: Option<&'a NodeMaintenance>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn cached(scene: &'a Scene<'a>, pool: &'a Pool<'a>, entry: &RolloutNode) -> Self {
+        let nodes = [entry.name.as_str(), subject(entry)];
+        let mut children = nodes
+            .into_iter()
+            .flat_map(|node| scene.children(pool.rollout, node));
+        let child = children.find(|child| name_of(**child) == entry.maintenance);
+        Self::new(
+            scene,
+            pool,
+            entry,
+            scene.cached_node(subject(entry)),
+            child.copied(),
+        )
+    }
+
+    pub(super) fn live(scene: &'a Scene<'a>, pool: &'a Pool<'a>, entry: &RolloutNode) -> Option<Self> {
+        let node = scene.node(subject(entry));
+        let child = match entry.maintenance.as_str() {
+            "" => None,
+            name => scene.maintenance(name)?.as_ref(),
+        };
+        Some(Self::new(scene, pool, entry, node?.as_ref(), child))
+    }
+
+    fn new(
+        scene: &'a Scene<'a>,
+        pool: &'a Pool<'a>,
+        entry: &RolloutNode,
+        node: Option<&'a Node>,
+        child: Option<&'a NodeMaintenance>,
+    ) -> Self {
+        let mut entry = entry.clone();
+        let child = child
+            .filter(|child| rollout_of(*child) == Some(uid_of(pool.rollout)))
+            .filter(|child| entry.maintenance_uid.is_empty() || entry.maintenance_uid == uid_of(*child));
+        if let Some(child) = child {
+            uid_of(child).clone_into(&mut entry.maintenance_uid);
+        }
+        Self {
+            scene,
+            pool,
+            rollout: pool.rollout,
+            node: node.filter(|node| entry.replacement.is_empty() == (uid_of(*node) == entry.uid)),
+            entry,
+            child,
+        }
+    }
+
+    /// Whether the maintenance existed, and is completed or deleted.
+    pub(super) fn is_child_ended(&self) -> bool {
+        self.child
+            .map_or(!self.entry.maintenance_uid.is_empty(), is_ended)
+    }
+
+    /// Whether no maintenance of the rollout has the node any more.
+    pub(super) fn is_released(&self) -> bool {
+        let nodes = [self.entry.name.as_str(), subject(&self.entry)];
+        let others = nodes
+            .into_iter()
+            .flat_map(|node| self.scene.children(self.rollout, node));
+        others.copied().chain(self.child).all(is_released)
+    }
+
+    /// Whether the timeout of the phase has passed.
+    pub(super) fn is_overdue(&self, seconds: i32) -> bool {
+        self.scene.has_passed(self.entry.phase_time.as_ref(), seconds)
+    }
+
+    pub(super) fn stay(&self) -> Step {
+        Step::of(self.entry.clone())
+    }
+
+    pub(super) fn wait(&self, reason: &NodeReason, message: &str) -> Step {
+        self.stay().because(reason.as_str(), message)
+    }
+
+    pub(super) fn enter(&self, phase: Phase) -> Step {
+        let entry = RolloutNode {
+            phase,
+            phase_time: Some(whole_seconds(self.scene.now)),
+            ready_time: None,
+            ..self.entry.clone()
+        };
+        Step::of(entry).because("", "")
+    }
+
+    /// A failure before the action: the node returns to service.
+    pub(super) fn fail_in_service(&self, reason: &NodeReason, message: &str) -> Step {
+        self.enter(Phase::Failed).because(reason.as_str(), message)
+    }
+
+    /// A failure that leaves the node cordoned, by a new maintenance if the last one has ended.
+    pub(super) fn fail(&self, reason: &NodeReason, message: &str) -> Step {
+        let mut step = self.fail_in_service(reason, message);
+        if self.node.is_none() {
+            step.entry.maintenance.clear();
+            step.entry.maintenance_uid.clear();
+        } else if self.child.is_none_or(is_ended) {
+            step.entry.maintenance = child_name(self.rollout, &step.entry);
+            step.entry.maintenance_uid.clear();
+        }
+        step
+    }
+}

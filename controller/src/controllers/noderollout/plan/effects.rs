@@ -1,0 +1,132 @@
+//! The writes that follow from a status. They are derived anew in each round, so a crash loses none.
+
+use std::collections::HashSet;
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
+use drydock_drain::rollout::{Pool, holds_slot, subject, until};
+use kube::ResourceExt;
+use serde_json::json;
+
+use super::attempt::Attempt;
+use super::scene::{Scene, is_restored};
+use crate::controllers::noderollout::children::{self, drained_since, is_ended, is_holding, name_of, uid_of};
+use crate::controllers::noderollout::model::Write;
+
+/// The writes for a started node.
+pub(super) fn for_entry(scene: &Scene<'_>, pool: &Pool<'_>, entry: &RolloutNode) -> Vec<Write> {
+    let attempt = Attempt::cached(scene, pool, entry);
+    let rollout = pool.rollout;
+    let is_wanted = match entry.phase {
+        Phase::Draining => entry.reason != NodeReason::Canceled.as_str(),
+        Phase::Verifying => until(rollout) == Some(Until::Drained) && attempt.node.is_some(),
+        Phase::Failed => holds_slot(entry) && !entry.maintenance.is_empty(),
+        _ => true,
+    };
+    let mut writes = Vec::new();
+    let is_due =
+        matches!(entry.phase, Phase::Draining | Phase::Failed) && attempt.entry.maintenance_uid.is_empty();
+    if is_wanted && is_due && !is_restored(rollout) {
+        writes.push(Write::CreateMaintenance(Box::new(children::maintenance(
+            rollout, entry,
+        ))));
+    }
+    // That of an earlier attempt keeps the node cordoned until the new one does.
+    let is_handed_over = attempt.child.is_some_and(is_holding);
+    let replacement = Some(subject(entry)).filter(|name| *name != entry.name);
+    for node in [entry.name.as_str()].into_iter().chain(replacement) {
+        for child in scene.children(rollout, node) {
+            let is_current = name_of(*child) == entry.maintenance;
+            let is_over = if is_current {
+                !is_wanted && !is_ended(child)
+            } else {
+                !is_wanted || is_handed_over
+            };
+            writes.extend(delete(child).filter(|_| is_over));
+        }
+    }
+    let drained = attempt
+        .child
+        .filter(|child| !is_ended(child) && drained_since(child).is_some());
+    if entry.phase == Phase::Acting && !is_restored(rollout) {
+        writes.extend(drained.and_then(|child| action(scene, rollout, entry, child)));
+    }
+    writes
+}
+
+fn action(
+    scene: &Scene<'_>,
+    rollout: &NodeRollout,
+    entry: &RolloutNode,
+    child: &NodeMaintenance,
+) -> Option<Write> {
+    if let Some(action) = &rollout.spec.action.job {
+        let jobs = scene.jobs(rollout)?.as_ref().ok()?;
+        if !entry.job_uid.is_empty() || jobs.iter().any(|job| name_of(job) == entry.job) {
+            return None;
+        }
+        // The Job names its node, and another one may have that name by now.
+        scene
+            .node(&entry.name)?
+            .as_ref()
+            .filter(|node| uid_of(*node) == entry.uid)?;
+        let template = scene.template(rollout)?.ok()?;
+        let job = children::job(rollout, action, template, &entry.job, &entry.name);
+        return Some(Write::CreateJob(Box::new(job)));
+    }
+    let is_asked = child.annotations().get(REBOOT_ANNOTATION) == Some(&entry.boot_id);
+    (rollout.spec.action.reboot.is_some() && !is_asked).then(|| Write::Reboot {
+        name: entry.maintenance.clone(),
+        patch: json!({"metadata": {"uid": uid_of(child), "annotations": {REBOOT_ANNOTATION: entry.boot_id}}}),
+    })
+}
+
+fn delete(child: &NodeMaintenance) -> Option<Write> {
+    child
+        .metadata
+        .deletion_timestamp
+        .is_none()
+        .then(|| Write::DeleteMaintenance {
+            name: name_of(child).to_owned(),
+            uid: uid_of(child).to_owned(),
+        })
+}
+
+/// Deletes the completed maintenances and the Jobs of nodes that have left the status. Returns whether none is left.
+///
+/// A maintenance that is not completed stays: its node is retired, or has failed and was skipped.
+pub(super) fn sweep(
+    scene: &Scene<'_>,
+    rollout: &NodeRollout,
+    entries: &[RolloutNode],
+    writes: &mut Vec<Write>,
+) -> bool {
+    let listed: HashSet<&str> = entries
+        .iter()
+        .flat_map(|one| [one.name.as_str(), subject(one)])
+        .collect();
+    let children = scene.indexed.children.get(uid_of(rollout)).into_iter().flatten();
+    let children = children
+        .filter(|(node, _)| !listed.contains(**node))
+        .flat_map(|(_, all)| all);
+    let ended: Vec<_> = children.filter(|child| is_ended(child)).collect();
+    writes.extend(ended.iter().filter_map(|child| delete(child)));
+    let mut is_clean = ended.is_empty();
+    if let Some(action) = &rollout.spec.action.job {
+        let Some(jobs) = scene.jobs(rollout) else {
+            return false;
+        };
+        let current: HashSet<&str> = entries.iter().map(|one| one.job.as_str()).collect();
+        // Jobs that may not be read must not keep the rollout for ever.
+        for job in jobs.iter().flatten() {
+            if !current.contains(name_of(job)) && job.metadata.deletion_timestamp.is_none() {
+                is_clean = false;
+                writes.push(Write::DeleteJob {
+                    namespace: action.namespace.clone(),
+                    name: name_of(job).to_owned(),
+                });
+            }
+        }
+    }
+    is_clean
+}

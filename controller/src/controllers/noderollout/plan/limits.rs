@@ -1,0 +1,142 @@
+//! The slots of all rollouts. A node starts only if every rollout that selects it has room.
+
+use std::collections::BTreeMap;
+
+use drydock_client::noderollout::BlockedReason;
+use drydock_drain::rollout::{Activity, Marks, Pool, Unavailable, is_control_plane, is_finished};
+use drydock_machinery::placement::is_node_ready;
+use k8s_openapi::api::core::v1::Node;
+
+use super::scene::{Scene, is_deleting};
+use crate::controllers::noderollout::children::{name_of, uid_of};
+
+/// How many nodes a message names.
+const MAX_NAMED: usize = 5;
+
+/// Why no node starts.
+pub(super) type Obstacle = (BlockedReason, String);
+
+/// The first of these, and how many more there are.
+pub(super) fn first_of(names: impl ExactSizeIterator<Item = String>) -> String {
+    let more = names.len().saturating_sub(MAX_NAMED);
+    let named = names.take(MAX_NAMED).collect::<Vec<_>>().join(", ");
+    if more == 0 {
+        named
+    } else {
+        format!("{named} and {more} more")
+    }
+}
+
+/// The stored slots, and those taken in this pass. One that is freed counts until that is stored.
+pub(super) struct Limits<'a> {
+    pub(super) activity: Activity<'a>,
+    pools: Vec<Slots<'a>>,
+    nodes: &'a [&'a Node],
+}
+
+struct Slots<'a> {
+    pool: &'a Pool<'a>,
+    unavailable: BTreeMap<&'a str, Unavailable<'a>>,
+    /// How many of them a rollout is working on.
+    active: usize,
+}
+
+impl Slots<'_> {
+    fn selects(&self, node: &Node) -> bool {
+        self.pool.selection.contains(node) || Marks::is_done(node, uid_of(self.pool.rollout))
+    }
+}
+
+impl<'a> Limits<'a> {
+    pub(super) fn of(scene: &Scene<'a>) -> Self {
+        let mut activity = scene.indexed.activity.clone();
+        activity.add_cordoned(scene.live.cordoned.iter().flatten().map(String::as_str));
+        let pools = scene.indexed.pools.iter();
+        let pools = pools.filter(|pool| !is_finished(pool.rollout) && !is_deleting(pool.rollout));
+        let pools = pools.map(|pool| {
+            let unavailable = pool.unavailable(&activity);
+            let active = unavailable
+                .values()
+                .filter(|cause| matches!(cause, Unavailable::Active(_)));
+            Slots {
+                pool,
+                active: active.count(),
+                unavailable,
+            }
+        });
+        Self {
+            pools: pools.collect(),
+            activity,
+            nodes: &scene.indexed.cluster.nodes,
+        }
+    }
+
+    /// Whether the node may start in the pool.
+    ///
+    /// One that is unavailable already takes no further slot. Even so, no more nodes than the limit are worked on at a time: a
+    /// cordoned node still runs its pods.
+    pub(super) fn check(&self, pool: &Pool<'_>, node: &Node) -> Result<(), Obstacle> {
+        for slots in &self.pools {
+            let (rollout, limit) = (slots.pool.rollout, slots.pool.limit());
+            let is_own = uid_of(rollout) == uid_of(pool.rollout);
+            let has_room = slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
+            if (has_room && slots.active < limit) || !(is_own || slots.selects(node)) {
+                continue;
+            }
+            let own_failure = Unavailable::Failed(name_of(pool.rollout));
+            let failed = slots.unavailable.values().filter(|cause| **cause == own_failure);
+            let reason = if failed.count() >= limit {
+                BlockedReason::NodeFailed
+            } else {
+                BlockedReason::Limit
+            };
+            let names = slots
+                .unavailable
+                .iter()
+                .map(|(name, cause)| format!("{name} ({cause})"));
+            let whose = if is_own {
+                String::new()
+            } else {
+                format!(" of rollout {}", name_of(rollout))
+            };
+            let message = format!(
+                "maxUnavailable{whose} is {limit}. Unavailable: {}.",
+                first_of(names)
+            );
+            return Err((reason, message));
+        }
+        self.check_control_plane(pool, node)
+    }
+
+    /// A cordon alone does not count here: some clusters keep their control plane cordoned.
+    fn check_control_plane(&self, pool: &Pool<'_>, node: &Node) -> Result<(), Obstacle> {
+        if !is_control_plane(node) {
+            return Ok(());
+        }
+        let excused = pool.excused();
+        let others = self.nodes.iter().copied();
+        for other in others.filter(|other| is_control_plane(other) && name_of(*other) != name_of(node)) {
+            let name = name_of(other);
+            let cause = match self.activity.unavailable(other) {
+                None | Some(Unavailable::Cordoned) => continue,
+                Some(Unavailable::Maintenance) if excused.contains(name) && is_node_ready(other) => continue,
+                Some(cause) => cause,
+            };
+            let message = format!("One control-plane node goes at a time. Unavailable: {name} ({cause}).");
+            return Err((BlockedReason::Limit, message));
+        }
+        Ok(())
+    }
+
+    /// Gives the node a slot.
+    pub(super) fn take(&mut self, pool: &Pool<'a>, node: &'a Node) {
+        let slot = Unavailable::Active(name_of(pool.rollout));
+        self.activity.add(name_of(node), slot);
+        for slots in &mut self.pools {
+            if uid_of(slots.pool.rollout) == uid_of(pool.rollout) || slots.selects(node) {
+                slots.unavailable.insert(name_of(node), slot);
+                slots.active += 1;
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The status of a rollout, and the Events about its changes.
+
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
+use drydock_client::noderollout::{
+    BLOCKED, BlockedReason, CLEANING_UP, COMPLETE, Counts, FAILED, NodeReason, NodeRollout,
+    NodeRolloutStatus, Phase, RolloutNode,
+};
+use drydock_drain::rollout::{Pool, entries};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::admit::{Admission, describe_failures, failures, is_stopped};
+use super::attempt::Step;
+use super::scene::{is_deleting, is_restored};
+use crate::controllers::noderollout::children::name_of;
+use crate::runtime::conditions::{set_condition, whole_seconds};
+use crate::runtime::events::EventContent;
+
+/// The reason of a condition that is False because all is well.
+const PROGRESSING: &str = "Progressing";
+
+fn wire(count: usize) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
+}
+
+/// Counts the members. Those that are done or gone are counted when they leave the status, since their Node may be deleted.
+pub(super) fn counts(
+    pool: &Pool<'_>,
+    steps: &[Step],
+    starts: &[RolloutNode],
+    nodes: &[RolloutNode],
+) -> Counts {
+    let rollout = pool.rollout;
+    let before = rollout
+        .status
+        .as_ref()
+        .map(|status| status.counts)
+        .unwrap_or_default();
+    let members = |phase: Phase| wire(pool.members.iter().filter(|one| one.phase == phase).count());
+    let left = |phase: Phase| wire(steps.iter().filter(|one| one.entry.phase == phase).count());
+    let is_first = |start: &&RolloutNode| entries(rollout).iter().all(|old| old.uid != start.uid);
+    let failed = wire(nodes.iter().filter(|one| one.phase == Phase::Failed).count());
+    let mut counts = Counts {
+        total: 0,
+        pending: members(Phase::Pending) + left(Phase::Pending)
+            - wire(starts.iter().filter(is_first).count()),
+        active: wire(nodes.len()) - failed,
+        done: before.done.saturating_add(left(Phase::Done)),
+        failed,
+        skipped: members(Phase::Skipped) + left(Phase::Skipped),
+        gone: before.gone.saturating_add(left(Phase::Gone)),
+    };
+    let others = counts.pending + counts.active + counts.failed + counts.skipped;
+    if rollout.spec.continuous != Some(true) {
+        // After a restore the nodes know better. A member that is no longer seen is gone.
+        counts.done = counts.done.max(members(Phase::Done));
+        counts.gone = before
+            .total
+            .saturating_sub(others)
+            .saturating_sub(counts.done)
+            .max(0);
+    }
+    counts.total = others.saturating_add(counts.done).saturating_add(counts.gone);
+    counts
+}
+
+/// Writes conditions.
+pub(super) struct Report<'a> {
+    pub(super) rollout: &'a NodeRollout,
+    pub(super) status: &'a mut NodeRolloutStatus,
+    pub(super) events: &'a mut Vec<EventContent>,
+    pub(super) now: Timestamp,
+}
+
+impl Report<'_> {
+    /// Returns whether the condition has become True.
+    fn set(&mut self, type_: &str, is_true: bool, reason: &str, message: &str) -> bool {
+        let condition = Condition {
+            type_: type_.to_owned(),
+            status: if is_true { "True" } else { "False" }.to_owned(),
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            observed_generation: self.rollout.metadata.generation,
+            last_transition_time: whole_seconds(self.now),
+        };
+        set_condition(&mut self.status.conditions, condition) && is_true
+    }
+
+    /// The conditions of a rollout that is not finished. Without an admission, an obstacle stays as it was.
+    pub(super) fn running(&mut self, admission: Option<&Admission>) {
+        let (rollout, counts) = (self.rollout, self.status.counts);
+        let is_open = rollout.spec.continuous == Some(true);
+        let is_through = counts.total > 0 && counts.pending == 0 && self.status.nodes.is_empty();
+        let (reason, message) = if is_deleting(rollout) {
+            (
+                "Deleting",
+                "The rollout is deleted once its started nodes have ended.",
+            )
+        } else if is_open {
+            (
+                "Continuous",
+                "The rollout takes each node that comes to match its selector.",
+            )
+        } else if is_through && !is_restored(rollout) {
+            (CLEANING_UP, "All nodes are finished.")
+        } else {
+            (PROGRESSING, "Not all nodes are finished.")
+        };
+        self.set(COMPLETE, false, reason, message);
+
+        let failed = failures(rollout, &self.status.nodes);
+        let is_stopped = is_stopped(rollout, failed.len());
+        let (reason, message) = if failed.is_empty() {
+            ("NoFailure", "No node has failed.".to_owned())
+        } else {
+            ("NodeFailed", describe_failures(&failed))
+        };
+        if self.set(FAILED, is_stopped, reason, &message) {
+            self.events
+                .push(EventContent::warning("RolloutFailed", "Stop", message));
+        }
+
+        let obstacle = admission.map(|one| one.obstacle.clone().filter(|_| counts.active == 0));
+        let blocked = if is_restored(rollout) {
+            let name = name_of(rollout);
+            let message = format!(
+                "The rollout was restored from a backup. Delete it, or confirm it: kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
+            );
+            Some((BlockedReason::Restored.to_string(), message))
+        } else if counts.total == 0 && !is_open {
+            let message = "No node that is older than the rollout matches its selector.";
+            Some((BlockedReason::NoNodeSelected.to_string(), message.to_owned()))
+        } else if let Some(entry) = self.status.nodes.iter().find(|entry| is_blocked(entry)) {
+            Some((
+                entry.reason.clone(),
+                format!("Node {}: {}", entry.name, entry.message),
+            ))
+        } else if obstacle.is_none() && counts.active == 0 && !is_deleting(rollout) {
+            return;
+        } else {
+            obstacle
+                .flatten()
+                .map(|(reason, message)| (reason.to_string(), message))
+        };
+        match blocked {
+            Some((reason, message)) => self.set(BLOCKED, true, &reason, &message),
+            None => self.set(BLOCKED, false, PROGRESSING, "Nothing blocks the rollout."),
+        };
+    }
+
+    /// The conditions of a rollout that has cleaned up.
+    pub(super) fn complete(&mut self) {
+        let Counts {
+            done, skipped, gone, ..
+        } = self.status.counts;
+        let message = format!("Nodes: {done} done, {skipped} skipped, {gone} gone.");
+        self.status.next_window = None;
+        self.set(BLOCKED, false, COMPLETE, "Nothing blocks the rollout.");
+        if self.set(COMPLETE, true, COMPLETE, &message) {
+            self.events
+                .push(EventContent::normal("RolloutComplete", "Complete", message));
+        }
+    }
+}
+
+fn is_blocked(entry: &RolloutNode) -> bool {
+    match entry.phase {
+        Phase::Draining => !entry.reason.is_empty() && entry.reason != NodeReason::Canceled.as_str(),
+        Phase::Acting => entry.reason == NodeReason::JobTemplate.as_str(),
+        _ => false,
+    }
+}
+
+/// The Event about a node that has entered its phase.
+pub(super) fn event(entry: &RolloutNode) -> Option<EventContent> {
+    let RolloutNode {
+        name,
+        maintenance,
+        message,
+        ..
+    } = entry;
+    Some(match entry.phase {
+        Phase::Draining => {
+            let note = format!("Maintenance {maintenance} drains node {name}.");
+            EventContent::normal("NodeStarted", "Drain", note)
+        }
+        Phase::Acting => {
+            EventContent::normal("NodeDrained", "Act", format!("Node {name} is drained. {message}"))
+        }
+        Phase::Done => EventContent::normal("NodeDone", "Finish", format!("Node {name} is done.")),
+        Phase::Gone => {
+            let note = format!("Node {name} was deleted, and {} replaces it.", entry.replacement);
+            EventContent::normal("NodeGone", "Finish", note)
+        }
+        Phase::Failed => EventContent::warning(
+            "NodeFailed",
+            "Finish",
+            format!("Node {name} has failed. {message}"),
+        ),
+        _ => return None,
+    })
+}

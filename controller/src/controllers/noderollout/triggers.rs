@@ -1,0 +1,155 @@
+//! Which changes queue a round. Without a rollout that runs, none does.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_drain::rollout::{Marks, entries, is_complete, subject};
+use k8s_openapi::api::core::v1::Node;
+
+use super::children::name_of;
+use super::workloads::{Tally, WorkloadKey, key_of, workload_of};
+use crate::cache::pod::Pod;
+use crate::cache::stores::{Cached, drop_bookkeeping};
+use crate::registry::Registry;
+use crate::runtime::informer::{Change, Store};
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::WorkQueue;
+
+impl Cached for NodeRollout {
+    const IS_OURS: bool = true;
+
+    fn trim(&mut self) {
+        drop_bookkeeping(self);
+    }
+}
+
+/// What the rollouts wait for. It is updated before the round that a change of a rollout queues, so no change is missed.
+#[derive(Debug, Default)]
+struct Interest {
+    is_running: bool,
+    has_gates: bool,
+    /// The started nodes.
+    nodes: HashSet<String>,
+    /// The workloads that have to recover.
+    workloads: HashSet<WorkloadKey>,
+}
+
+impl Interest {
+    fn of(rollouts: &Store<NodeRollout>) -> Self {
+        let mut interest = Self::default();
+        for rollout in rollouts.all().iter().filter(|rollout| !is_complete(rollout)) {
+            interest.is_running = true;
+            interest.has_gates |= !rollout.spec.gates.is_empty();
+            for entry in entries(rollout)
+                .iter()
+                .filter(|entry| entry.phase != Phase::Failed)
+            {
+                interest.nodes.insert(subject(entry).to_owned());
+                if entry.phase == Phase::Verifying {
+                    interest.workloads.extend(entry.workloads.iter().map(key_of));
+                }
+            }
+        }
+        interest
+    }
+
+    fn is_in_node(&self, change: &Change<Node>) -> bool {
+        let Some(node) = change.latest() else { return false };
+        if !self.is_running {
+            // The rollout that marked it may be gone.
+            return Marks::of(node) != Marks::default();
+        }
+        // The cache lacks boot IDs and most of what gates read, so for those any new version counts.
+        let is_unchanged = matches!((&change.old, &change.new), (Some(old), Some(new))
+            if old.spec == new.spec
+                && old.status == new.status
+                && old.metadata.uid == new.metadata.uid
+                && old.metadata.labels == new.metadata.labels
+                && old.metadata.annotations == new.metadata.annotations);
+        !is_unchanged || self.has_gates || self.nodes.contains(name_of(&**node))
+    }
+
+    fn is_in_pod(&self, pod: &Pod, is_recounted: bool) -> bool {
+        if self.nodes.is_empty() {
+            return false;
+        }
+        let is_awaited = |(namespace, kind, name): (&str, &str, &str)| {
+            let key = (namespace.to_owned(), kind.to_owned(), name.to_owned());
+            self.workloads.contains(&key)
+        };
+        let is_on_node = pod
+            .spec
+            .node_name
+            .as_ref()
+            .is_some_and(|node| self.nodes.contains(node));
+        let is_of_job = pod.controller_owner().is_some_and(|(kind, _)| kind == "Job");
+        (is_on_node && (pod.is_daemon_set_pod() || is_of_job))
+            || (is_recounted && workload_of(pod).is_some_and(is_awaited))
+    }
+}
+
+/// Whether more than the progress of a drain has changed.
+fn is_news(change: &Change<NodeMaintenance>) -> bool {
+    let (Some(old), Some(new)) = (&change.old, &change.new) else {
+        return true;
+    };
+    let (Some(before), Some(after)) = (&old.status, &new.status) else {
+        return true;
+    };
+    old.spec != new.spec
+        || old.metadata.annotations != new.metadata.annotations
+        || old.metadata.finalizers != new.metadata.finalizers
+        || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
+        || before.conditions != after.conditions
+        || before.blockers != after.blockers
+}
+
+/// Adds the watch of rollouts and the handlers. Returns the store of rollouts.
+pub(super) fn add_handlers(
+    registry: &mut Registry,
+    queue: &Arc<WorkQueue<()>>,
+    tally: &Arc<Tally>,
+) -> Store<NodeRollout> {
+    let interest = Arc::new(Mutex::new(Interest::default()));
+    let shared = || (Arc::clone(queue), Arc::clone(&interest));
+    let informer = registry.watch::<NodeRollout>();
+    let store = informer.store();
+    informer.add_handler({
+        let ((queue, interest), store) = (shared(), store.clone());
+        move |_: &Change<NodeRollout>| {
+            *lock(&interest) = Interest::of(&store);
+            queue.add(());
+        }
+    });
+    registry.informers.nodes.add_handler({
+        let (queue, interest) = shared();
+        move |change: &Change<Node>| {
+            if lock(&interest).is_in_node(change) {
+                queue.add(());
+            }
+        }
+    });
+    registry.informers.maintenances.add_handler({
+        let (queue, interest) = shared();
+        move |change: &Change<NodeMaintenance>| {
+            if lock(&interest).is_running && is_news(change) {
+                queue.add(());
+            }
+        }
+    });
+    registry.informers.pods.add_handler({
+        let ((queue, interest), tally) = (shared(), Arc::clone(tally));
+        move |change: &Change<Pod>| {
+            let is_recounted = tally.pod_changed(change);
+            if change
+                .states()
+                .any(|pod| lock(&interest).is_in_pod(pod, is_recounted))
+            {
+                queue.add(());
+            }
+        }
+    });
+    store
+}

@@ -1,0 +1,99 @@
+//! How many pods of each workload are ready. The counts follow each change, so that a round reads no pod of another node.
+
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex};
+
+use drydock_client::noderollout::Workload;
+use drydock_drain::{pods, surge};
+
+use crate::cache::pod::Pod;
+use crate::runtime::informer::Change;
+use crate::runtime::sync::lock;
+
+/// The kind whose pods are checked on their node, and not counted.
+pub const DAEMON_SET: &str = "DaemonSet";
+
+/// Namespace, kind and name.
+pub type WorkloadKey = (String, String, String);
+
+/// The pods of a workload that are neither terminating nor finished.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Count {
+    /// Those that are ready.
+    pub ready: i32,
+    /// The others.
+    pub unready: i32,
+}
+
+/// The counts of all workloads.
+#[derive(Debug, Default)]
+pub struct Tally {
+    hasher: RandomState,
+    /// By the hash of the workload, since most clusters never run a rollout and should not pay for its names.
+    counts: Mutex<HashMap<u64, Count>>,
+}
+
+/// The key of a workload in a status.
+#[must_use]
+pub fn key_of(workload: &Workload) -> WorkloadKey {
+    let owned = workload.clone();
+    (owned.namespace, owned.kind, owned.name)
+}
+
+/// The workload that counts the pod as a replica. A Job does not replace each evicted pod.
+#[must_use]
+pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
+    let (kind, name) = pods::workload(&pod.metadata)?;
+    let is_leaving = pod.is_terminal() || pod.is_terminating() || surge::is_marked(&pod.metadata);
+    (kind != "Job" && !is_leaving && !pod.is_mirror()).then(|| (pod.namespace(), kind, name))
+}
+
+impl Tally {
+    /// Applies the change of a pod. Returns whether a count changed.
+    pub fn pod_changed(&self, change: &Change<Pod>) -> bool {
+        let counted = |pod: &Arc<Pod>| Some((self.hasher.hash_one(workload_of(pod)?), pod.is_ready()));
+        let (old, new) = (
+            change.old.as_ref().and_then(counted),
+            change.new.as_ref().and_then(counted),
+        );
+        if old == new {
+            return false;
+        }
+        let mut counts = lock(&self.counts);
+        for (counted, step) in [(new, 1), (old, -1)] {
+            let Some((key, is_ready)) = counted else { continue };
+            let count = counts.entry(key).or_default();
+            if is_ready {
+                count.ready += step;
+            } else {
+                count.unready += step;
+            }
+            if *count == Count::default() {
+                counts.remove(&key);
+            }
+        }
+        true
+    }
+
+    /// The pods of the workload of this namespace, kind and name.
+    #[must_use]
+    pub fn count(&self, workload: (&str, &str, &str)) -> Count {
+        let key = self.hasher.hash_one(workload);
+        lock(&self.counts).get(&key).copied().unwrap_or_default()
+    }
+
+    /// The workloads that have a ready pod among these, each with its ready pods on all nodes.
+    #[must_use]
+    pub fn record(&self, pods: &[Arc<Pod>]) -> Vec<Workload> {
+        let ready = pods.iter().filter(|pod| pod.is_ready());
+        let keys: BTreeSet<_> = ready.filter_map(|pod| workload_of(pod)).collect();
+        let workloads = keys.into_iter().map(|key| Workload {
+            namespace: key.0.to_owned(),
+            kind: key.1.to_owned(),
+            name: key.2.to_owned(),
+            ready: self.count(key).ready,
+        });
+        workloads.collect()
+    }
+}

@@ -1,0 +1,129 @@
+//! Which nodes are unavailable, across all rollouts and maintenances.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+
+use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION, Stage};
+use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode};
+use drydock_machinery::placement::is_node_ready;
+use k8s_openapi::api::core::v1::Node;
+
+use super::state::{Selection, entries, holds_slot, name_of, subject};
+
+/// Why a node counts against `maxUnavailable`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unavailable<'a> {
+    /// It is draining, acting or verifying in the rollout of this name.
+    Active(&'a str),
+    /// It has failed in the rollout of this name.
+    Failed(&'a str),
+    /// It is not ready.
+    NotReady,
+    /// A maintenance has cordoned it, or is about to.
+    Maintenance,
+    /// Somebody else has cordoned it.
+    Cordoned,
+}
+
+impl fmt::Display for Unavailable<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Active(rollout) => write!(f, "in rollout {rollout}"),
+            Self::Failed(rollout) => write!(f, "failed in rollout {rollout}"),
+            Self::NotReady => f.write_str("not ready"),
+            Self::Maintenance => f.write_str("under maintenance"),
+            Self::Cordoned => f.write_str("cordoned"),
+        }
+    }
+}
+
+impl<'a> Unavailable<'a> {
+    /// For a node that holds a slot.
+    pub(super) fn in_rollout(rollout: &'a NodeRollout, entry: &RolloutNode) -> Self {
+        let name = rollout.metadata.name.as_deref().unwrap_or_default();
+        if entry.phase == Phase::Failed {
+            Self::Failed(name)
+        } else {
+            Self::Active(name)
+        }
+    }
+}
+
+/// What is going on that a Node does not show yet, or no longer.
+#[derive(Debug, Clone, Default)]
+pub struct Activity<'a> {
+    /// The nodes that hold a slot of a rollout.
+    slots: HashMap<&'a str, Unavailable<'a>>,
+    /// Those of them whose Node is deleted.
+    pub(super) deleted: Vec<(&'a NodeRollout, &'a RolloutNode)>,
+    /// The nodes that a new maintenance selects.
+    closing: HashSet<&'a str>,
+    /// The nodes that are known to be cordoned, although a cache may not show it.
+    cordoned: HashSet<&'a str>,
+}
+
+impl<'a> Activity<'a> {
+    /// Reads all rollouts and maintenances.
+    #[must_use]
+    pub fn of(rollouts: &[&'a NodeRollout], maintenances: &[&NodeMaintenance], nodes: &[&'a Node]) -> Self {
+        let mut activity = Self::default();
+        for rollout in rollouts {
+            for entry in entries(rollout).iter().filter(|entry| holds_slot(entry)) {
+                activity.add(subject(entry), Unavailable::in_rollout(rollout, entry));
+                activity.deleted.push((rollout, entry));
+            }
+        }
+        let names = nodes.iter().map(|node| name_of(node));
+        let present: HashSet<&str> = names.filter(|name| activity.slots.contains_key(name)).collect();
+        activity
+            .deleted
+            .retain(|(_, entry)| !present.contains(subject(entry)));
+        // A maintenance writes its status after its record on the nodes, so only new ones need to be matched.
+        let new = maintenances.iter().filter(|one| {
+            matches!(one.spec.stage, Stage::Cordon | Stage::Drain)
+                && one.status.iter().all(|status| status.node_statuses.is_empty())
+                && one.status.iter().all(|status| status.selected_nodes != Some(0))
+        });
+        for maintenance in new {
+            let selection = Selection::of(maintenance.spec.node_selector.as_ref());
+            let selected = nodes.iter().filter(|node| selection.contains(node));
+            activity.closing.extend(selected.map(|node| name_of(node)));
+        }
+        activity
+    }
+
+    /// Takes note that the node holds a slot.
+    pub fn add(&mut self, node: &'a str, slot: Unavailable<'a>) {
+        let known = self.slots.entry(node).or_insert(slot);
+        if matches!(slot, Unavailable::Active(_)) {
+            *known = slot;
+        }
+    }
+
+    /// Takes note that these nodes are cordoned.
+    pub fn add_cordoned(&mut self, nodes: impl IntoIterator<Item = &'a str>) {
+        self.cordoned.extend(nodes);
+    }
+
+    /// Whether a maintenance has cordoned the node, or is about to.
+    #[must_use]
+    pub fn is_under_maintenance(&self, node: &Node) -> bool {
+        let mut annotations = node.metadata.annotations.iter();
+        annotations.any(|all| all.contains_key(STATUS_ANNOTATION)) || self.closing.contains(name_of(node))
+    }
+
+    /// Why the node is unavailable; `None` if it is in service.
+    #[must_use]
+    pub fn unavailable(&self, node: &Node) -> Option<Unavailable<'a>> {
+        let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+        if let Some(slot) = self.slots.get(name_of(node)) {
+            Some(*slot)
+        } else if !is_node_ready(node) {
+            Some(Unavailable::NotReady)
+        } else if self.is_under_maintenance(node) {
+            Some(Unavailable::Maintenance)
+        } else {
+            (is_cordoned || self.cordoned.contains(name_of(node))).then_some(Unavailable::Cordoned)
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! What rollouts write on a node: a taint while it is pending, and an annotation for each rollout that is done with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, PENDING_TAINT, PENDING_TAINT_EFFECT, Phase};
+use k8s_openapi::api::core::v1::{Node, Taint};
+use serde_json::{Map, Value, json};
+
+/// The marks of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Marks<'a> {
+    /// Whether it has the taint.
+    pub is_pending: bool,
+    /// The UIDs of the rollouts that are done with it.
+    pub finished: BTreeSet<&'a str>,
+}
+
+impl<'a> Marks<'a> {
+    /// The marks that the node has.
+    #[must_use]
+    pub fn of(node: &'a Node) -> Self {
+        Self {
+            is_pending: taints(node).any(|taint| taint.key == PENDING_TAINT),
+            finished: finished(node).collect(),
+        }
+    }
+
+    /// Whether the rollout of this UID is done with the node.
+    #[must_use]
+    pub fn is_done(node: &Node, rollout: &str) -> bool {
+        finished(node).any(|uid| uid == rollout)
+    }
+
+    /// The merge patch that gives the node these marks, with its resource version as a precondition. `None` if it has them.
+    #[must_use]
+    pub fn patch(&self, node: &Node) -> Option<Value> {
+        let current = Marks::of(node);
+        if current == *self {
+            return None;
+        }
+        let changed = self.finished.symmetric_difference(&current.finished);
+        let annotations: Map<String, Value> = changed
+            .map(|uid| {
+                let value = self.finished.contains(uid).then_some(Phase::Done);
+                (format!("{FINISHED_ANNOTATION_PREFIX}{uid}"), json!(value))
+            })
+            .collect();
+        let mut spec = Map::new();
+        if self.is_pending != current.is_pending {
+            let others = taints(node).filter(|taint| taint.key != PENDING_TAINT).cloned();
+            let ours = self.is_pending.then(|| Taint {
+                key: PENDING_TAINT.to_owned(),
+                effect: PENDING_TAINT_EFFECT.to_owned(),
+                ..Taint::default()
+            });
+            let all: Vec<Taint> = others.chain(ours).collect();
+            spec.insert("taints".to_owned(), json!((!all.is_empty()).then_some(all)));
+        }
+        Some(json!({
+            "metadata": {"resourceVersion": node.metadata.resource_version, "annotations": annotations},
+            "spec": spec,
+        }))
+    }
+}
+
+fn finished(node: &Node) -> impl Iterator<Item = &str> {
+    let keys = node.metadata.annotations.iter().flat_map(BTreeMap::keys);
+    keys.filter_map(|key| key.strip_prefix(FINISHED_ANNOTATION_PREFIX))
+}
+
+fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
+    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten())
+}

@@ -1,0 +1,17 @@
+//! The rules of a NodeRollout that the controller and the plugin share. Start at [`Pool`].
+
+mod activity;
+mod marks;
+mod own_nodes;
+mod pool;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use activity::{Activity, Unavailable};
+pub use marks::Marks;
+pub use own_nodes::OwnNodes;
+pub use pool::{Member, Pool, is_control_plane};
+pub use state::{
+    Selection, condition, entries, holds_slot, is_complete, is_finished, is_retried, subject, until,
+};

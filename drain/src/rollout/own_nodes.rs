@@ -1,0 +1,36 @@
+//! The nodes that Drydock itself depends on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_machinery::placement::{Placement, claims, node_name};
+use k8s_openapi::api::core::v1::Pod;
+
+/// The nodes that a rollout treats with more care.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OwnNodes {
+    /// Those that run a server. They go last.
+    pub servers: BTreeSet<String>,
+    /// Those with a server or a member of its store that cannot move, each with the reason. They are not deleted or retired.
+    pub pinned: BTreeMap<String, String>,
+}
+
+impl OwnNodes {
+    /// Judges `placement.pods`, which are Drydock's own.
+    pub fn of(placement: &Placement<'_>, is_server: impl Fn(&Pod) -> bool) -> Self {
+        let mut own = Self::default();
+        for pod in placement.pods {
+            let Some(node) = node_name(pod) else { continue };
+            if is_server(pod) {
+                own.servers.insert(node.to_owned());
+            } else if claims(pod).next().is_none() {
+                continue;
+            }
+            if let Err(cause) = placement.elsewhere(pod) {
+                let name = pod.metadata.name.as_deref().unwrap_or_default();
+                let cause = format!("Drydock's pod {name} cannot move: {cause}");
+                own.pinned.insert(node.to_owned(), cause);
+            }
+        }
+        own
+    }
+}

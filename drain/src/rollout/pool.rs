@@ -1,0 +1,209 @@
+//! The members of a rollout, their phases, and the order in which they start.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode, Until};
+use drydock_machinery::rollout::max_unavailable;
+use k8s_openapi::api::core::v1::Node;
+
+use super::activity::{Activity, Unavailable};
+use super::marks::Marks;
+use super::own_nodes::OwnNodes;
+use super::state::{Selection, entries, holds_slot, is_finished, is_retried, name_of, subject, until};
+
+const CONTROL_PLANE_LABELS: [&str; 2] = [
+    "node-role.kubernetes.io/control-plane",
+    "node-role.kubernetes.io/master",
+];
+
+/// The nodes of one rollout.
+#[derive(Debug, Clone)]
+pub struct Pool<'a> {
+    /// The rollout.
+    pub rollout: &'a NodeRollout,
+    /// Its members, unordered. A deleted node is among them only while it is in `status.nodes`.
+    pub members: Vec<Member<'a>>,
+    /// The nodes that the limit is about: the members, and the matching nodes that are too young to be members.
+    pub selected: Vec<&'a Node>,
+    /// The compiled selector.
+    pub selection: Selection,
+}
+
+/// A node that a rollout takes.
+#[derive(Debug, Clone)]
+pub struct Member<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Its phase.
+    pub phase: Phase,
+    /// `None` if it is deleted.
+    pub node: Option<&'a Node>,
+    /// Its entry in `status.nodes`.
+    pub entry: Option<&'a RolloutNode>,
+}
+
+/// Whether the node has the role of the control plane.
+#[must_use]
+pub fn is_control_plane(node: &Node) -> bool {
+    let mut labels = node.metadata.labels.iter();
+    labels.any(|all| CONTROL_PLANE_LABELS.iter().any(|key| all.contains_key(*key)))
+}
+
+impl<'a> Pool<'a> {
+    /// Finds the members among all nodes. A node that has started stays one when it stops matching the selector.
+    #[must_use]
+    pub fn of(rollout: &'a NodeRollout, nodes: &[&'a Node]) -> Self {
+        let selection = Selection::of(rollout.spec.node_selector.as_ref());
+        let uid = rollout.metadata.uid.as_deref().unwrap_or_default();
+        let is_continuous = rollout.spec.continuous == Some(true);
+        let is_finished = is_finished(rollout);
+        let skipped: HashSet<&str> = rollout.spec.skipped_nodes.iter().map(String::as_str).collect();
+        let mut listed: HashMap<&str, &RolloutNode> = entries(rollout)
+            .iter()
+            .map(|one| (one.uid.as_str(), one))
+            .collect();
+        let taken: HashSet<&str> = entries(rollout)
+            .iter()
+            .flat_map(|one| [one.name.as_str(), subject(one)])
+            .collect();
+        let (mut members, mut selected) = (Vec::new(), Vec::new());
+        for node in nodes.iter().copied() {
+            let name = name_of(node);
+            let is_taken = taken.contains(name);
+            let entry = node.metadata.uid.as_deref().filter(|_| is_taken);
+            let entry = entry.and_then(|uid| listed.remove(uid));
+            let is_done = Marks::is_done(node, uid);
+            if entry.is_none() && !is_done && !selection.contains(node) {
+                continue;
+            }
+            selected.push(node);
+            let created = rollout.metadata.creation_timestamp.as_ref();
+            let is_younger = created.is_some() && node.metadata.creation_timestamp.as_ref() > created;
+            let phase = match entry {
+                Some(entry) => entry.phase.clone(),
+                None if is_taken || (is_younger && !is_continuous) => continue,
+                None if is_done => Phase::Done,
+                None if skipped.contains(name) => Phase::Skipped,
+                None if is_finished => Phase::Done,
+                None => Phase::Pending,
+            };
+            let node = Some(node);
+            members.push(Member {
+                name,
+                phase,
+                node,
+                entry,
+            });
+        }
+        members.extend(listed.into_values().map(|entry| Member {
+            name: &entry.name,
+            phase: entry.phase.clone(),
+            node: None,
+            entry: Some(entry),
+        }));
+        Self {
+            rollout,
+            members,
+            selected,
+            selection,
+        }
+    }
+
+    /// `maxUnavailable` as a number.
+    #[must_use]
+    pub fn limit(&self) -> usize {
+        max_unavailable(self.rollout.spec.max_unavailable.as_ref(), self.selected.len()).unwrap_or(1)
+    }
+
+    /// The member's value of the topology key. It is empty without the key or the label.
+    #[must_use]
+    pub fn zone(&self, member: &Member<'a>) -> &'a str {
+        let key = Some(&self.rollout.spec.topology_key).filter(|key| !key.is_empty());
+        let value = key.and_then(|key| member.node?.metadata.labels.as_ref()?.get(key));
+        value.map_or("", String::as_str)
+    }
+
+    /// Whether the member waits for its start: it is pending, or has failed and is to be retried.
+    #[must_use]
+    pub fn is_waiting(&self, member: &Member<'_>) -> bool {
+        let is_retried = member.entry.is_some_and(|entry| is_retried(self.rollout, entry));
+        member.phase == Phase::Pending || (is_retried && member.node.is_some())
+    }
+
+    /// The waiting members in the order of their start.
+    ///
+    /// A zone that has begun comes first, and one with a server of Drydock last. Within a zone, retries come first, then the
+    /// control plane, which may not be older than its nodes, and Drydock's servers last.
+    #[must_use]
+    pub fn order(&self, own: &OwnNodes) -> Vec<&Member<'a>> {
+        // By zone: whether it is idle, has not begun, and has a server. Each puts it later.
+        let mut zones: HashMap<&str, (bool, bool, bool)> = HashMap::new();
+        for member in self.members.iter().filter(|member| member.node.is_some()) {
+            let rank = zones.entry(self.zone(member)).or_insert((true, true, false));
+            rank.0 &= !member.is_active();
+            rank.1 &= matches!(member.phase, Phase::Pending | Phase::Skipped);
+            rank.2 |= self.is_waiting(member) && own.servers.contains(member.name);
+        }
+        let mut waiting: Vec<_> = self.members.iter().filter(|one| self.is_waiting(one)).collect();
+        waiting.sort_by_cached_key(|member| {
+            let (zone, is_pending) = (self.zone(member), member.entry.is_none());
+            let is_server = is_pending && own.servers.contains(member.name);
+            let is_worker = !member.node.is_some_and(is_control_plane);
+            (
+                zones.get(zone).copied(),
+                zone,
+                is_pending,
+                is_server,
+                is_worker,
+                member.name,
+            )
+        });
+        waiting
+    }
+
+    /// The names of the nodes that count no more: those that are skipped or retired.
+    #[must_use]
+    pub fn excused(&self) -> HashSet<&'a str> {
+        let is_retiring = until(self.rollout) == Some(Until::Drained);
+        let members = self.members.iter();
+        let retired = members.filter(|member| is_retiring && member.phase == Phase::Done);
+        let skipped = self.rollout.spec.skipped_nodes.iter().map(String::as_str);
+        retired.map(|member| member.name).chain(skipped).collect()
+    }
+
+    /// The nodes that count against the limit, by name.
+    #[must_use]
+    pub fn unavailable(&self, activity: &Activity<'a>) -> BTreeMap<&'a str, Unavailable<'a>> {
+        let selected = self.selected.iter().copied();
+        let mut all: BTreeMap<_, _> = selected
+            .filter_map(|node| Some((name_of(node), activity.unavailable(node)?)))
+            .collect();
+        for entry in entries(self.rollout).iter().filter(|entry| holds_slot(entry)) {
+            let slot = Unavailable::in_rollout(self.rollout, entry);
+            all.entry(subject(entry)).or_insert(slot);
+        }
+        // The labels of a deleted node are not known. It counts in every pool that overlaps with that of its rollout.
+        let mut overlaps = HashMap::new();
+        for (other, entry) in activity.deleted.iter().copied() {
+            let is_overlapping = overlaps.entry(&other.metadata.uid).or_insert_with(|| {
+                let selection = Selection::of(other.spec.node_selector.as_ref());
+                self.selected.iter().any(|node| selection.contains(node))
+            });
+            if *is_overlapping {
+                let slot = Unavailable::in_rollout(other, entry);
+                all.entry(subject(entry)).or_insert(slot);
+            }
+        }
+        let excused = self.excused();
+        all.retain(|name, cause| matches!(cause, Unavailable::Active(_)) || !excused.contains(name));
+        all
+    }
+}
+
+impl Member<'_> {
+    /// Whether it is draining, acting or verifying.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.entry.is_some() && self.phase != Phase::Failed
+    }
+}
