@@ -18,6 +18,7 @@ use drydock_client::nodemaintenance::{
     STATUS_ANNOTATION, Stage,
 };
 use drydock_client::reason::Reason;
+use drydock_drain::agent;
 use drydock_drain::hints::hint;
 use drydock_drain::plan::Rules;
 use drydock_drain::pod_fields;
@@ -187,6 +188,7 @@ impl Snapshot {
         for pod in pods.iter().filter(|pod| !pod_fields::is_terminal(pod)) {
             by_node.entry(pod_fields::node(pod)).or_default().push(pod);
         }
+        let is_drained = reported.is_drained;
         let progress = nodes
             .iter()
             .map(|node| {
@@ -197,7 +199,14 @@ impl Snapshot {
                     .find(|status| status.node_ref.name == name);
                 let on_node = || by_node.get(name.as_str()).into_iter().flatten();
                 let is_trusted = is_cut && has_own_pods(node);
-                let left = on_node().filter(|pod| !is_trusted && leaves(pod)).count();
+                let is_stopping = |pod: &Pod| {
+                    !is_drained
+                        && agent::stops(pod, Some(node), on_node().copied())
+                        && rules.takes(&Profile::of(pod))
+                };
+                let left = on_node()
+                    .filter(|pod| !is_trusted && (leaves(pod) || is_stopping(pod)))
+                    .count();
                 NodeProgress {
                     left,
                     left_alone: on_node().count() - left,

@@ -9,7 +9,10 @@ use drydock_client::evictionrequest::{
     CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EvictionRequest, EvictionRequestStatus,
 };
 use drydock_client::metadata::Lean;
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION};
 use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STATUS_ANNOTATION};
+use drydock_client::noderollout::FINISHED_ANNOTATION_PREFIX;
+use drydock_drain::agent::Agent;
 use drydock_machinery::node_conditions;
 pub use drydock_machinery::placement::is_node_ready as is_ready;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeCondition, NodeSpec, NodeStatus};
@@ -28,9 +31,20 @@ use crate::runtime::watch_health::WatchFailure;
 const SYNC_POLL: Duration = Duration::from_millis(50);
 /// How often it is looked whether a watch fails.
 const FAILURE_POLL: Duration = Duration::from_secs(1);
+/// The annotations of a node that controllers read.
+const NODE_ANNOTATIONS: [&str; 5] = [
+    STATUS_ANNOTATION,
+    RELEASED_ANNOTATION,
+    DUTIES_ANNOTATION,
+    POD_ANNOTATION,
+    STATIC_PODS_ANNOTATION,
+];
 
-/// A kind of the host that only some controllers watch.
+/// A kind that only some controllers watch.
 pub trait Cached: Object {
+    /// Whether drydock-apiserver serves it, and not the host.
+    const IS_OURS: bool = false;
+
     /// Drops what no controller reads, before the object is stored.
     fn trim(&mut self) {}
 }
@@ -120,6 +134,14 @@ async fn host<K: Object>(informer: Informer<K>, clients: Clients, cancel: Cancel
 }
 
 impl Stores {
+    /// The live node agent of the node with this name.
+    #[must_use]
+    pub fn agent(&self, node: &str) -> Option<Agent> {
+        Agent::of(&*self.nodes.get("", node)?, |namespace, name| {
+            self.pods.get(namespace, name).is_some_and(|pod| pod.is_ready())
+        })
+    }
+
     /// Every watched kind.
     #[must_use]
     pub fn kinds(&self) -> BTreeSet<String> {
@@ -249,7 +271,9 @@ pub fn drop_bookkeeping<K: ResourceExt>(object: &mut K) {
 fn trim_node(node: &mut Node) {
     drop_bookkeeping(node);
     if let Some(annotations) = &mut node.metadata.annotations {
-        annotations.retain(|key, _| key == STATUS_ANNOTATION || key == RELEASED_ANNOTATION);
+        annotations.retain(|key, _| {
+            NODE_ANNOTATIONS.contains(&key.as_str()) || key.starts_with(FINISHED_ANNOTATION_PREFIX)
+        });
     }
     if let Some(spec) = node.spec.take() {
         node.spec = Some(NodeSpec {

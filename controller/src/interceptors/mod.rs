@@ -1,5 +1,6 @@
 //! The built-in interceptors.
 
 pub mod daemonset;
+pub mod static_pods;
 pub mod turns;
 pub mod workloads;

@@ -5,12 +5,17 @@ use drydock_client::reason::Reason;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;
+use crate::agent;
 use crate::plan::{Exemption, Protection, Rules, Treatment};
 use crate::pods::{self, Profile};
 
-/// A word and a sentence for a pod that a drain does not wait for.
-pub(crate) fn why_it_stays(pod: &Pod, treatment: Treatment) -> Option<(&'static str, &'static str)> {
-    if pods::is_static(&pod.metadata) {
+/// A word and a sentence for a pod that a drain does not wait for. `has_agent` tells whether the node agent stops it.
+pub(crate) fn why_it_stays(
+    pod: &Pod,
+    treatment: Treatment,
+    has_agent: bool,
+) -> Option<(&'static str, &'static str)> {
+    if pods::is_static(&pod.metadata) && !has_agent {
         return Some((
             Reason::StaticPod.as_str(),
             "Static pods stay: only the kubelet of the node can end them.",
@@ -28,6 +33,7 @@ pub(crate) fn why_it_stays(pod: &Pod, treatment: Treatment) -> Option<(&'static 
         Exemption::Skipped | Exemption::NoEntry => {
             ("NotSelected", "Pods that the drain plan leaves out stay.")
         }
+        Exemption::Ignored if has_agent => (Reason::StaticPod.as_str(), "The drain ignores static pods."),
         Exemption::Ignored => (
             Reason::DaemonSetPod.as_str(),
             "The drain ignores pods of DaemonSets.",
@@ -42,7 +48,10 @@ pub(crate) fn why_it_stays(pod: &Pod, treatment: Treatment) -> Option<(&'static 
 /// Why none of the drains of its node waits for the pod. Without one, why a drain without options would not.
 pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let pod = facts.pod?;
-    let under = |spec: &NodeMaintenanceSpec| why_it_stays(pod, Rules::of(spec).treat(&Profile::of(pod)));
+    let has_agent = agent::stops(pod, facts.node, &facts.surroundings.on_nodes)
+        && !facts.request.is_some_and(agent::has_missed);
+    let under =
+        |spec: &NodeMaintenanceSpec| why_it_stays(pod, Rules::of(spec).treat(&Profile::of(pod)), has_agent);
     let each = facts.draining().map(|one| under(&one.spec));
     each.reduce(Option::and)
         .unwrap_or_else(|| under(&NodeMaintenanceSpec::default()))

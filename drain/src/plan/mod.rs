@@ -155,7 +155,7 @@ impl Rules {
         }
     }
 
-    /// Whether the pod counts against `Drained`. Static pods do only under the controller's `--static-pods=required`.
+    /// Whether the pod counts against `Drained`. Static pods do only with a node agent, or under `--static-pods=required`.
     #[must_use]
     pub fn has_to_leave(&self, pod: &Profile<'_>, now: Timestamp) -> bool {
         self.takes(pod) && !pod.is(&PodType::Static) && self.waits_until(pod).is_none_or(|until| now < until)

@@ -15,9 +15,9 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::Value;
 
 use crate::interceptors::{self, Declared, RuleSource};
-use crate::pod_fields;
 use crate::surge::{self, Consent, Mode, Skip};
 use crate::workloads::Workloads;
+use crate::{agent, pod_fields, pods};
 
 /// A pod with all its fields, also those that typed clients do not know.
 #[derive(Debug, Clone)]
@@ -85,6 +85,7 @@ impl Facts {
             priority: 10_000,
             is_controller: true,
         });
+        let built_in = built_in.or_else(|| self.agent_stops(&found.pod).then_some(agent::INTERCEPTOR));
         interceptors::of_pod(
             &found.object,
             &self.rules,
@@ -109,6 +110,23 @@ impl Facts {
             &workload.metadata,
             namespace,
         ))
+    }
+
+    /// Whether it is a static pod that the agent of its node stops.
+    pub(super) fn agent_stops(&self, pod: &Pod) -> bool {
+        if !pods::is_static(&pod.metadata) {
+            return false;
+        }
+        let node = self
+            .all_nodes
+            .iter()
+            .find(|one| one.metadata.name.as_deref() == Some(pod_fields::node(pod)));
+        let mut open = self.requests.iter().filter(|one| !one.is_finished());
+        agent::stops(
+            pod,
+            node,
+            self.pods.iter().map(|one| &one.pod).chain(&self.all_pods),
+        ) && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed(one))
     }
 
     pub(super) fn namespace(&self, pod: &Pod) -> Option<&Namespace> {

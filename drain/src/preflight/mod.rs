@@ -170,7 +170,7 @@ fn targets<'a>(
             ..Profile::of(pod)
         });
         let mut stays = false;
-        if let Some((check, message)) = why_it_stays(pod, treatment) {
+        if let Some((check, message)) = why_it_stays(pod, treatment, facts.agent_stops(pod)) {
             stays = true;
             report.add(pod, Notes.finding(check, message));
         } else if facts.is_own(pod) {

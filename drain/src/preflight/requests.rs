@@ -12,8 +12,8 @@ use super::facts::Facts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use crate::interceptors::Declared;
-use crate::pod_fields;
 use crate::times::ago;
+use crate::{agent, pod_fields, pods};
 
 const RULES: &str = "kubectl get evictioninterceptors";
 
@@ -70,7 +70,13 @@ impl<'a> Requests<'a> {
                     .with_command(RULES.to_owned()),
             );
         }
-        for interceptor in declared.interceptors.iter().filter(|_| waits) {
+        // A static pod is checked only if its node agent is ready.
+        let is_agent = |name: &str| name == agent::INTERCEPTOR.name && pods::is_static(&pod.metadata);
+        for interceptor in declared
+            .interceptors
+            .iter()
+            .filter(|one| waits && !is_agent(&one.name))
+        {
             let known = self.activity.entry(interceptor.name.clone());
             findings.extend(
                 known

@@ -93,6 +93,13 @@ impl<'a> Simulation<'a> {
             return (unless_blocked(&findings, End::Gone), findings);
         }
         findings.extend(self.requests.check(pod, declared));
+        if pods::is_static(&pod.metadata) {
+            findings.push(Notes.finding(
+                "StaticPodStopped",
+                "The node agent stops these static pods until the maintenance is complete. No PDB protects them.",
+            ));
+            return (unless_blocked(&findings, End::Gone), findings);
+        }
         let handover = self.handover(found, declared);
         let by_budget = self.budget(pod, declared, handover == Handover::Surged);
         let end = match by_budget.as_ref().map(|one| one.severity) {

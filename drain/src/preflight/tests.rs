@@ -494,3 +494,38 @@ fn an_escalation_counts_from_the_start_of_the_drain() {
     single.says("skips interceptors");
     single.owned_by("StatefulSet").says("only Deployments are");
 }
+
+#[test]
+fn a_static_pod_leaves_only_if_a_ready_agent_stops_it() {
+    use drydock_client::nodeagent::{POD_ANNOTATION, STATIC_POD_INTERCEPTOR, STATIC_PODS_ANNOTATION};
+    let published = |listed| json!({POD_ANNOTATION: "shop/web-1", STATIC_PODS_ANNOTATION: listed});
+    let stopped = scene("aa")
+        .owned_by("DaemonSet")
+        .with("pods.1.spec.tolerations", json!([{"operator": "Exists"}]))
+        .with(
+            "pods.0.metadata.annotations",
+            json!({pods::MIRROR_ANNOTATION: "x"}),
+        )
+        .with("nodes.0.metadata.annotations", published("shop/web-0"));
+    let request = |names: &[&str], active: &str| {
+        let entries: Vec<_> = names.iter().map(|name| json!({"name": name})).collect();
+        let status = json!({"interceptors": entries, "activeInterceptors": [active]});
+        stopped.with("requests", json!([{"metadata": {"name": "0"}, "status": status}]))
+    };
+    let both = [STATIC_POD_INTERCEPTOR, "imperative-eviction.k8s.io"];
+    stopped.says("StaticPodStopped");
+    for (scene, leaving) in [
+        (stopped.clone(), 1),
+        (request(&both, both[0]), 1),
+        (request(&both, both[1]), 0),
+        (request(&["a.example.com"], "a.example.com"), 0),
+        (stopped.with("spec.daemonSetPods", "Ignore"), 0),
+        (stopped.with("pods.1.status.conditions", json!([])), 0),
+        (
+            stopped.with("nodes.0.metadata.annotations", published("shop/other")),
+            0,
+        ),
+    ] {
+        assert_eq!(scene.predict().nodes["a"].leaving, leaving, "{}", scene.0);
+    }
+}

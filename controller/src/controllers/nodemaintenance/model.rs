@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use drydock_client::nodemaintenance::{NodeMaintenanceStatus, Stage};
+use drydock_client::nodemaintenance::{NodeMaintenanceStatus, PodType, Stage};
+use drydock_drain::agent::Agent;
 use drydock_drain::plan::Rules;
 use drydock_drain::pods::{ComesBack, Profile};
 use jiff::Timestamp;
@@ -134,6 +135,8 @@ pub struct NodeFacts {
     pub is_unready: bool,
     /// The volumes that are attached to it and that none of its pods uses.
     pub unused_volumes: Vec<String>,
+    /// Its node agent, if that is live.
+    pub agent: Option<Agent>,
 }
 
 /// Where the record of a node comes from.
@@ -265,6 +268,8 @@ pub struct RequestFacts {
     pub deletion: Option<Deletion>,
     /// The name of another pod that it wrongly targets.
     pub other_pod: Option<String>,
+    /// Whether the node agent has no turn to come in it.
+    pub has_missed_agent: bool,
     /// What the entry of the maintenance requester says.
     pub terms: Terms,
 }
@@ -347,6 +352,30 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
+    fn agent(&self, pod: &PodFacts) -> Option<&Agent> {
+        self.nodes.get(pod.node)?.agent.as_ref()
+    }
+
+    /// Whether it is the pod of a node agent.
+    pub(super) fn is_agent(&self, pod: &PodFacts) -> bool {
+        pod.is_tolerant_daemon_set_pod
+            && self
+                .agent(pod)
+                .is_some_and(|agent| agent.is(&pod.namespace, &pod.name))
+    }
+
+    /// Whether it is a static pod that no node agent is going to stop.
+    pub(super) fn is_unstoppable(&self, pod: &PodFacts) -> bool {
+        pod.profile().is(&PodType::Static)
+            && (self
+                .agent(pod)
+                .is_none_or(|agent| !agent.stops(&pod.namespace, &pod.name))
+                || self
+                    .requests
+                    .get(&pod.uid)
+                    .is_some_and(|request| request.has_missed_agent))
+    }
+
     /// Why the unfinished request of maintenances for the pod is blocked.
     pub(super) fn blocked_reason(&self, pod: &PodFacts) -> Option<&str> {
         let request = self

@@ -28,6 +28,7 @@ use super::own_pods::fates::Fates;
 use super::own_pods::inventory::Inventory;
 use super::recovery::recover_records;
 use super::request_facts::{has_maintenance_requester, request_facts};
+use super::rollout_jobs::RolloutJobs;
 use super::shared::Shared;
 use super::successor::Life;
 use super::volumes::Volumes;
@@ -299,16 +300,19 @@ impl Observer {
         }
         recover_records(state);
         self.update_contents(state, cache);
+        let jobs = RolloutJobs::of(&state.maintenances, &observed.maintenances);
         for (index, node) in state.nodes.iter_mut().enumerate() {
             let Some(contents) = cache.contents.get(&node.name) else {
                 continue;
             };
+            node.agent = self.stores.agent(&node.name);
             if let Some(volumes) = &self.volumes {
                 node.unused_volumes =
                     volumes.unused(&node.name, contents.pods.iter().map(|cached| &*cached.pod));
             }
             state.lives.extend(contents.lives.iter().cloned());
-            state.pods.extend(contents.pods.iter().map(|cached| PodFacts {
+            let pods = contents.pods.iter().filter(|one| !jobs.own(index, &one.pod));
+            state.pods.extend(pods.map(|cached| PodFacts {
                 node: index,
                 namespace_deleted: cached.namespace_deleted,
                 pod: cached.facts.clone(),
@@ -538,6 +542,7 @@ fn node(object: &Node) -> NodeFacts {
         is_tainted: node_state::is_tainted(object),
         is_unready: !is_ready(object),
         unused_volumes: Vec::new(),
+        agent: None,
         record,
     }
 }

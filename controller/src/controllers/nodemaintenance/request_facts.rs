@@ -4,6 +4,7 @@ use drydock_client::evictionrequest::{
     BLOCKED, CANCELED, EVICTED, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
 };
 use drydock_client::reason::Reason;
+use drydock_drain::agent;
 use jiff::Timestamp;
 
 use super::model::{Deletion, Obstacle, RequestFacts, RequestState, Terms};
@@ -74,6 +75,7 @@ pub fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
             .as_ref()
             .map_or(Timestamp::UNIX_EPOCH, |time| time.0),
         obstacle: obstacle(object),
+        has_missed_agent: agent::has_missed(object),
         has_maintenance_requester: has_maintenance_requester(object),
         is_cancellation_forbidden: object.is_cancellation_forbidden(),
         state: match ended {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{
-    Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, OWN_POD, OWN_POD_WAITING, PodType, RELEASED,
+    Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, OWN_POD, OWN_POD_WAITING, RELEASED,
     RELEASED_ANNOTATION, RESTORED, RESTORED_ANNOTATION,
 };
 use drydock_client::reason::Reason;
@@ -179,7 +179,7 @@ fn pod_blocker<'a>(
     pod: &'a PodFacts,
 ) -> Option<(Timestamp, &'a str, Cow<'a, str>)> {
     let request = progress.state.requests.get(&pod.uid);
-    if Some(pod.pod_type) == PodType::Static.rank() {
+    if progress.state.is_unstoppable(pod) {
         let is_required = progress.state.static_pods == StaticPods::Required;
         let message = Cow::Borrowed("Only the kubelet of its node can end a static pod.");
         // Without a request, its namespace is being deleted.

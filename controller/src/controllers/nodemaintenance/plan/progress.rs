@@ -160,7 +160,7 @@ impl<'a> NodeProgress<'a> {
                 .or_insert(0) += 1;
             return;
         }
-        if Some(pod.pod_type) == PodType::Static.rank() && state.static_pods == StaticPods::Reported {
+        if state.is_unstoppable(pod) && state.static_pods == StaticPods::Reported {
             self.static_pods += 1;
             return;
         }

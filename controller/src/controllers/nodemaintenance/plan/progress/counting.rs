@@ -78,7 +78,7 @@ impl<'a> DrainProgress<'a> {
             } else if let Some(from) = &from {
                 self.protect(index, pod);
                 self.count_target(pod, from);
-            } else if !pod.is_terminal {
+            } else if !pod.is_terminal && !self.state.is_agent(pod) {
                 self.count_other(pod);
             }
             self.targeted_from.push(from);

@@ -1,5 +1,6 @@
 //! The planner against a simulated cluster. Tests are grouped by topic in submodules.
 
+mod agent;
 mod blockers;
 mod lifecycle;
 mod obstacles;

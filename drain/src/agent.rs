@@ -1,0 +1,86 @@
+//! What the node agent does in a drain, as the annotations of its Node say.
+
+use std::collections::BTreeSet;
+
+use drydock_client::evictioninterceptor::CONTROLLER_PRIORITY;
+use drydock_client::evictionrequest::{EvictionRequest, IMPERATIVE_EVICTION};
+use drydock_client::nodeagent::{POD_ANNOTATION, STATIC_POD_INTERCEPTOR, STATIC_PODS_ANNOTATION};
+use drydock_machinery::interceptors::RuleSource;
+use k8s_openapi::api::core::v1::{Node, Pod};
+
+use crate::{pod_fields, pods};
+
+/// The interceptor of the static pods that an agent stops.
+pub const INTERCEPTOR: RuleSource<'static> = RuleSource {
+    name: STATIC_POD_INTERCEPTOR,
+    priority: CONTROLLER_PRIORITY,
+    is_controller: true,
+};
+
+/// A live agent. Only who may patch the Node can name one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Agent {
+    /// Both as `NAMESPACE/NAME`.
+    pod: String,
+    static_pods: BTreeSet<String>,
+}
+
+impl Agent {
+    /// The node's agent, if its pod is ready by `is_ready(namespace, name)`: annotations outlive an agent.
+    pub fn of(node: &Node, is_ready: impl FnOnce(&str, &str) -> bool) -> Option<Self> {
+        let annotations = node.metadata.annotations.as_ref()?;
+        let pod = annotations.get(POD_ANNOTATION)?;
+        let (namespace, name) = pod.split_once('/')?;
+        let listed = annotations.get(STATIC_PODS_ANNOTATION).into_iter();
+        is_ready(namespace, name).then(|| Self {
+            pod: pod.clone(),
+            static_pods: listed
+                .flat_map(|list| list.split(','))
+                .map(str::to_owned)
+                .collect(),
+        })
+    }
+
+    /// Whether this is the agent's own pod.
+    #[must_use]
+    pub fn is(&self, namespace: &str, name: &str) -> bool {
+        self.pod.split_once('/') == Some((namespace, name))
+    }
+
+    /// Whether the agent stops the static pod behind this mirror pod.
+    #[must_use]
+    pub fn stops(&self, namespace: &str, name: &str) -> bool {
+        self.static_pods.contains(&format!("{namespace}/{name}"))
+    }
+}
+
+/// Whether the agent has no turn to come in this request: it began without the agent, or has passed it over.
+#[must_use]
+pub fn has_missed(request: &EvictionRequest) -> bool {
+    let status = request.status.as_ref();
+    status
+        .filter(|status| !status.interceptors.is_empty())
+        .is_some_and(|status| {
+            !status
+                .interceptors
+                .iter()
+                .any(|one| one.name == STATIC_POD_INTERCEPTOR)
+                || status
+                    .active_interceptors
+                    .iter()
+                    .any(|name| name == IMPERATIVE_EVICTION)
+        })
+}
+
+/// Whether this is a static pod that the agent of its node stops. `others` include the pods of that node.
+pub fn stops<'a>(pod: &Pod, node: Option<&Node>, others: impl IntoIterator<Item = &'a Pod>) -> bool {
+    let is_ready = |namespace: &str, name: &str| {
+        let is_named = |one: &Pod| pod_fields::namespace(one) == namespace && pod_fields::name(one) == name;
+        others
+            .into_iter()
+            .any(|one| is_named(one) && pod_fields::is_ready(one))
+    };
+    node.filter(|_| pods::is_static(&pod.metadata))
+        .and_then(|node| Agent::of(node, is_ready))
+        .is_some_and(|agent| agent.stops(pod_fields::namespace(pod), pod_fields::name(pod)))
+}
