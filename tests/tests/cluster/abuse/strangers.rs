@@ -37,8 +37,10 @@ const CREATES: u64 = 60;
 /// What the reviews about strangers are limited to: so many at once, and so many a second.
 const BURST: f64 = 40.0;
 const PER_SECOND: f64 = 20.0;
-/// Reviews about everybody else, at most.
+/// Reviews about everybody else, at most, without those that name an object of the user.
 const OTHER_REVIEWS: f64 = 250.0;
+/// The requests in a round of the user that name their object, so that no cached review covers them.
+const NAMED_PER_ROUND: usize = 3;
 /// A review that the host counts as small, in bytes.
 const SMALL_REVIEW: &str = "50000";
 
@@ -162,8 +164,9 @@ impl<'a> Named<'a> {
         })
     }
 
-    /// Checks that the user works on while strangers send. Returns their statuses and how long it took.
-    async fn works_beside_strangers(&self, rounds: usize) -> Result<(Vec<u16>, Duration)> {
+    /// Checks that the user works on while strangers send. Returns their statuses, how long it took, and how many reviews
+    /// the user's own objects needed.
+    async fn works_beside_strangers(&self, rounds: usize) -> Result<(Vec<u16>, Duration, u32)> {
         let (strangers, namespace) = (self.stage.host_as(None)?, self.namespace);
         let collection = requests_of(namespace);
         let begun = Instant::now();
@@ -183,7 +186,8 @@ impl<'a> Named<'a> {
         };
         let fared = Box::pin(self.honest.work_during(work)).await?;
         eprintln!("{fared:?}");
-        Ok((statuses, begun.elapsed()))
+        let own_reviews = u32::try_from(fared.rounds * NAMED_PER_ROUND)? + u32::try_from(CREATES)?;
+        Ok((statuses, begun.elapsed(), own_reviews))
     }
 }
 
@@ -196,7 +200,7 @@ async fn what_strangers_send_to_kube_apiserver_takes_no_place_of_a_user() -> Res
     let namespace = stage.namespace("strangers-refused").await?;
     let named = Named::new(&stage, &namespace, "strangers-refused").await?;
     let before = Counted::now(&stage).await?;
-    let (statuses, _) = named.works_beside_strangers(1).await?;
+    let (statuses, ..) = named.works_beside_strangers(1).await?;
     ensure!(
         statuses.iter().all(|status| [403, 429].contains(status)),
         "{statuses:?}"
@@ -222,7 +226,7 @@ async fn what_strangers_send_to_kube_apiserver_takes_no_place_of_a_user() -> Res
     .await?;
     let named = Named::new(&stage, &namespace, "strangers-served").await?;
     let before = Counted::now(&stage).await?;
-    let (statuses, took) = named.works_beside_strangers(ROUNDS).await?;
+    let (statuses, took, own_reviews) = named.works_beside_strangers(ROUNDS).await?;
     let Counted {
         reviews,
         refused,
@@ -230,7 +234,7 @@ async fn what_strangers_send_to_kube_apiserver_takes_no_place_of_a_user() -> Res
         large,
         throttled,
     } = before.since(&stage).await?;
-    let limit = BURST + PER_SECOND * took.as_secs_f64() + OTHER_REVIEWS;
+    let limit = BURST + PER_SECOND * took.as_secs_f64() + OTHER_REVIEWS + f64::from(own_reviews);
     let mut kinds = statuses;
     kinds.sort_unstable();
     kinds.dedup();
