@@ -106,6 +106,20 @@ groups:
     annotations:
       summary: '{{ $value }} nodes stay cordoned for maintenances that vanished'
       description: Create the maintenance again, or give the node up with `kubectl drydock release NODE`.
+  - alert: DrydockRolloutFailed
+    expr: max(noderollout_controller_rollouts{job="drydock-controller", state="Failed"}) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $value }} rollouts have stopped because nodes failed'
+      description: '`kubectl drydock rollout status` names the nodes and the cause. Repair them, then retry or skip them.'
+  - alert: DrydockRolloutBlocked
+    expr: max by (reason) (noderollout_controller_blocked_rollouts{job="drydock-controller", reason!~"Paused|Window"}) > 0
+    for: 30m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $value }} rollouts have been blocked for 30 minutes by {{ $labels.reason }}'
+      description: '`kubectl drydock rollout status` says what they wait for.'
   - alert: DrydockEvictionsFail
     expr: >-
       sum by (result) (increase(evictionrequest_controller_imperative_evictions{job="drydock-controller",

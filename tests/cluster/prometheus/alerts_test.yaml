@@ -12,7 +12,11 @@ tests:
   - {series: 'leader_election_master_status{job="drydock-controller", instance="b"}', values: '0x30'}
   - {series: 'leader_election_master_status{job="drydock-controller", instance="c"}', values: '1x30'}
   - {series: 'nodemaintenance_controller_held_nodes{job="drydock-controller", cause="vanished"}', values: '0x30'}
+  - {series: 'noderollout_controller_rollouts{job="drydock-controller", state="Failed"}', values: '0x60'}
+  - {series: 'noderollout_controller_blocked_rollouts{job="drydock-controller", reason="Window"}', values: '1x60'}
   alert_rule_test:
+  - {eval_time: 50m, alertname: DrydockRolloutFailed, exp_alerts: []}
+  - {eval_time: 50m, alertname: DrydockRolloutBlocked, exp_alerts: []}
   - {eval_time: 20m, alertname: DrydockServerDown, exp_alerts: []}
   - {eval_time: 20m, alertname: DrydockStorageUnhealthy, exp_alerts: []}
   - {eval_time: 20m, alertname: DrydockDiskNearlyFull, exp_alerts: []}
@@ -38,6 +42,8 @@ tests:
   - {series: 'workqueue_queue_duration_seconds_bucket{job="drydock-controller", instance="b", name="nodes", le="10"}', values: '0+60x60'}
   - {series: 'workqueue_queue_duration_seconds_bucket{job="drydock-controller", instance="b", name="nodes", le="+Inf"}', values: '0+60x60'}
   - {series: 'nodemaintenance_controller_held_nodes{job="drydock-controller", cause="vanished"}', values: '2x60'}
+  - {series: 'noderollout_controller_rollouts{job="drydock-controller", state="Failed"}', values: '1x60'}
+  - {series: 'noderollout_controller_blocked_rollouts{job="drydock-controller", reason="Limit"}', values: '1x60'}
   - {series: 'evictionrequest_controller_imperative_evictions{job="drydock-controller", result="failed"}', values: '0+2x60'}
   - {series: 'evictionrequest_controller_imperative_evictions{job="drydock-controller", result="budget"}', values: '0+9x60'}
   - {series: 'drydock_controller_clock_skew_seconds{job="drydock-controller", instance="b"}', values: '-30x60'}
@@ -59,5 +65,7 @@ tests:
     - {labels: '{alertname="DrydockControllerWatchFails"}', value: 1}
     - {labels: '{alertname="DrydockControllerStuck"}', value: 1}
     - {labels: '{alertname="DrydockNodesHeldByVanishedMaintenance"}', value: 1}
+    - {labels: '{alertname="DrydockRolloutFailed"}', value: 1}
+    - {labels: '{alertname="DrydockRolloutBlocked"}', value: 1}
     - {labels: '{alertname="DrydockEvictionsFail"}', value: 1}
     - {labels: '{alertname="DrydockClockSkew"}', value: 1}

@@ -17,16 +17,14 @@ pub struct RolloutMetrics {
 
 impl MetricSet for RolloutMetrics {
     fn new(to: &mut Registry) -> Self {
-        let results: Family<Label, Counter> = registered(
-            to,
-            "noderollout_controller_node_results",
-            "Nodes that rollouts have ended, by result",
-            Family::default(),
-        );
-        for result in [Phase::Done, Phase::Failed, Phase::Gone] {
-            drop(results.get_or_create(&[("result", result.to_string())]));
+        Self {
+            results: registered(
+                to,
+                "noderollout_controller_node_results",
+                "Nodes that rollouts have ended, by result",
+                Family::default(),
+            ),
         }
-        Self { results }
     }
 }
 
@@ -41,6 +39,9 @@ impl RolloutMetrics {
 
 /// Counts objects, at each scrape.
 pub(super) fn counts(store: &Store<NodeRollout>) -> Vec<Counts> {
+    if !store.is_synced() {
+        return Vec::new();
+    }
     // Alerts read them: they are there before the first rollout, too.
     let gauge = |name, label, help, values: &[&str]| {
         let mut counts = Counts::new(name, label, help);

@@ -132,6 +132,43 @@ fn settle(observer: &Observer, next: Option<Timestamp>) {
 }
 
 #[test]
+fn no_drain_sees_the_pods_of_the_job_that_the_maintenance_of_a_rollout_names() {
+    use drydock_client::noderollout::{JOB_ANNOTATION, UID_LABEL};
+
+    let left = |labels: serde_json::Value| {
+        let cluster = Cluster::new();
+        cluster.stores.maintenances.put(typed(json!({
+            "metadata": {"name": "child", "uid": "c", "labels": labels, "annotations": {JOB_ANNOTATION: "ops/patch"}},
+            "spec": {"stage": "Drain", "nodeSelector": drydock_machinery::rollout::selector_of("node-0")},
+        })));
+        for (name, namespace, owner, node) in [
+            ("job", "ops", "patch", "node-0"),
+            ("other-job", "ops", "other", "node-0"),
+            ("other-node", "ops", "patch", "node-1"),
+            ("tenant", "shop", "patch", "node-0"),
+        ] {
+            let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": owner, "uid": "j", "controller": true});
+            let new = pod(&json!({
+                "metadata": {
+                    "name": name, "uid": name, "namespace": namespace, "ownerReferences": [owner],
+                    "labels": {UID_LABEL: "r"},
+                },
+                "spec": {"nodeName": node},
+            }));
+            let new = Some(Arc::new(new));
+            cluster.index.pod_changed(&Change { old: None, new });
+        }
+        let observation = cluster.observer().observe(&Inventory::default(), at(1));
+        let pods = observation.cluster.state.pods.iter();
+        let mut names: Vec<_> = pods.map(|pod| pod.name.clone()).collect();
+        names.sort();
+        names.join(" ")
+    };
+    assert_eq!(left(json!({UID_LABEL: "r"})), "other-job other-node tenant");
+    assert_eq!(left(json!({})), "job other-job other-node tenant");
+}
+
+#[test]
 fn change_of_one_node_leads_to_a_plan_of_its_maintenances_alone() {
     let mut cluster = Cluster::new();
     let observer = cluster.observer();

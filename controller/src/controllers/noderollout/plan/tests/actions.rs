@@ -1,0 +1,252 @@
+//! From Drained to Done.
+
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
+use drydock_client::noderollout::{COMPLETE, JOB_ANNOTATION, REBOOT_ANNOTATION};
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::world::{World, is_cordoned};
+use crate::fixtures::typed;
+
+fn until(until: &str) -> Value {
+    json!({"action": {"external": {"until": until}}})
+}
+
+fn job(expects_reboot: bool) -> Value {
+    json!({"action": {"job": {"namespace": "ops", "fromCronJob": "patch", "expectReboot": expects_reboot}}})
+}
+
+#[test]
+fn an_action_that_ends_before_the_controller_looks_counts() {
+    for (until, is_rebooted) in [(until("Completed"), false), (until("Rebooted"), true)] {
+        let mut world = World::new(1, &until);
+        while world.round() {}
+        let child = world.entry("n1").maintenance;
+        while world.maintain(&child) {}
+        if is_rebooted {
+            world.boot("n1");
+        }
+        world.now += 60;
+        assert_ne!(world.complete("n1").condition(COMPLETE), "");
+        assert_eq!(world.created, [child]);
+    }
+}
+
+#[test]
+fn a_ready_condition_from_before_the_reboot_does_not_count() {
+    let mut world = World::new(1, &until("Rebooted"));
+    world.settle().set_boot_id("n1");
+    assert_eq!(world.pass(1).state(), "n1=Acting");
+    world.set_ready("n1", false);
+    assert_eq!(world.pass(1).state(), "n1=Acting");
+    world.set_ready("n1", true);
+    assert_ne!(world.settle().condition(COMPLETE), "");
+    assert_eq!(world.nodes_where(is_cordoned), "");
+}
+
+#[test]
+fn a_deleted_node_frees_its_slot_when_it_is_replaced() {
+    let mut world = World::new(3, &until("Deleted"));
+    world.settle().nodes.remove("n1");
+    assert_eq!(world.settle().state(), "n1=Verifying/NoReplacement");
+    assert!(world.maintenances.is_empty());
+    world.add_node("new");
+    world.set_ready("new", false);
+    assert_eq!(world.settle().state(), "n1=Verifying/NodeNotReady");
+    world.set_ready("new", true);
+    assert_eq!(world.settle().state(), "n2=Acting");
+    world.nodes.remove("n2");
+    assert_eq!(
+        world.settle().state(),
+        "n2=Verifying/NoReplacement",
+        "a node replaces one node only"
+    );
+    world.add_node("n2");
+    world.settle().add_node("n3");
+    assert_eq!(
+        world.settle().condition(COMPLETE),
+        "Complete: Nodes: 3 done, 0 skipped, 0 gone."
+    );
+    assert_eq!((world.created.len(), world.leftovers()), (3, Vec::new()));
+}
+
+#[test]
+fn a_node_that_is_deleted_under_another_action_is_gone() {
+    let mut world = World::new(1, &json!({}));
+    world.settle().add_node("n1");
+    assert_eq!(
+        world.settle().condition(COMPLETE),
+        "Complete: Nodes: 0 done, 0 skipped, 1 gone."
+    );
+    assert_eq!(world.nodes_where(is_cordoned), "");
+}
+
+#[test]
+fn retired_nodes_free_their_slot_and_stay_out() {
+    let mut world = World::new(2, &until("Drained"));
+    assert_ne!(world.settle().condition(COMPLETE), "");
+    world.delete_rollout("r");
+    assert_eq!(world.settle().nodes_where(is_cordoned), "n1 n2");
+    assert_eq!(world.leftovers(), world.created);
+}
+
+#[test]
+fn the_next_node_waits_for_the_pods_that_were_ready() {
+    let mut world = World::new(2, &json!({}));
+    world.put_pod("web-0", "StatefulSet", "n1", true);
+    world.put_pod("web-1", "StatefulSet", "n2", true);
+    world.put_pod("broken", "ReplicaSet", "n1", false);
+    world.put_pod("batch", "Job", "n1", true);
+    world.replicas = Some(2);
+    world.settle();
+    for pod in ["web-0", "broken", "batch"] {
+        world.delete_pod(pod);
+    }
+    assert_eq!(
+        world.complete("n1").pass(100).state(),
+        "n1=Verifying/WorkloadNotReady"
+    );
+    assert_eq!(
+        world.entry("n1").message,
+        "StatefulSet shop/web has fewer ready pods than the 2 before."
+    );
+    world.put_pod("web-0", "StatefulSet", "n1", false);
+    assert_eq!(world.settle().state(), "n1=Verifying/WorkloadNotReady");
+    world.put_pod("web-0", "StatefulSet", "n1", true);
+    assert_eq!(world.settle().state(), "n2=Acting");
+}
+
+#[test]
+fn a_workload_that_wants_fewer_pods_now_fails_no_node() {
+    for (replicas, seconds) in [(Some(0), 0), (None, 31)] {
+        let mut world = World::new(1, &json!({}));
+        world.put_pod("web", "ReplicaSet", "n1", true);
+        world.replicas = replicas;
+        world.settle().delete_pod("web");
+        assert_eq!(world.complete("n1").state().is_empty(), seconds == 0);
+        assert_ne!(world.pass(seconds).condition(COMPLETE), "");
+    }
+}
+
+#[test]
+fn the_node_and_its_daemon_set_pods_are_good_for_min_ready_seconds() {
+    let mut world = World::new(
+        1,
+        &json!({"minReadySeconds": 10, "template": {"daemonSetPods": "Drain"}}),
+    );
+    world.put_pod("logs", "DaemonSet", "n1", true);
+    world.settle().delete_pod("logs");
+    assert_eq!(world.complete("n1").state(), "n1=Verifying/DaemonSetNotReady");
+    world.put_pod("logs", "DaemonSet", "n1", false);
+    assert_eq!(world.pass(60).state(), "n1=Verifying/DaemonSetNotReady");
+    world.put_pod("logs", "DaemonSet", "n1", true);
+    world.settle().now += 8;
+    // No round sees that it is unready.
+    world.set_ready("n1", false);
+    world.set_ready("n1", true);
+    assert_eq!(world.pass(10).state(), "n1=Verifying/MinReadySeconds");
+    assert_eq!(world.plan().1, Some(world.now + 1));
+    assert_ne!(world.pass(1).condition(COMPLETE), "");
+}
+
+#[test]
+fn a_reboot_needs_a_live_agent_and_a_drained_node() {
+    let mut world = World::new(1, &json!({"action": {"reboot": {}}}));
+    let agent = |duties| json!({"metadata": {"annotations": {DUTIES_ANNOTATION: duties, POD_ANNOTATION: "shop/agent"}}});
+    for (duties, is_ready) in [("Shutdown", true), ("Shutdown,Reboot", false)] {
+        world.patch_node("n1", &agent(duties));
+        world.put_pod("agent", "DaemonSet", "n1", is_ready);
+        assert!(world.settle().blocked().starts_with("NoAgent"));
+    }
+    world.put_pod("agent", "DaemonSet", "n1", true);
+    world.stuck = vec!["n1".to_owned()];
+    let child = world.settle().entry("n1").maintenance;
+    let asked = |world: &World| {
+        world.maintenances[&child]
+            .annotations()
+            .get(REBOOT_ANNOTATION)
+            .cloned()
+    };
+    assert_eq!(asked(&world), None);
+    // A crash during the drain is not the reboot.
+    world.boot("n1");
+    world.stuck.clear();
+    assert_eq!(world.settle().state(), "n1=Acting");
+    let status = world.nodes["n1"].status.clone().unwrap();
+    assert_eq!(asked(&world), Some(status.node_info.unwrap().boot_id));
+    world.boot("n1");
+    // The controller was on that node, and comes back after the timeout.
+    assert_ne!(world.pass(5000).condition(COMPLETE), "");
+}
+
+#[test]
+fn a_job_runs_once_on_its_node_and_is_deleted() {
+    let mut world = World::new(1, &job(false));
+    let name = world.settle().entry("n1").job;
+    let spec = world.jobs[&name].spec.clone().unwrap();
+    assert_eq!(spec.ttl_seconds_after_finished, None);
+    assert_eq!(spec.template.spec.unwrap().node_name.unwrap(), "n1");
+    assert_eq!(
+        world.maintenances[&name].annotations()[JOB_ANNOTATION],
+        format!("ops/{name}")
+    );
+    world.end_job(&name, "Complete");
+    assert_ne!(world.settle().condition(COMPLETE), "");
+    assert_eq!((world.created.len(), world.leftovers()), (2, Vec::new()));
+}
+
+#[test]
+fn a_job_that_fails_or_is_deleted_fails_its_node() {
+    for is_deleted in [false, true] {
+        let mut world = World::new(1, &job(false));
+        let name = world.settle().entry("n1").job;
+        world.end_job(&name, "Failed");
+        if is_deleted {
+            world.jobs.clear();
+        }
+        assert_eq!(world.settle().state(), "n1=Failed/JobFailed");
+        assert_eq!((world.created.len(), world.jobs.is_empty()), (2, is_deleted));
+        assert_ne!(world.retry("n1").entry("n1").job, name);
+        assert_eq!(Vec::from_iter(world.jobs.keys()), [&world.entry("n1").job]);
+    }
+}
+
+#[test]
+fn the_reboot_may_kill_the_job_that_causes_it() {
+    for reboots in [true, false] {
+        let mut world = World::new(1, &job(true));
+        let name = world.settle().entry("n1").job;
+        assert_eq!(world.jobs[&name].spec.as_ref().unwrap().backoff_limit, Some(0));
+        world.end_job(&name, "Failed");
+        world.set_ready("n1", !reboots);
+        let expected = if reboots {
+            "n1=Acting"
+        } else {
+            "n1=Failed/JobFailed"
+        };
+        assert_eq!(world.pass(120).state(), "n1=Acting");
+        assert_eq!(world.pass(1).state(), expected);
+        world.boot("n1");
+        assert_eq!(world.settle().state().is_empty(), reboots);
+    }
+}
+
+#[test]
+fn a_changed_template_stops_the_rollout_also_in_mid_drain() {
+    for is_paused in [true, false] {
+        let mut world = World::new(1, &job(false));
+        world.set_spec(&json!({"paused": is_paused}));
+        world.stuck = vec!["n1".to_owned()];
+        let first = world.settle().template.replace(typed(json!({})));
+        world.set_spec(&json!({"paused": false}));
+        world.stuck.clear();
+        let blocked = world.settle().blocked();
+        assert!(
+            blocked.starts_with("JobTemplate") && blocked.contains("has changed"),
+            "{blocked}"
+        );
+        assert_eq!(world.created.len(), usize::from(!is_paused));
+        world.template = first;
+        assert_eq!(world.settle().jobs.len(), 1);
+    }
+}

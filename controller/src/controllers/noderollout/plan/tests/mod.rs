@@ -1,0 +1,5 @@
+mod actions;
+mod failures;
+mod simulation;
+mod starts;
+mod world;
