@@ -47,7 +47,7 @@ async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
         let holders = agent.record().as_ref().map(drained_by).unwrap_or_default();
         let follow_all = async {
             join_all(holders.iter().map(|one| follow(agent, logind, &one.name))).await;
-            pending().await
+            pending::<()>().await;
         };
         tokio::select! {
             () = agent.until_record(|record| drained_by(record) != holders) => {}

@@ -13,6 +13,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::interceptor::{BoxError, Feed, Turn};
 use drydock_client::nodeagent::{Duty, STATIC_POD_INTERCEPTOR};
+use drydock_client::reason::Reason;
 use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, ResourceExt};
@@ -49,29 +50,36 @@ async fn intercept(agent: Arc<Agent>, manifests: Arc<Manifests>, turn: Turn) -> 
     let pod = format!("{}/{}", turn.namespace(), turn.pod_name());
     // An outage of the API, or configuration management, can bring the manifest back during the turn.
     loop {
-        if !manifests.running(&pod)?.is_empty() {
-            turn.fence().await?;
-            if agent.record().is_some_and(|record| record.drains_static_pods()) {
-                for file in manifests.running(&pod)? {
-                    manifests.stop(&file)?;
-                    tracing::info!(pod, file, "moved the manifest aside");
-                }
-            }
+        match stop(&agent, &manifests, &turn, &pod).await {
+            Ok(()) => turn.progress("Waiting for the kubelet to stop the pod."),
+            Err(error) => turn.blocked(Reason::StaticPod, format!("The node agent {error}")),
         }
-        turn.progress("The manifest is moved aside. Waiting for the kubelet to stop the pod.");
         sleep(SCAN_INTERVAL).await;
     }
 }
 
+async fn stop(agent: &Agent, manifests: &Manifests, turn: &Turn, pod: &str) -> Result<(), Error> {
+    if !manifests.running(pod)?.is_empty()
+        && turn.fence().await.is_ok()
+        && agent.record().is_some_and(|record| record.drains_static_pods())
+    {
+        for file in manifests.running(pod)? {
+            manifests.stop(&file)?;
+            tracing::info!(pod, file, "moved the manifest aside");
+        }
+    }
+    Ok(())
+}
+
 /// Feeds the requests of the node's targeted static pods, and no others.
 async fn follow_requests(agent: &Agent, feed: &Feed) -> Infallible {
-    let mut fed: HashMap<String, Arc<EvictionRequest>> = HashMap::new();
+    let mut current: HashMap<String, Arc<EvictionRequest>> = HashMap::new();
     let mut nodes = agent.node.subscribe();
     loop {
         let record = agent.record().unwrap_or_default();
         let mut pods = agent.offer.borrow().static_pods.clone();
         pods.retain(|_| record.drains_static_pods());
-        let mut before = std::mem::take(&mut fed);
+        let mut before = std::mem::take(&mut current);
         let mut interval = IDLE_INTERVAL;
         for pod in pods {
             match read_request(agent, &record, &pod).await {
@@ -81,12 +89,12 @@ async fn follow_requests(agent: &Agent, feed: &Feed) -> Infallible {
                     interval = BUSY_INTERVAL;
                     feed.observe(&request);
                     before.retain(|_, known| known.metadata.name != request.metadata.name);
-                    fed.insert(pod, request);
+                    current.insert(pod, request);
                 }
                 Err(error) => {
                     tracing::warn!(pod, "{error}");
                     interval = interval.min(SCAN_INTERVAL);
-                    fed.extend(before.remove_entry(&pod));
+                    current.extend(before.remove_entry(&pod));
                 }
             }
         }

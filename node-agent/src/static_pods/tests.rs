@@ -109,3 +109,14 @@ async fn a_pod_returns_after_five_minutes_without_the_api_and_stops_again_with_i
     machine.api.set_down(false);
     assert!(!machine.runs_pod_after(&agent, 60).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_manifest_that_cannot_be_moved_blocks_the_request_with_the_cause() {
+    let machine = Machine::new(&up_to("Static", 7000), STATIC_POD_INTERCEPTOR);
+    std::fs::create_dir(machine.directory.path().join(".drydock-stopped.web.yaml")).unwrap();
+    assert!(machine.runs_pod_after(&machine.api.agent(), 4).await);
+    let reports = machine.api.bodies(&format!("PATCH {REQUEST}/status"));
+    let condition = &reports.last().unwrap()["status"]["conditions"][0];
+    assert_eq!(condition["reason"], "StaticPod");
+    assert!(condition["message"].as_str().unwrap().contains("cannot move"));
+}

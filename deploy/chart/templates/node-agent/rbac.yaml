@@ -23,7 +23,7 @@ rules:
 - {apiGroups: [coordination.k8s.io], resources: [evictioninterceptors], resourceNames: [kubelet.k8s.io], verbs: [intercept]}
 {{- end }}
 {{- if $agent.shutdown.enabled }}
-- {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+- {apiGroups: [""], resources: [nodes/status], verbs: [get, patch]}
 - {apiGroups: [coordination.k8s.io], resources: [nodemaintenances], verbs: [create, patch]}
 {{- end }}
 {{- if $agent.reboot.enabled }}

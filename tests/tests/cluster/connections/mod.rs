@@ -181,6 +181,10 @@ async fn the_services_use_a_proxy_and_a_v1_certificate_and_print_no_secret() -> 
     };
     for (name, arguments) in [
         ("drydock-installer", "uninstall --namespace=x"),
+        (
+            "drydock-node-agent",
+            "--node-name=n --pod=x/a --sentinel-file=absent",
+        ),
         ("drydock-controller", "--bind-address=127.0.0.1 --secure-port=0"),
         (
             "drydock-apiserver",
