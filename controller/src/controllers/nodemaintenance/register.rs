@@ -14,7 +14,7 @@ use crate::registry::{Register, Registry};
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// Whether static pods count against the Drained condition.
+    /// Whether static pods that no node agent stops count against the Drained condition.
     #[arg(long, env = "DRYDOCK_STATIC_PODS", value_enum, default_value = "reported")]
     static_pods: StaticPods,
 }
