@@ -1,0 +1,43 @@
+//! Rollouts of kwok nodes, under the shipped roles.
+
+mod admission;
+mod crashes;
+mod history;
+mod plain;
+mod pool;
+
+use anyhow::{Context as _, Result};
+use drydock_tests::cluster::{ControlPlane, Drydock, Options, shared};
+use drydock_tests::environment::number;
+
+use crate::stage::together;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_is_validated_and_keeps_its_limit_zones_gate_and_window() -> Result<()> {
+    let Some(stage) = together().await? else {
+        return Ok(());
+    };
+    admission::validation(&stage).await.context("validation")?;
+    admission::permissions(&stage).await.context("permissions")?;
+    plain::run(&stage).await
+}
+
+/// `DRYDOCK_FAULT_SEED` chooses the faults and their moments.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn overlapping_rollouts_survive_crashes_and_act_on_each_node_once() -> Result<()> {
+    if shared().await?.is_none() {
+        return Ok(());
+    }
+    let options = Options {
+        // The test reads the whole history at its end.
+        server_flags: vec!["--history-window=1h".to_owned()],
+        ..Options::default()
+    };
+    let plane = ControlPlane::start(options).await?;
+    let drydock = Drydock::start(&plane).await?;
+    let seed = number("DRYDOCK_FAULT_SEED", 1)?;
+    Box::pin(crashes::run(&drydock, seed))
+        .await
+        .with_context(|| format!("seed {seed}"))
+}
