@@ -5,7 +5,7 @@ use drydock_client::noderollout::{
     BlockedReason, GateTime, NodeReason, NodeRollout, Phase, RolloutNode, Until,
 };
 use drydock_drain::explain::{Advice, does, patch, says};
-use drydock_drain::hints::{CONTROLLER_DOWN, hint};
+use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
 use drydock_drain::rollout::is_retried;
 use drydock_machinery::rollout::max_unavailable;
 use serde::Serialize;
@@ -141,6 +141,11 @@ impl Adviser<'_> {
                     ),
                 ];
             }
+            BlockedReason::Other(word) if word == NodeReason::MaintenanceRejected.as_str() => {
+                return vec![says(
+                    "Change the admission policy, webhook or permission that the message names. The controller tries again.",
+                )];
+            }
             BlockedReason::Other(_) => return self.draining(),
             BlockedReason::Gate => {
                 let after: Vec<_> = spec
@@ -213,7 +218,10 @@ impl Adviser<'_> {
 
     fn draining(&self) -> Vec<Advice> {
         let mut nodes: Vec<&RolloutNode> = self.progress.in_phase(Phase::Draining).collect();
-        nodes.sort_by_key(|node| node.reason.is_empty());
+        nodes.retain(|node| !node.reason.is_empty());
+        if nodes.is_empty() {
+            return vec![does("The cause is not in a drain. Check the controller:", DOCTOR)];
+        }
         let explain = |node: &RolloutNode| {
             does(
                 format!("See what the drain of {} waits for:", node.name),

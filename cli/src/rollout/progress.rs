@@ -108,15 +108,12 @@ fn holding<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a Condition> {
 fn state(rollout: &NodeRollout) -> State {
     let status = rollout.status.as_ref();
     let is_current = status.and_then(|status| status.observed_generation) >= rollout.metadata.generation;
-    let nodes = || entries(rollout).iter();
-    let is_active = nodes().any(|node| node.phase != Phase::Failed);
+    let is_active = entries(rollout).iter().any(|node| node.phase != Phase::Failed);
     let reason = holding(rollout, BLOCKED).map(|one| BlockedReason::from(one.reason.as_str()));
-    let has_failed = holding(rollout, FAILED).is_some() || reason == Some(BlockedReason::NodeFailed);
-    let is_left = nodes().any(|node| !is_retried(rollout, node));
     match reason {
         _ if rollout.metadata.deletion_timestamp.is_some() => State::Canceling,
         _ if is_complete(rollout) => State::Complete,
-        _ if has_failed && is_left && is_current && !is_active => State::Stopped,
+        _ if is_current && !is_active && waits_for_decision(rollout) => State::Stopped,
         Some(BlockedReason::Other(_)) => State::Blocked,
         _ if rollout.spec.paused == Some(true) => State::Paused,
         _ if is_active || !is_current => State::Running,
@@ -128,6 +125,21 @@ fn state(rollout: &NodeRollout) -> State {
         Some(_) => State::Waiting,
         None => State::Running,
     }
+}
+
+/// Whether failed nodes hold the rollout up, and none of them is about to be retried or skipped.
+fn waits_for_decision(rollout: &NodeRollout) -> bool {
+    // A condition can outlast the spec that it was computed from.
+    let current = |type_| {
+        holding(rollout, type_).filter(|one| {
+            one.observed_generation.is_none() || one.observed_generation >= rollout.metadata.generation
+        })
+    };
+    let is_decided =
+        |node: &RolloutNode| is_retried(rollout, node) || rollout.spec.skipped_nodes.contains(&node.name);
+    let is_held = current(FAILED).is_some()
+        || current(BLOCKED).is_some_and(|one| one.reason == BlockedReason::NodeFailed.as_str());
+    is_held && !entries(rollout).is_empty() && !entries(rollout).iter().any(is_decided)
 }
 
 /// An action in a few words.

@@ -83,7 +83,7 @@ fn explained(rollout: &NodeRollout) -> Explained {
 fn every_reason_has_advice_whose_commands_parse() {
     let mut all: Vec<NodeRollout> = BlockedReason::KNOWN
         .iter()
-        .chain(&["Budget"])
+        .chain(&["Budget", "MaintenanceRejected", "ReadFailed"])
         .map(|reason| waiting(reason))
         .collect();
     all.push(rollout(&json!({
@@ -108,6 +108,8 @@ fn every_reason_has_advice_whose_commands_parse() {
 #[test]
 fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
     let (failed, acting) = (entry("a", "Failed", "", ""), entry("b", "Acting", "", ""));
+    let mut outdated = condition("Blocked", "NodeFailed", "");
+    outdated["observedGeneration"] = json!(1);
     let stopped =
         json!({"status": {"nodes": [failed], "conditions": [condition("Failed", "NodeFailed", "")]}});
     for (changes, expected) in [
@@ -126,6 +128,8 @@ fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
             State::Running,
         ),
         (json!({"metadata": {"generation": 3}}), State::Running),
+        (json!({"spec": {"skippedNodes": ["a"]}}), State::Running),
+        (json!({"status": {"conditions": [outdated]}}), State::Waiting),
         (json!({"status": {"nodes": [failed, acting]}}), State::Running),
         (
             json!({"status": {"conditions": [condition("Blocked", "Window", "")]}}),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_client::noderollout::{Counts, Phase, RolloutNode};
+use drydock_client::noderollout::{Counts, NodeReason, Phase, RolloutNode};
 use drydock_drain::explain::Blocked;
 use drydock_drain::times::{ago, timestamp, until};
 use jiff::Timestamp;
@@ -67,7 +67,7 @@ pub(crate) fn screen(
         let text = format!(
             "{name:widest$}  {:9} {age:>6}  {}",
             node.phase.as_str(),
-            node.reason
+            reason_of(node)
         );
         lines.push(match node.phase {
             Phase::Failed => line(Meaning::Bad, text.trim_end()),
@@ -103,7 +103,7 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
         .map(|node| {
             joined(&[
                 &format!("node/{} {}", node.name, node.phase),
-                &node.reason,
+                reason_of(node),
                 &node.message,
             ])
         })
@@ -166,7 +166,10 @@ pub(crate) fn explanation(
         let age = ago(timestamp(node.phase_time.as_ref()), now);
         text.wrapped(
             "Node",
-            &joined(&[&format!("{} {}, for {age}", node.name, node.phase), &node.reason]),
+            &joined(&[
+                &format!("{} {}, for {age}", node.name, node.phase),
+                reason_of(node),
+            ]),
         );
         text.quote(&node.message);
     }
@@ -253,6 +256,15 @@ fn blocked_for(blocked: &Blocked, now: Timestamp) -> String {
     match blocked.since {
         Some(since) => format!("{}, for {}", blocked.reason, ago(Some(since), now)),
         None => blocked.reason.clone(),
+    }
+}
+
+/// Empty where it only repeats the phase.
+fn reason_of(node: &RolloutNode) -> &str {
+    if node.reason == NodeReason::Action.as_str() {
+        ""
+    } else {
+        &node.reason
     }
 }
 

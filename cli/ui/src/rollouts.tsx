@@ -97,7 +97,7 @@ function Progress({ rollout: { counts, since } }: { rollout: Rollout }) {
 function Waits({ rollout: { state, blocked, nextWindow } }: { rollout: Rollout }) {
   return (
     <>
-      {blocked && (
+      {blocked && !(nextWindow && blocked.reason === "Window") && (
         <p class="excerpt" title={blocked.message}>
           <b class={`tone ${state}`}>{words(blocked.reason)}:</b> {blocked.message}
         </p>

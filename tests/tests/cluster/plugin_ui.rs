@@ -1,4 +1,4 @@
-//! The web page in headless Chromium, through a real drain. The steps are in `cli/ui/test/drain.ts`.
+//! The web page in headless Chromium, through a real drain and a rollout. The steps are in `cli/ui/test/drain.ts`.
 
 use std::time::Duration;
 

@@ -180,7 +180,7 @@ impl<'a> Runner<'a> {
         note(&format!("Running the command for {}.", node.name));
         let (process, failure) = match self.spawn(&node.name) {
             Ok(process) => (Some(process), None),
-            Err(error) => (None, Some(format!("The command could not be started: {error}."))),
+            Err(error) => (None, Some(format!("the command could not be started: {error}."))),
         };
         self.runs.insert(
             node.name.clone(),
@@ -241,7 +241,7 @@ impl<'a> Runner<'a> {
             // Ctrl-C has reached them too, and a script that handles it can exit with 0 half way.
             for run in self.runs.values_mut() {
                 run.failure
-                    .get_or_insert_with(|| "The command was interrupted.".to_owned());
+                    .get_or_insert_with(|| "the command was interrupted.".to_owned());
             }
             if let Err(error) = interruptible(self.settle()).await {
                 note(&format!("Outcomes were not recorded: {error}"));
@@ -279,15 +279,15 @@ impl Run {
         let failure = match self.process.as_mut().map(Child::try_wait) {
             None | Some(Ok(None)) => return,
             Some(Ok(Some(status))) => {
-                (!status.success()).then(|| format!("The command failed with {status}."))
+                (!status.success()).then(|| format!("the command ended with {status}."))
             }
-            Some(Err(error)) => Some(format!("The outcome of the command is unknown: {error}.")),
+            Some(Err(error)) => Some(format!("the outcome of the command is unknown: {error}.")),
         };
         self.process = None;
         self.failure = self.failure.take().or(failure);
         note(&format!(
             "{node}: {}",
-            self.failure.as_deref().unwrap_or("The command has succeeded.")
+            self.failure.as_deref().unwrap_or("the command has succeeded.")
         ));
     }
 }

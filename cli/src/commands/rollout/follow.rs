@@ -123,6 +123,11 @@ impl Follower<'_> {
         };
         self.show(&progress)?;
         let (rollout, progress) = &*self.before.insert((rollout, progress));
+        let then = if runner.is_some() {
+            "After retry or skip, repeat this command. "
+        } else {
+            ""
+        };
         if let Some(runner) = runner {
             runner.step(rollout).await?;
         }
@@ -135,7 +140,7 @@ impl Follower<'_> {
                     .map(|node| node.name.clone())
                     .collect();
                 Err(Error::Ended(format!(
-                    "{} has stopped: {} failed. {}",
+                    "{} has stopped: {} failed. {then}{}",
                     self.name,
                     abridged(&failed),
                     self.see()
