@@ -1,4 +1,4 @@
-//! Controllers that carry out EvictionRequests and NodeMaintenances. They are ordinary clients of the Kubernetes API.
+//! Controllers that carry out EvictionRequests, NodeMaintenances and NodeRollouts. They are ordinary clients of the Kubernetes API.
 //!
 //! ```text
 //! watches ──▶ stores ──▶ work queues ──▶ observe ──▶ decide, plan (pure) ──▶ act ──▶ API

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION, Stage};
-use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode};
+use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode, UID_LABEL};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
@@ -78,9 +78,11 @@ impl<'a> Activity<'a> {
         activity
             .deleted
             .retain(|(_, entry)| !present.contains(subject(entry)));
-        // A maintenance writes its status after its record on the nodes, so only new ones need to be matched.
+        // A maintenance writes its status after its record on the nodes, so only new ones need to be matched. The
+        // node of a rollout's maintenance has a slot.
         let new = maintenances.iter().filter(|one| {
             matches!(one.spec.stage, Stage::Cordon | Stage::Drain)
+                && one.metadata.labels.iter().all(|all| !all.contains_key(UID_LABEL))
                 && one.status.iter().all(|status| status.node_statuses.is_empty())
                 && one.status.iter().all(|status| status.selected_nodes != Some(0))
         });

@@ -13,7 +13,7 @@ use drydock_machinery::rollout::child_spec;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Toleration;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
 
 /// How many digits of a digest tell attempts apart.
@@ -108,6 +108,16 @@ pub fn node_of(child: &NodeMaintenance) -> Option<&str> {
 #[must_use]
 pub fn is_ended(child: &NodeMaintenance) -> bool {
     child.spec.stage == Stage::Complete || child.metadata.deletion_timestamp.is_some()
+}
+
+/// Since when it is.
+#[must_use]
+pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
+    let mut stages = child.status.iter().flat_map(|status| &status.stage_statuses);
+    let complete = stages.find(|stage| stage.name == Stage::Complete);
+    complete
+        .and_then(|stage| stage.start_timestamp.as_ref())
+        .or(child.metadata.deletion_timestamp.as_ref())
 }
 
 /// Whether the maintenance may have its node cordoned.

@@ -101,7 +101,7 @@ impl Controller {
             pods: &self.pods,
             workloads: &self.workloads,
             own: &own,
-            is_blind: stores.nodes.unavailable().or(stores.pods.unavailable()).is_some(),
+            watch_failure: stores.nodes.unavailable().or_else(|| stores.pods.unavailable()),
             now: clock.now(),
         };
         let reader = Reader {
@@ -115,7 +115,7 @@ impl Controller {
             ..Live::default()
         };
         let planner = Planner::new(&cluster);
-        let (mut passes, mut is_read) = (0, true);
+        let mut passes = 0;
         let plan = loop {
             let plan = planner.plan(&live);
             if plan.reads.is_empty() {
@@ -126,7 +126,7 @@ impl Controller {
             if passes > MAX_PASSES {
                 live.tried.extend(reads);
             } else {
-                is_read &= reader.read(reads, &mut live).await;
+                reader.read(reads, &mut live).await;
             }
         };
         let next = plan.next;
@@ -134,7 +134,7 @@ impl Controller {
         let retry = if last.is_unfinished || passes > MAX_PASSES {
             Some(CONFLICT_RETRY)
         } else {
-            (last.has_failed || !is_read).then_some(RETRY)
+            (last.has_failed || live.failure.is_some()).then_some(RETRY)
         };
         let mut details = live.details;
         details.retain(|name, details| {
@@ -158,39 +158,24 @@ impl Memory {
         let gated = rollouts
             .iter()
             .filter(|one| !one.spec.gates.is_empty() && !is_complete(one));
-        let gated: Vec<_> = gated
-            .map(|one| {
-                (
-                    uid_of(one).to_owned(),
-                    one.metadata.generation,
-                    one.spec.gates.clone(),
-                )
-            })
-            .collect();
-        let is_current = gated.len() == self.gates.len()
-            && gated
-                .iter()
-                .all(|(uid, generation, _)| self.gates.get(uid).is_some_and(|known| known.0 == *generation));
-        if is_current {
+        let gated: Vec<&NodeRollout> = gated.collect();
+        let is_known = |one: &NodeRollout| {
+            let known = self.gates.get(uid_of(one));
+            known.is_some_and(|(generation, _)| *generation == one.metadata.generation)
+        };
+        if gated.len() == self.gates.len() && gated.iter().copied().all(is_known) {
             return;
         }
-        let compiled = tokio::task::spawn_blocking(move || {
-            let compiled = gated.into_iter().map(|(uid, generation, gates)| {
-                (
-                    uid,
-                    (
-                        generation,
-                        Gates::compile(&gates).map_err(|errors| errors.to_string()),
-                    ),
-                )
+        let mut compiled = CompiledGates::new();
+        for rollout in gated {
+            let gates = rollout.spec.gates.clone();
+            let gates = tokio::task::spawn_blocking(move || {
+                Gates::compile(&gates).map_err(|errors| errors.to_string())
             });
-            compiled.collect()
-        });
-        match compiled.await {
-            Ok(gates) => self.gates = Arc::new(gates),
-            // Without its gates, a rollout would start any node.
-            Err(error) => std::panic::resume_unwind(Box::new(error)),
+            let gates = gates.await.unwrap_or_else(|error| Err(error.to_string()));
+            compiled.insert(uid_of(rollout).to_owned(), (rollout.metadata.generation, gates));
         }
+        self.gates = Arc::new(compiled);
         self.details.clear();
     }
 }

@@ -31,8 +31,8 @@ pub struct Cluster<'a> {
     pub workloads: &'a Tally,
     /// Drydock's own pods.
     pub own: &'a Inventory,
-    /// Whether the watch of nodes or pods fails.
-    pub is_blind: bool,
+    /// Why the watch of nodes or pods fails.
+    pub watch_failure: Option<String>,
     /// The time.
     pub now: Timestamp,
 }
@@ -59,6 +59,8 @@ pub enum Read {
 pub struct Live {
     /// All that were tried.
     pub tried: BTreeSet<Read>,
+    /// Why one failed.
+    pub failure: Option<String>,
     /// By name; `None` if it does not exist.
     pub nodes: HashMap<String, Option<Node>>,
     /// By name; `None` if it does not exist.

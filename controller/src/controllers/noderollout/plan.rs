@@ -53,7 +53,8 @@ impl<'a> Planner<'a> {
     pub fn plan<'b>(&'b self, live: &'b Live) -> Plan<'b> {
         let indexed: &Indexed<'b> = &self.0;
         let scene = Scene::new(indexed, live);
-        let mut limits = Limits::of(&scene);
+        // They take a pass over all nodes, and most rounds start none.
+        let mut limits = None;
         let mut plan = Plan::default();
         let mut verified = HashMap::new();
         for pool in indexed.pools.iter().filter(|pool| !marks::is_over(pool)) {
@@ -105,7 +106,7 @@ fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
 /// Plans a rollout that has nodes to take or to finish.
 fn run<'a>(
     scene: &Scene<'a>,
-    limits: &mut Limits<'a>,
+    limits: &mut Option<Limits<'a>>,
     pool: &'a Pool<'a>,
     verified: &mut HashMap<String, &'a str>,
 ) -> RolloutPlan<'a> {
@@ -169,7 +170,10 @@ fn run<'a>(
         events: &mut plan.events,
         now: scene.now,
     }
-    .running(admission.as_ref());
+    .running(
+        admission.as_ref(),
+        scene.blindness().or_else(|| scene.live.failure.clone()),
+    );
     plan.status = Some(status).filter(|status| rollout.status.as_ref() != Some(status));
     plan
 }

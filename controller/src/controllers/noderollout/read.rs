@@ -37,12 +37,12 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Adds the results to `live`. Returns whether all reads have one.
-    pub(super) async fn read(&self, reads: BTreeSet<Read>, live: &mut Live) -> bool {
+    /// Adds the results to `live`.
+    pub(super) async fn read(&self, reads: BTreeSet<Read>, live: &mut Live) {
         live.tried.extend(reads.iter().cloned());
         let calls: Vec<_> = reads.into_iter().map(|read| Box::pin(self.one(read))).collect();
         let mut results = stream::iter(calls).buffer_unordered(CONCURRENCY);
-        let mut is_complete = true;
+
         while let Some(result) = results.next().await {
             match result {
                 Ok(found) => {
@@ -56,11 +56,10 @@ impl Reader<'_> {
                 }
                 Err(error) => {
                     tracing::warn!(%error, cause = error.cause(), "a read for a rollout failed");
-                    is_complete = false;
+                    live.failure = Some(describe(&error, "A read of the controller failed"));
                 }
             }
         }
-        is_complete
     }
 
     async fn one(&self, read: Read) -> Result<Live, Error> {
@@ -95,15 +94,20 @@ impl Reader<'_> {
                 if let Some((_, action)) = self.job_action(&uid) {
                     let jobs: Api<Job> = Api::namespaced(host.clone(), &action.namespace);
                     let own = ListParams::default().labels(&format!("{UID_LABEL}={uid}"));
-                    let listed = lasting(call(jobs.list(&own)).await, "Jobs cannot be listed")?;
-                    found.jobs.insert(uid, listed.map(|list| list.items));
+                    let listed = match call(jobs.list(&own)).await {
+                        Err(error) if error.is_forbidden() => {
+                            Err(describe_for_jobs(&error, "Jobs cannot be listed"))
+                        }
+                        listed => Ok(listed?.items),
+                    };
+                    found.jobs.insert(uid, listed);
                 }
             }
             Read::Template(uid) => {
                 if let Some((rollout, action)) = self.job_action(&uid) {
                     found
                         .templates
-                        .insert(uid, Box::pin(self.template(rollout, action)).await?);
+                        .insert(uid, Box::pin(self.template(rollout, action)).await);
                 }
             }
             Read::Replicas(workload) => {
@@ -120,21 +124,16 @@ impl Reader<'_> {
     }
 
     /// The template of a suspended CronJob. A dry run shows whether its Job would be accepted, before a node is drained for it.
-    async fn template(
-        &self,
-        rollout: &NodeRollout,
-        action: &JobAction,
-    ) -> Result<Result<JobTemplateSpec, String>, Error> {
+    async fn template(&self, rollout: &NodeRollout, action: &JobAction) -> Result<JobTemplateSpec, String> {
         let host = &self.clients.host;
         let name = format!("CronJob {}/{}", action.namespace, action.from_cron_job);
         let cron_jobs: Api<CronJob> = Api::namespaced(host.clone(), &action.namespace);
         let read = call(cron_jobs.get(&action.from_cron_job)).await;
-        let spec = match lasting(read, &format!("{name} cannot be read"))? {
-            Ok(cron_job) => cron_job.spec,
-            Err(cause) => return Ok(Err(cause)),
-        };
+        let spec = read
+            .map_err(|error| describe_for_jobs(&error, &format!("{name} cannot be read")))?
+            .spec;
         if spec.suspend != Some(true) {
-            return Ok(Err(format!("{name} is not suspended. Set its spec.suspend.")));
+            return Err(format!("{name} is not suspended. Set its spec.suspend."));
         }
         let probe = format!("dry-run-{}", uid_of(rollout));
         let job = children::job(rollout, action, &spec.job_template, &probe, "dry-run");
@@ -144,7 +143,9 @@ impl Reader<'_> {
         };
         let jobs: Api<Job> = Api::namespaced(host.clone(), &action.namespace);
         let created = call(jobs.create(&dry_run, &job)).await;
-        Ok(lasting(created, &format!("A Job cannot be created from {name}"))?.map(|_| spec.job_template))
+        created
+            .map_err(|error| describe_for_jobs(&error, &format!("A Job cannot be created from {name}")))?;
+        Ok(spec.job_template)
     }
 
     async fn replicas(&self, (namespace, kind, name): &WorkloadKey) -> Result<Option<i32>, Error> {
@@ -160,7 +161,13 @@ impl Reader<'_> {
                 scale.spec.and_then(|spec| spec.replicas).unwrap_or_default(),
             )),
             Err(error) if error.is_not_found() => Ok(Some(0)),
-            Err(error) if error.is_forbidden() => Ok(None),
+            Err(error)
+                if error
+                    .status()
+                    .is_some_and(|status| matches!(status.code, 403 | 404)) =>
+            {
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }
@@ -173,19 +180,14 @@ async fn get<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str) -> R
     }
 }
 
-/// Turns an error that a retry will not fix into a message.
-fn lasting<T>(result: Result<T, Error>, what: &str) -> Result<Result<T, String>, Error> {
-    let error = match result {
-        Ok(value) => return Ok(Ok(value)),
-        Err(error) => error,
-    };
-    let hint = match error.status().map(|status| status.code) {
-        Some(403) => " If the controller lacks permission, add the namespace to rollouts.jobNamespaces.",
-        Some(400 | 404 | 422) => "",
-        _ => return Err(error),
-    };
-    Ok(Err(format!(
-        "{what}: {}.{hint}",
-        cut(&error.to_string(), MAX_CAUSE_BYTES)
-    )))
+fn describe(error: &Error, what: &str) -> String {
+    format!("{what}: {}.", cut(&error.to_string(), MAX_CAUSE_BYTES))
+}
+
+fn describe_for_jobs(error: &Error, what: &str) -> String {
+    let mut message = describe(error, what);
+    if error.is_forbidden() {
+        message += " If the controller lacks permission, add the namespace to rollouts.jobNamespaces.";
+    }
+    message
 }

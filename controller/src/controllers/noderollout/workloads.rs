@@ -24,6 +24,8 @@ pub struct Count {
     pub ready: i32,
     /// The others.
     pub unready: i32,
+    /// Those of the others that have no node.
+    pub unscheduled: i32,
 }
 
 /// The counts of all workloads.
@@ -52,7 +54,10 @@ pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
 impl Tally {
     /// Applies the change of a pod. Returns whether a count changed.
     pub fn pod_changed(&self, change: &Change<Pod>) -> bool {
-        let counted = |pod: &Arc<Pod>| Some((self.hasher.hash_one(workload_of(pod)?), pod.is_ready()));
+        let counted = |pod: &Arc<Pod>| {
+            let has_node = pod.spec.node_name.as_ref().is_some_and(|name| !name.is_empty());
+            Some((self.hasher.hash_one(workload_of(pod)?), pod.is_ready(), has_node))
+        };
         let (old, new) = (
             change.old.as_ref().and_then(counted),
             change.new.as_ref().and_then(counted),
@@ -62,12 +67,15 @@ impl Tally {
         }
         let mut counts = lock(&self.counts);
         for (counted, step) in [(new, 1), (old, -1)] {
-            let Some((key, is_ready)) = counted else { continue };
+            let Some((key, is_ready, has_node)) = counted else {
+                continue;
+            };
             let count = counts.entry(key).or_default();
             if is_ready {
                 count.ready += step;
             } else {
                 count.unready += step;
+                count.unscheduled += if has_node { 0 } else { step };
             }
             if *count == Count::default() {
                 counts.remove(&key);

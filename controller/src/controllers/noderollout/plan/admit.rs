@@ -69,7 +69,7 @@ pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Optio
 /// Starts as many members as there is room for. `entries` is what has become of the started ones. `None` until all is read.
 pub(super) fn admit<'a>(
     scene: &Scene<'a>,
-    limits: &mut Limits<'a>,
+    limits: &mut Option<Limits<'a>>,
     pool: &'a Pool<'a>,
     entries: &[RolloutNode],
 ) -> Option<Admission> {
@@ -95,7 +95,7 @@ pub(super) fn admit<'a>(
     if active.len() >= pool.limit() {
         return blocked(None);
     }
-    if scene.indexed.cluster.is_blind || scene.indexed.cluster.own.is_incomplete {
+    if scene.blindness().is_some() {
         scene.poll(POLL);
         return None;
     }
@@ -108,6 +108,7 @@ pub(super) fn admit<'a>(
     }
     let zone = known.or(waiting.first()).map(|member| pool.zone(member));
     waiting.retain(|member| Some(pool.zone(member)) == zone);
+    let limits = limits.get_or_insert_with(|| Limits::of(scene));
     let mut admission = choose(scene, limits, pool, entries, &waiting, active.len())?;
     if !active.is_empty() {
         admission.obstacle = None;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
-    FAILED_ANNOTATION, JobAction, NodeReason, Phase, RolloutNode, Timeouts, Until,
+    FAILED_ANNOTATION, JobAction, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
 };
 use drydock_drain::rollout::{Marks, Pool, holds_slot, is_retried, until};
 use drydock_machinery::placement::is_node_ready;
@@ -14,12 +14,14 @@ use kube::ResourceExt;
 use super::attempt::{Attempt, Step};
 use super::scene::{Scene, is_deleting, is_restored};
 use super::verify::{replacement, verifying};
-use crate::controllers::noderollout::children::{drained_since, job_condition, name_of, rollout_of, uid_of};
+use crate::controllers::noderollout::children::{
+    drained_since, ended_since, is_released, job_condition, name_of, rollout_of, uid_of,
+};
 use crate::runtime::conditions::whole_seconds;
 
 /// How often a running Job is read, in seconds. Jobs are not watched: the permission is for single namespaces.
 const JOB_POLL: i32 = 2;
-/// How long a node may stay ready after the failure of a Job that reboots it, in seconds: the shutdown kills the pod.
+/// How long a node that is going down may still look ready, in seconds.
 const SHUTDOWN_GRACE: i32 = 120;
 
 /// What becomes of the node. `taken` has the nodes that cannot be its replacement.
@@ -76,27 +78,36 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Option<Step> {
 }
 
 fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
-    let (rollout, name) = (attempt.rollout, &attempt.entry.maintenance);
+    let rollout = attempt.rollout;
     let is_drained = attempt.child.and_then(drained_since).is_some();
     // An external action may have begun as soon as the node was drained.
     let may_be_acting = is_drained && until(rollout).is_some();
     let is_canceled = attempt.entry.reason == NodeReason::Canceled.as_str();
     if is_deleting(rollout) && (is_canceled || !may_be_acting) {
-        return Some(if attempt.is_released() {
-            attempt.enter(Phase::Pending)
-        } else {
-            attempt.wait(&NodeReason::Canceled, "The node returns to service.")
-        });
+        return Some(
+            if attempt.earlier_child().is_some() && attempt.child.is_none_or(is_released) {
+                attempt.abort(&NodeReason::Canceled, "The rollout is deleted.")
+            } else if attempt.is_released() {
+                attempt.enter(Phase::Pending)
+            } else {
+                attempt.wait(&NodeReason::Canceled, "The node returns to service.")
+            },
+        );
     }
     if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
-        let message = format!("Maintenance {name} was ended before the action.");
-        return Some(attempt.fail_in_service(&NodeReason::MaintenanceEnded, &message));
+        return Some(ended_early(attempt));
     }
-    let step = if is_drained {
+    let mut step = if is_drained {
         begin_action(attempt, node)?
     } else {
         blocker(attempt)
     };
+    if !is_drained && until(rollout) == Some(Until::Rebooted) {
+        // A reboot before the end of the drain is not the action.
+        step.entry
+            .boot_id
+            .clone_from(&attempt.scene.details(node)?.boot_id);
+    }
     let seconds = rollout
         .spec
         .timeouts
@@ -104,7 +115,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
         .unwrap_or(Timeouts::DRAIN_SECONDS);
     if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
         let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
-        return Some(attempt.fail_in_service(&NodeReason::DrainTimeout, message.trim_end()));
+        return Some(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
     }
     Some(step)
 }
@@ -157,7 +168,7 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
     }
     let mut step = attempt.enter(Phase::Acting);
     if until.is_some() {
-        // The other program does not wait for this write, so the boot ID is that of the start.
+        // The other program does not wait for this write, so the boot ID is that of the drain.
         let since = attempt.child.and_then(drained_since);
         step.entry.phase_time = since.map(|since| whole_seconds(since.min(scene.now)));
     } else {
@@ -195,14 +206,10 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
         (None, Some(action)) => run_job(attempt, node, action)?,
         (Some(Until::Completed), _) if attempt.is_child_ended() => attempt.enter(Phase::Verifying),
         (Some(Until::Rebooted) | None, _) if has_rebooted(attempt, node)? => attempt.enter(Phase::Verifying),
-        (None, None) if attempt.is_child_ended() => ended_early(attempt),
+        _ if attempt.is_child_ended() => abandoned(attempt, node),
         _ => attempt.stay(),
     };
-    let seconds = rollout
-        .spec
-        .timeouts
-        .action_seconds
-        .unwrap_or(Timeouts::ACTION_SECONDS);
+    let seconds = action_seconds(attempt);
     if step.entry.phase == Phase::Acting && attempt.is_overdue(seconds) {
         let state = if is_node_ready(node) {
             ""
@@ -218,10 +225,41 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
     Some(step)
 }
 
+fn action_seconds(attempt: &Attempt<'_>) -> i32 {
+    let seconds = attempt.rollout.spec.timeouts.action_seconds;
+    seconds.unwrap_or(Timeouts::ACTION_SECONDS)
+}
+
+/// Somebody has ended the maintenance of a node that is to reboot or be deleted. The node may be going down, so it keeps its
+/// slot for a while. If it stays up, it is left in service.
+fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
+    let is_external = until(attempt.rollout).is_some();
+    if is_external && is_deleting(attempt.rollout) {
+        return attempt.enter(Phase::Verifying);
+    }
+    let is_unasked = !is_external
+        && attempt
+            .child
+            .is_some_and(|child| !child.annotations().contains_key(REBOOT_ANNOTATION));
+    let is_late = attempt.is_overdue(action_seconds(attempt))
+        || attempt
+            .child
+            .and_then(ended_since)
+            .is_some_and(|since| attempt.scene.has_passed(Some(since), SHUTDOWN_GRACE));
+    if is_unasked || (is_late && is_node_ready(node)) {
+        ended_early(attempt)
+    } else {
+        attempt.wait(
+            &NodeReason::Action,
+            &format!("The maintenance has ended. {}", awaited(attempt)),
+        )
+    }
+}
+
 fn ended_early(attempt: &Attempt<'_>) -> Step {
     let name = &attempt.entry.maintenance;
     let message = format!("Maintenance {name} was ended before the action.");
-    attempt.fail_in_service(&NodeReason::MaintenanceEnded, &message)
+    attempt.abort(&NodeReason::MaintenanceEnded, &message)
 }
 
 /// Whether the node has another boot ID, and has reported since the action began that it is ready.
@@ -260,6 +298,7 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Option<Ste
                 cause.map_or("no reason is given", String::as_str)
             );
             let since = failure.last_transition_time.as_ref();
+            // The shutdown kills the pod.
             if expects_reboot && !(is_node_ready(node) && scene.has_passed(since, SHUTDOWN_GRACE)) {
                 attempt.wait(&NodeReason::Action, &format!("Waiting for the reboot. {message}"))
             } else {

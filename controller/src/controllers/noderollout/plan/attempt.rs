@@ -144,14 +144,32 @@ impl<'a> Attempt<'a> {
         Step::of(entry).because("", "")
     }
 
-    /// A failure before the action: the node returns to service.
-    pub(super) fn fail_in_service(&self, reason: &NodeReason, message: &str) -> Step {
-        self.enter(Phase::Failed).because(reason.as_str(), message)
+    /// During a retry's drain, the maintenance that the failed attempt has left.
+    pub(super) fn earlier_child(&self) -> Option<&'a NodeMaintenance> {
+        let mut children = self
+            .scene
+            .children(self.rollout, &self.entry.name)
+            .iter()
+            .copied();
+        let earlier = children.find(|child| name_of(*child) != self.entry.maintenance && !is_ended(child));
+        earlier.filter(|_| self.entry.phase == Phase::Draining)
+    }
+
+    /// A failure before the action. The node returns to service, unless an earlier failure keeps it cordoned.
+    pub(super) fn abort(&self, reason: &NodeReason, message: &str) -> Step {
+        let mut step = self.enter(Phase::Failed);
+        let Some(earlier) = self.earlier_child() else {
+            return step.because(reason.as_str(), message);
+        };
+        name_of(earlier).clone_into(&mut step.entry.maintenance);
+        uid_of(earlier).clone_into(&mut step.entry.maintenance_uid);
+        let message = format!("The retry did not reach the action, so the node stays cordoned. {message}");
+        step.because(NodeReason::ActionFailed.as_str(), &message)
     }
 
     /// A failure that leaves the node cordoned, by a new maintenance if the last one has ended.
     pub(super) fn fail(&self, reason: &NodeReason, message: &str) -> Step {
-        let mut step = self.fail_in_service(reason, message);
+        let mut step = self.enter(Phase::Failed).because(reason.as_str(), message);
         if self.node.is_none() {
             step.entry.maintenance.clear();
             step.entry.maintenance_uid.clear();

@@ -31,8 +31,9 @@ pub(super) fn for_entry(scene: &Scene<'_>, pool: &Pool<'_>, entry: &RolloutNode)
             rollout, entry,
         ))));
     }
-    // That of an earlier attempt keeps the node cordoned until the new one does.
-    let is_handed_over = attempt.child.is_some_and(is_holding);
+    // That of a failed attempt stays until the retry has drained the node, which it may never do.
+    let is_handed_over =
+        entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(is_holding));
     let replacement = Some(subject(entry)).filter(|name| *name != entry.name);
     for node in [entry.name.as_str()].into_iter().chain(replacement) {
         for child in scene.children(rollout, node) {
@@ -40,7 +41,7 @@ pub(super) fn for_entry(scene: &Scene<'_>, pool: &Pool<'_>, entry: &RolloutNode)
             let is_over = if is_current {
                 !is_wanted && !is_ended(child)
             } else {
-                !is_wanted || is_handed_over
+                is_handed_over
             };
             writes.extend(delete(child).filter(|_| is_over));
         }

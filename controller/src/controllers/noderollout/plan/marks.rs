@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::scene::{Indexed, is_deleting, is_restored};
+use super::scene::{Indexed, UNMATCHED, is_deleting, is_restored};
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
 /// Whether the rollout only has to remove its marks.
@@ -18,7 +18,7 @@ pub(super) fn is_over(pool: &Pool<'_>) -> bool {
 
 /// The patches of nodes. `verified` has the UIDs of rollouts, by the node that they are done with; those patches come first.
 pub(super) fn patches<'a>(
-    indexed: &Indexed<'a>,
+    indexed: &'a Indexed<'a>,
     verified: &HashMap<String, &'a str>,
 ) -> Vec<(&'a Node, Value)> {
     let pools = indexed.pools.iter().filter(|pool| !is_over(pool));
@@ -38,17 +38,32 @@ pub(super) fn patches<'a>(
         let name = name_of(node);
         let mut marks = Marks::of(node);
         marks.is_pending = pending.contains(name);
-        // A continuous rollout forgets a node that no longer matches, and so takes it when it matches again.
-        marks.finished.retain(|uid| {
-            pools.get(uid).is_some_and(|pool| {
-                pool.rollout.spec.continuous != Some(true)
-                    || pool.selection.contains(node)
-                    || entries(pool.rollout).iter().any(|entry| subject(entry) == name)
-            })
-        });
+        marks
+            .finished
+            .retain(|id| pools.contains_key(id.strip_suffix(UNMATCHED).unwrap_or(id)));
+        for (pool, unmatched) in &indexed.continuous {
+            let pool = indexed.pools.get(*pool).filter(|pool| !is_over(pool));
+            if let Some(pool) = pool {
+                rearm(pool, unmatched, node, &mut marks);
+            }
+        }
         marks.finished.extend(verified.get(name).copied());
         patches.extend(marks.patch(node).map(|patch| (node, patch)));
     }
     patches.sort_by_key(|(node, _)| !verified.contains_key(name_of(*node)));
     patches
+}
+
+/// A continuous rollout forgets a node that has stopped matching, and so takes it when it matches again. If that happens while
+/// the node is still in the status, the mark `unmatched` remembers it.
+fn rearm<'a>(pool: &Pool<'_>, unmatched: &'a str, node: &Node, marks: &mut Marks<'a>) {
+    let entry = entries(pool.rollout)
+        .iter()
+        .find(|entry| subject(entry) == name_of(node));
+    let has_left = marks.finished.remove(unmatched) || !pool.selection.contains(node);
+    match entry.map(|entry| &entry.phase) {
+        Some(Phase::Acting | Phase::Verifying) if has_left => drop(marks.finished.insert(unmatched)),
+        None if has_left => drop(marks.finished.remove(uid_of(pool.rollout))),
+        _ => {}
+    }
 }

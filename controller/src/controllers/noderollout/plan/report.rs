@@ -18,6 +18,8 @@ use crate::runtime::events::EventContent;
 
 /// The reason of a condition that is False because all is well.
 const PROGRESSING: &str = "Progressing";
+/// The reason of `Blocked` while the controller cannot read what it decides from.
+const READ_FAILED: &str = "ReadFailed";
 
 fn wire(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
@@ -87,7 +89,7 @@ impl Report<'_> {
     }
 
     /// The conditions of a rollout that is not finished. Without an admission, an obstacle stays as it was.
-    pub(super) fn running(&mut self, admission: Option<&Admission>) {
+    pub(super) fn running(&mut self, admission: Option<&Admission>, read_failure: Option<String>) {
         let (rollout, counts) = (self.rollout, self.status.counts);
         let is_open = rollout.spec.continuous == Some(true);
         let is_through = counts.total > 0 && counts.pending == 0 && self.status.nodes.is_empty();
@@ -127,6 +129,8 @@ impl Report<'_> {
                 "The rollout was restored from a backup. Delete it, or confirm it: kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
             );
             Some((BlockedReason::Restored.to_string(), message))
+        } else if let Some(message) = read_failure {
+            Some((READ_FAILED.to_owned(), message))
         } else if counts.total == 0 && !is_open {
             let message = "No node that is older than the rollout matches its selector.";
             Some((BlockedReason::NoNodeSelected.to_string(), message.to_owned()))

@@ -25,6 +25,8 @@ use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// The label of the server's pods, for when its Service is not known.
 const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
+/// After the UID of a continuous rollout, marks a node that stopped matching before it was done.
+pub(super) const UNMATCHED: &str = ".unmatched";
 /// How often a Job template that cannot be used is read, in seconds.
 const TEMPLATE_POLL: i32 = 5;
 
@@ -34,6 +36,8 @@ pub(super) struct Indexed<'a> {
     pub(super) cluster: &'a Cluster<'a>,
     /// Those of the rollouts that are not complete, the oldest first.
     pub(super) pools: Vec<Pool<'a>>,
+    /// The indexes of the continuous ones, each with its mark for [`UNMATCHED`].
+    pub(super) continuous: Vec<(usize, String)>,
     pub(super) activity: Activity<'a>,
     /// Judged without nodes, which is cheap: `pinned` has every node that may be.
     pub(super) own: OwnNodes,
@@ -59,8 +63,15 @@ impl<'a> Indexed<'a> {
                     .push(child);
             }
         }
+        let continuous = rollouts
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| one.spec.continuous == Some(true));
         Self {
             cluster,
+            continuous: continuous
+                .map(|(index, one)| (index, format!("{}{UNMATCHED}", uid_of(*one))))
+                .collect(),
             pools: rollouts.iter().map(|one| Pool::of(one, &cluster.nodes)).collect(),
             activity: Activity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
             own: own_nodes(cluster.own, &[]),
@@ -135,6 +146,20 @@ impl<'a> Scene<'a> {
         let has_passed = seconds <= 0 || due.is_none_or(|due| due <= self.now);
         self.wake(due.filter(|_| !has_passed));
         has_passed
+    }
+
+    /// Why the controller cannot see what it needs to decide.
+    pub(super) fn blindness(&self) -> Option<String> {
+        let cluster = self.indexed.cluster;
+        let watch = cluster
+            .watch_failure
+            .as_ref()
+            .map(|cause| format!("The controller cannot watch nodes or pods: {cause}."));
+        let own = cluster
+            .own
+            .is_incomplete
+            .then(|| "The controller cannot read Drydock's own pods.".to_owned());
+        watch.or(own)
     }
 
     pub(super) fn cached_node(&self, name: &str) -> Option<&'a Node> {

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use drydock_client::noderollout::{GateTime, NodeReason, Phase, Timeouts, Until, Workload};
-use drydock_drain::rollout::{Marks, until};
+use drydock_drain::rollout::{Marks, entries, holds_slot, until};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
@@ -13,7 +13,7 @@ use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::workloads::{DAEMON_SET, key_of, workload_of};
 use crate::runtime::conditions::whole_seconds;
 
-/// How long a pod may take to be created, in seconds, where it cannot be known whether its controller wants one.
+/// How long a pod may take to be created or reported, in seconds, where it cannot be known whether that will happen.
 const CREATION_GRACE: i32 = 30;
 /// How often the replicas of a workload that lacks pods are read, in seconds.
 const REPLICAS_POLL: i32 = 5;
@@ -114,7 +114,19 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Option<Check> {
     }
     let mut pods = scene.pods_on(name);
     pods.retain(|pod| pod.is_daemon_set_pod() && !pod.is_terminating());
-    let unready = pods.iter().filter(|pod| !pod.is_ready());
+    // After a quick reboot, the kubelet may report the node before it reports that the pods have restarted.
+    let is_fresh_boot = !pods.is_empty()
+        && scene.details(node)?.boot_id != attempt.entry.boot_id
+        && !attempt.is_overdue(CREATION_GRACE);
+    let earliest = attempt
+        .entry
+        .start_time
+        .as_ref()
+        .filter(|_| is_fresh_boot)
+        .map(|time| time.0);
+    let unready = pods
+        .iter()
+        .filter(|pod| !pod.is_ready() || pod.ready_since() < earliest);
     if let Some((namespace, pod)) = unready.map(|pod| (pod.namespace(), pod.name())).min() {
         let message = format!("DaemonSet pod {namespace}/{pod} is not ready.");
         return Some(Err((NodeReason::DaemonSetNotReady, message)));
@@ -141,6 +153,23 @@ fn parts(workload: &Workload) -> (&str, &str, &str) {
     (&workload.namespace, &workload.kind, &workload.name)
 }
 
+/// How many other nodes are out, and had a pod of the workload that `workload.ready` includes. Such a pod may have nowhere
+/// else to run, which is no fault of this node.
+fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
+    let all = attempt
+        .scene
+        .indexed
+        .pools
+        .iter()
+        .flat_map(|pool| entries(pool.rollout));
+    let others = all.filter(|other| {
+        other.uid != attempt.entry.uid && other.phase != Phase::Verifying && holds_slot(other)
+    });
+    let theirs = others.flat_map(|other| &other.workloads);
+    let included = theirs.filter(|one| parts(one) == parts(workload) && one.ready <= workload.ready);
+    i32::try_from(included.count()).unwrap_or_default()
+}
+
 /// Each workload has as many ready pods as before, or as it wants now.
 fn workloads(attempt: &Attempt<'_>) -> Option<Check> {
     let scene = attempt.scene;
@@ -151,7 +180,9 @@ fn workloads(attempt: &Attempt<'_>) -> Option<Check> {
         .filter(|one| one.kind != DAEMON_SET)
     {
         let count = scene.indexed.cluster.workloads.count(parts(workload));
-        if count.ready >= workload.ready {
+        if count.ready >= workload.ready
+            || count.ready + count.unscheduled.min(displaced(attempt, workload)) >= workload.ready
+        {
             continue;
         }
         if count.unready == 0 {

@@ -250,3 +250,43 @@ fn a_changed_template_stops_the_rollout_also_in_mid_drain() {
         assert_eq!(world.settle().jobs.len(), 1);
     }
 }
+
+#[test]
+fn a_reboot_during_the_drain_is_not_the_external_action() {
+    let mut world = World::new(1, &until("Rebooted"));
+    world.stuck = vec!["n1".to_owned()];
+    world.settle().boot("n1");
+    world.settle().stuck.clear();
+    world.settle().set_ready("n1", true);
+    assert_eq!(world.pass(1).state(), "n1=Acting");
+}
+
+#[test]
+fn a_daemon_set_pod_that_was_ready_before_the_reboot_does_not_count_at_once() {
+    for is_reported in [true, false] {
+        let mut world = World::new(1, &until("Rebooted"));
+        world.put_pod("logs", "DaemonSet", "n1", true);
+        world.pass(5).boot("n1");
+        assert_eq!(world.pass(1).state(), "n1=Verifying/DaemonSetNotReady");
+        if is_reported {
+            world.put_pod("logs", "DaemonSet", "n1", true);
+        }
+        assert_eq!(world.pass(if is_reported { 0 } else { 31 }).state(), "");
+    }
+}
+
+#[test]
+fn a_pod_that_waits_for_another_node_of_the_rollout_fails_no_node() {
+    let mut world = World::new(2, &json!({"maxUnavailable": 2}));
+    world.put_pod("web-1", "StatefulSet", "n1", true);
+    world.put_pod("web-2", "StatefulSet", "n2", true);
+    world.settle().put_pod("web-2", "StatefulSet", "", false);
+    world.put_pod("web-1", "StatefulSet", "n1", false);
+    assert_eq!(
+        world.complete("n1").state(),
+        "n1=Verifying/WorkloadNotReady n2=Acting"
+    );
+    world.put_pod("web-1", "StatefulSet", "n1", true);
+    assert_eq!(world.settle().state(), "n2=Acting");
+    assert_eq!(world.complete("n2").state(), "n2=Verifying/WorkloadNotReady");
+}

@@ -160,3 +160,36 @@ fn deletion_returns_draining_nodes_waits_for_actions_and_leaves_failed_ones() {
     assert!(world.complete("n2").rollouts.is_empty());
     assert_eq!((world.leftovers(), world.created.len()), (vec![failed], 3));
 }
+
+#[test]
+fn a_retry_that_does_not_reach_the_action_leaves_the_node_cordoned() {
+    for is_canceled in [false, true] {
+        let mut world = World::new(2, &json!({"maxFailed": 1}));
+        world.settle().pass(1801).stuck = vec!["n1".to_owned()];
+        assert_eq!(world.retry("n1").state(), "n1=Draining/Budget");
+        if is_canceled {
+            world.delete_rollout("r");
+            assert!(world.settle().rollouts.is_empty());
+        } else {
+            assert_eq!(world.pass(3601).state(), "n1=Failed/ActionFailed");
+        }
+        assert_eq!(world.nodes_where(is_cordoned), "n1");
+        assert_eq!(Vec::from_iter(world.maintenances.keys()), [&world.created[0]]);
+    }
+}
+
+#[test]
+fn a_node_that_a_person_returns_before_its_reboot_keeps_its_slot_while_it_may_go_down() {
+    let spec = json!({"maxFailed": 1, "action": {"external": {"until": "Rebooted"}}});
+    let mut world = World::new(2, &spec);
+    assert_eq!(world.settle().complete("n1").pass(120).state(), "n1=Acting");
+    assert_eq!(world.pass(1).state(), "n1=Failed/MaintenanceEnded n2=Acting");
+    world.complete("n2").set_ready("n2", false);
+    assert_eq!(world.pass(600).state(), "n1=Failed/MaintenanceEnded n2=Acting");
+    world.delete_rollout("r");
+    assert!(world.settle().rollouts.is_empty());
+    assert_eq!(
+        (world.leftovers(), world.nodes_where(is_cordoned)),
+        (Vec::new(), String::new())
+    );
+}

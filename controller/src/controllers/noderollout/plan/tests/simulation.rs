@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{FAILED_ANNOTATION, NodeRollout, Phase, RolloutNode};
-use drydock_drain::rollout::{entries, is_complete, is_finished};
+use drydock_drain::rollout::{entries, holds_slot, is_complete, is_finished};
 use drydock_machinery::placement::is_node_ready;
 use fastrand::Rng;
 use k8s_openapi::api::core::v1::Node;
@@ -35,6 +35,8 @@ struct Simulation {
     positions: (usize, usize),
     /// By rollout and UID of the node: how often it has started, less its failures.
     starts: BTreeMap<(String, String), i32>,
+    /// The maintenances of failed nodes that a deleted rollout leaves.
+    kept: Vec<String>,
     seen: BTreeSet<&'static str>,
 }
 
@@ -65,6 +67,7 @@ impl Simulation {
             history: Vec::new(),
             positions: (0, 0),
             starts: BTreeMap::new(),
+            kept: Vec::new(),
             seen: BTreeSet::new(),
         }
     }
@@ -135,10 +138,11 @@ impl Simulation {
 
     fn repair(&mut self, name: &str) {
         let world = &mut self.world;
-        let Some(node) = world.nodes.get(name).cloned() else {
+        if !world.nodes.contains_key(name) {
             world.add_node(name);
-            return world.label(name, "half", is_half(name).then_some(""));
-        };
+            world.label(name, "half", is_half(name).then_some(""));
+        }
+        let node = Arc::clone(&world.nodes[name]);
         world.stuck.retain(|stuck| stuck != name);
         if !is_node_ready(&node) {
             world.set_ready(name, true);
@@ -295,6 +299,11 @@ impl Simulation {
         let old = Arc::clone(&self.world.rollouts[name]);
         let mut after = self.world.rollouts.clone();
         after.insert(name.to_owned(), Arc::new(new.clone()));
+        let failed = entries(&old)
+            .iter()
+            .filter(|one| one.phase == Phase::Failed && holds_slot(one));
+        let left = failed.filter(|one| entries(new).iter().all(|listed| listed.uid != one.uid));
+        self.kept.extend(left.map(|one| one.maintenance.clone()));
         for entry in entries(new) {
             let known = entries(&old).iter().find(|one| one.uid == entry.uid);
             if known.is_some_and(|known| known.phase == entry.phase) {
@@ -356,18 +365,13 @@ fn no_start_exceeds_the_limit_no_node_is_acted_on_twice_and_nothing_is_left() {
                 simulation.repair(&format!("n{number}"));
             }
             simulation.step(false);
-            if simulation.world.rollouts.values().all(|one| is_complete(one)) {
-                break;
-            }
-            // Its owner ends what a deleted rollout has left of failed nodes.
             let world = &mut simulation.world;
-            let left = world
-                .maintenances
-                .iter()
-                .filter(|(_, one)| rollout_of(&***one).is_some_and(|uid| !world.rollouts.contains_key(uid)));
-            for name in Vec::from_iter(left.map(|(name, _)| name.clone())) {
-                assert!(world.events.contains(&"NodeFailed"), "{name} is left behind");
+            // Their owner ends what a deleted rollout has left of failed nodes.
+            for name in std::mem::take(&mut simulation.kept) {
                 world.patch_maintenance(&name, &json!({"metadata": {"deletionTimestamp": world.time()}}));
+            }
+            if world.rollouts.values().all(|one| is_complete(one)) {
+                break;
             }
         }
         let world = &mut simulation.world;

@@ -136,7 +136,7 @@ fn a_stale_cache_starts_no_node() {
     assert_eq!(stale(|world| world.cordon("n1", false)), "");
     assert_eq!(stale(|world| world.add_node("n1")), "");
     assert_eq!(stale(|world| world.label("n1", "pool", None)), "");
-    assert_eq!(stale(|world| world.is_blind = true), "");
+    assert_eq!(stale(|world| world.watch_failure = Some("403".to_owned())), "");
 }
 
 #[test]
@@ -306,4 +306,23 @@ fn the_status_stays_small() {
         panic!("the status comes first");
     };
     assert_eq!(entries(rollout).len(), MAX_LISTED_NODES);
+}
+
+#[test]
+fn a_read_that_fails_is_reported() {
+    let mut world = World::new(1, &json!({}));
+    world.is_unreadable = true;
+    assert_eq!(world.settle().blocked(), "ReadFailed: Forbidden.");
+    world.is_unreadable = false;
+    assert_eq!(world.settle().blocked(), "");
+}
+
+#[test]
+fn a_continuous_rollout_takes_a_node_that_matches_again_before_it_is_done() {
+    let mut world = World::new(1, &json!({"continuous": true}));
+    world.settle().label("n1", "pool", None);
+    world.settle().label("n1", "pool", Some("old"));
+    assert_eq!(world.complete("n1").state(), "n1=Acting");
+    assert_eq!(world.complete("n1").state(), "");
+    assert_eq!(world.created.len(), 2);
 }

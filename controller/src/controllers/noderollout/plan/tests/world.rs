@@ -46,7 +46,9 @@ pub(super) struct World {
     index: ClusterIndex,
     tally: Tally,
     pub(super) own: Inventory,
-    pub(super) is_blind: bool,
+    pub(super) watch_failure: Option<String>,
+    /// Whether all reads fail.
+    pub(super) is_unreadable: bool,
     /// `None` if the CronJob is missing.
     pub(super) template: Option<JobTemplateSpec>,
     pub(super) replicas: Option<i32>,
@@ -131,7 +133,7 @@ impl World {
     pub(super) fn put_pod(&mut self, name: &str, kind: &str, node: &str, is_ready: bool) {
         let owner =
             json!({"apiVersion": "apps/v1", "kind": kind, "name": "web", "uid": "w", "controller": true});
-        let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }});
+        let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": self.time()});
         let new = Arc::new(pod(&json!({
             "metadata": {"name": name, "uid": name, "ownerReferences": [owner]},
             "spec": {"nodeName": node}, "status": {"conditions": [ready]},
@@ -221,7 +223,10 @@ impl World {
             (true, false) => {
                 return one.metadata.deletion_timestamp.is_some() && self.maintenances.remove(name).is_some();
             }
-            (true, true) => json!({"metadata": {"finalizers": null}, "spec": {"stage": "Complete"}}),
+            (true, true) => json!({
+                "metadata": {"finalizers": null}, "spec": {"stage": "Complete"},
+                "status": {"stageStatuses": [{"name": "Complete", "startTimestamp": self.time()}]},
+            }),
             (false, false) => {
                 let blocker =
                     json!({"namespace": "shop", "pod": "db", "reason": "Budget", "message": "PDB db."});
@@ -273,7 +278,7 @@ impl World {
             pods: &self.index,
             workloads: &self.tally,
             own: &self.own,
-            is_blind: self.is_blind,
+            watch_failure: self.watch_failure.clone(),
             now: self.time().0,
         };
         let planner = Planner::new(&cluster);
@@ -298,6 +303,7 @@ impl World {
     fn read(&self, read: Read, live: &mut Live) {
         live.tried.insert(read.clone());
         match read {
+            _ if self.is_unreadable => live.failure = Some("Forbidden.".to_owned()),
             Read::Node(name) => {
                 let gated = self.rollouts.values().filter(|one| !one.spec.gates.is_empty());
                 let gates: Vec<_> = gated
