@@ -114,6 +114,24 @@ async fn a_restored_backup_drains_nothing_unasked() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_rollout_reboots_every_node_and_no_request_fails() -> Result<()> {
+    scenario("rollout-reboot", 3, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_rollout_stops_at_a_failed_job_and_at_a_node_that_stays_down() -> Result<()> {
+    scenario("rollout-failures", 3, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_agent_stops_static_pods_and_delays_a_shutdown_on_its_own_node_only() -> Result<()> {
+    scenario("node-agent", 2, &[]).await
+}
+
+#[tokio::test]
 #[ignore = "needs a build of the last release: make test-all"]
 async fn a_drain_continues_through_an_upgrade_and_adoption_by_helm() -> Result<()> {
     if is_skipped()? {
