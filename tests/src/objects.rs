@@ -41,6 +41,20 @@ pub fn idle_maintenance(name: &str, node: &str) -> Value {
     })
 }
 
+/// A paused rollout of the nodes that [`idle_maintenance`] selects.
+#[must_use]
+pub fn paused_rollout(name: &str, node: &str) -> Value {
+    let selector = idle_maintenance(name, node)
+        .pointer_mut("/spec/nodeSelector")
+        .map(Value::take);
+    json!({
+        "apiVersion": GROUP_VERSION,
+        "kind": "NodeRollout",
+        "metadata": { "name": name },
+        "spec": { "nodeSelector": selector, "paused": true },
+    })
+}
+
 /// An interceptor for pods with this label.
 #[must_use]
 pub fn interceptor(name: &str, app: &str) -> Value {

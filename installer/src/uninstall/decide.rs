@@ -6,7 +6,10 @@ const MAX_NAMED: usize = 10;
 /// What the server has in progress.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
+    pub(super) rollouts: Vec<String>,
     pub(super) maintenances: Vec<String>,
+    /// The maintenances on whose node a rollout has started a Job or a reboot.
+    pub(super) acting: Vec<String>,
     /// Unfinished EvictionRequests whose interceptor forbids cancellation.
     pub(super) uncancelable: Vec<String>,
 }
@@ -14,8 +17,16 @@ pub(super) struct Activity {
 impl Activity {
     /// One line for each kind of activity; empty if there is none.
     pub(super) fn describe(&self) -> String {
-        line("active maintenances", &self.maintenances)
+        line("unfinished rollouts", &self.rollouts)
+            + &line("active maintenances", &self.maintenances)
             + &line("eviction requests that cannot be canceled", &self.uncancelable)
+    }
+
+    /// The maintenances that may end now. A node is not returned in the middle of a Job or a reboot, for which a deleted
+    /// rollout waits.
+    pub(super) fn completable(&self) -> Vec<String> {
+        let may_end = |name: &&String| self.rollouts.is_empty() || !self.acting.contains(name);
+        self.maintenances.iter().filter(may_end).cloned().collect()
     }
 }
 
@@ -50,6 +61,12 @@ pub(super) fn refusal(
     namespace: &str,
 ) -> Option<String> {
     let nodes = line("nodes under maintenance", held_nodes);
+    let rollouts = match activity {
+        Ok(activity) if !activity.rollouts.is_empty() => {
+            "Cancel each rollout (kubectl drydock rollout cancel NAME). "
+        }
+        _ => "",
+    };
     let explanation = match activity.map(Activity::describe) {
         Err(_) if nodes.is_empty() => return None,
         Ok(active) if return_nodes || (active.is_empty() && nodes.is_empty()) => return None,
@@ -59,7 +76,7 @@ pub(super) fn refusal(
             again_with_force(namespace)
         ),
         Ok(active) => format!(
-            "{active}{nodes}End each maintenance (kubectl drydock complete NAME; if it no longer exists, kubectl drydock \
+            "{active}{nodes}{rollouts}End each maintenance (kubectl drydock complete NAME; if it no longer exists, kubectl drydock \
              release NODE), let the requests finish, and uninstall again. To do all of that in one step:\n{}",
             again_with("--return-nodes", "returnNodes", namespace)
         ),
@@ -72,6 +89,24 @@ pub(super) fn refusal(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rollout_refuses_and_keeps_the_nodes_that_it_acts_on() {
+        let mut activity = Activity {
+            rollouts: vec!["kernel".to_owned()],
+            ..Activity::default()
+        };
+        let message = refusal(Ok(&activity), &[], false, "ns").unwrap();
+        assert!(
+            message.contains("unfinished rollouts: kernel\nCancel each rollout"),
+            "{message}"
+        );
+        activity.maintenances = vec!["draining".to_owned(), "rebooting".to_owned()];
+        activity.acting = vec!["rebooting".to_owned()];
+        assert_eq!(activity.completable(), ["draining"]);
+        activity.rollouts.clear();
+        assert_eq!(activity.completable(), ["draining", "rebooting"]);
+    }
 
     #[test]
     fn a_refusal_names_what_is_in_progress_and_the_option_that_helps() {

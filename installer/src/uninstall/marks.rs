@@ -44,6 +44,23 @@ pub(super) async fn release_nodes(host: &Host, mark: Mark) -> Result<(), Error> 
     .await
 }
 
+/// Sends each node the merge patch that `change` has for it.
+pub(super) async fn patch_nodes(host: &Host, change: fn(&Node) -> Option<Value>) -> Result<(), Error> {
+    let api = host.all::<Node>();
+    let names = host::list(&api, |node| change(&node).map(|_| node.name_any())).await?;
+    for_each(&names, async |name| {
+        let mut attempts = 1;
+        while let Some(patch) = host::get(&api, name).await?.as_ref().and_then(change) {
+            match host::patch(&api, name, Patch::Merge(patch)).await {
+                Err(error) if error.is_conflict() && attempts < MAX_ATTEMPTS => attempts += 1,
+                other => return other,
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
 pub(super) async fn remove_node_conditions(host: &Host) -> Result<(), Error> {
     let api = host.all::<Node>();
     let removal = |node: Node| Some((node.name_any(), node_conditions::removal(&node)?));

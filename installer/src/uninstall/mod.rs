@@ -1,5 +1,6 @@
 //! `uninstall`: stops Drydock and removes what deleting its manifests would leave. Every step can be repeated.
 
+mod agents;
 mod decide;
 mod lease;
 mod marks;
@@ -8,6 +9,7 @@ mod workloads;
 
 use std::time::Duration;
 
+use drydock_drain::rollout::Marks;
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::node_release::Mark;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -58,6 +60,9 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
     [
         marks::release_nodes(host, mark).await,
         marks::remove_node_conditions(host).await,
+        marks::patch_nodes(host, |node| Marks::default().patch(node)).await,
+        Box::pin(agents::stop(host)).await,
+        marks::patch_nodes(host, agents::removal).await,
         registration::unregister(host).await,
         marks::clean_pods(host).await,
         Box::pin(workloads::restore_pods(host)).await,
@@ -68,7 +73,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
     .collect()
 }
 
-/// Refuses, or ends the maintenances, as the flags say.
+/// Refuses, or ends the rollouts and maintenances, as the flags say.
 async fn check_idle(host: &Host, flags: &UninstallFlags) -> Result<(), Error> {
     let activity = store::activity(host).await;
     let held = marks::nodes(host, Mark::Keep).await?;
@@ -82,7 +87,8 @@ async fn check_idle(host: &Host, flags: &UninstallFlags) -> Result<(), Error> {
     }
     let remaining = wait(flags.timeout.unsigned_abs(), async || {
         let activity = store::activity(host).await?;
-        store::complete(host, &activity.maintenances).await?;
+        store::cancel(host, &activity.rollouts).await?;
+        store::complete(host, &activity.completable()).await?;
         Ok(activity.describe())
     });
     match remaining.await {

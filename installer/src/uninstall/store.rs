@@ -2,6 +2,8 @@
 
 use drydock_client::evictionrequest::{self, EvictionRequest};
 use drydock_client::nodemaintenance::{self, COMPLETION_FINALIZER, NodeMaintenance, Stage};
+use drydock_client::noderollout::{self, JOB_ANNOTATION, NodeRollout, REBOOT_ANNOTATION};
+use drydock_drain::rollout::is_complete;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{ObjectMeta, Patch};
@@ -24,6 +26,24 @@ async fn active_maintenances(host: &Host) -> Result<Vec<NodeMaintenance>, Error>
     .await
 }
 
+async fn unfinished_rollouts(host: &Host) -> Result<Vec<NodeRollout>, Error> {
+    let unfinished = |rollout: NodeRollout| {
+        let is_held = rollout
+            .finalizers()
+            .iter()
+            .any(|name| name == noderollout::FINALIZER);
+        (is_held || !is_complete(&rollout)).then_some(rollout)
+    };
+    match host::list(&host.all(), unfinished).await {
+        // Beside an older server, or under older roles, no rollout runs.
+        Err(Error::Api {
+            code: Some(403 | 404),
+            ..
+        }) => Ok(Vec::new()),
+        other => other,
+    }
+}
+
 pub(super) async fn activity(host: &Host) -> Result<Activity, Error> {
     let uncancelable = |request: EvictionRequest| {
         (!request.is_finished() && request.is_cancellation_forbidden()).then(|| {
@@ -34,14 +54,32 @@ pub(super) async fn activity(host: &Host) -> Result<Activity, Error> {
             )
         })
     };
+    let is_acting = |maintenance: &&NodeMaintenance| {
+        let mut keys = [JOB_ANNOTATION, REBOOT_ANNOTATION].into_iter();
+        keys.any(|key| maintenance.annotations().contains_key(key))
+    };
+    let rollouts = unfinished_rollouts(host).await?;
+    let maintenances = active_maintenances(host).await?;
     Ok(Activity {
-        maintenances: active_maintenances(host)
-            .await?
+        rollouts: rollouts.iter().map(ResourceExt::name_any).collect(),
+        maintenances: maintenances.iter().map(ResourceExt::name_any).collect(),
+        acting: maintenances
             .iter()
+            .filter(is_acting)
             .map(ResourceExt::name_any)
             .collect(),
         uncancelable: host::list(&host.all(), uncancelable).await?,
     })
+}
+
+/// Asks the controller to end these rollouts.
+pub(super) async fn cancel(host: &Host, names: &[String]) -> Result<(), Error> {
+    let api = host.all::<NodeRollout>();
+    for_each(names, async |name| match host::get(&api, name).await? {
+        Some(rollout) if rollout.metadata.deletion_timestamp.is_none() => host::delete(&api, &rollout).await,
+        _ => Ok(()),
+    })
+    .await
 }
 
 /// Asks the controller to return the nodes of these maintenances.
@@ -53,12 +91,29 @@ pub(super) async fn complete(host: &Host, names: &[String]) -> Result<(), Error>
     .await
 }
 
-/// Deletes the selected maintenances and requests that are in progress. No controller may be leading.
+/// Deletes the selected rollouts, maintenances and requests that are in progress. No controller may be leading.
 pub(super) async fn purge(
     host: &Host,
     now: Timestamp,
     select: impl Fn(&ObjectMeta) -> bool,
 ) -> Result<(), Error> {
+    let mut rollouts = unfinished_rollouts(host).await?;
+    rollouts.retain(|rollout| select(&rollout.metadata));
+    for_each(&rollouts, async |rollout| {
+        let finalizers = rollout.finalizers().iter();
+        let others: Vec<_> = finalizers
+            .filter(|name| *name != noderollout::FINALIZER)
+            .collect();
+        host::update(
+            &host.all(),
+            rollout,
+            json!({ "metadata": { "finalizers": others } }),
+        )
+        .await?;
+        host::delete(&host.all(), rollout).await
+    })
+    .await?;
+
     let mut maintenances = active_maintenances(host).await?;
     maintenances.retain(|maintenance| select(&maintenance.metadata));
     for_each(&maintenances, async |maintenance| {

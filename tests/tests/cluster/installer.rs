@@ -6,12 +6,14 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use drydock_client::{nodeagent, noderollout};
 use drydock_tests::calls::{Caller, MERGE_PATCH};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::pki::Authority;
 use drydock_tests::cluster::{
     Component, ControlPlane, Drydock, Lifetime, NAMESPACE, Options, Part, Ports, Process, Road, own_binaries,
 };
+use drydock_tests::objects::paused_rollout;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -30,6 +32,8 @@ const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/drydock-system/leas
 const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/drydock-system/deployments/drydock-installer";
 const NODE: &str = "/api/v1/nodes/worker";
 const POD: &str = "/api/v1/namespaces/default/pods/app";
+const ROLLOUT: &str = "/apis/coordination.k8s.io/v1alpha3/noderollouts/pool";
+const AGENT: &str = "/apis/apps/v1/namespaces/default/daemonsets/drydock-node-agent";
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
@@ -240,12 +244,59 @@ impl Cluster<'_> {
                 .contains("eviction-in-progress")
         })
         .await?;
+        self.start_rollout().await?;
         Ok(format!("{}/{uid}", requests_of("default")))
     }
 
+    /// Starts a rollout that waits for the drain, beside a node agent whose pod has ended.
+    async fn start_rollout(&self) -> Result<()> {
+        let labels = json!({ "app": "agent" });
+        let agent = json!({
+            "metadata": { "name": "drydock-node-agent" },
+            "spec": { "selector": { "matchLabels": labels }, "template": {
+                "metadata": { "labels": labels },
+                "spec": { "nodeSelector": labels, "containers": [{ "name": "main", "image": "main" }] },
+            } },
+        });
+        let daemon_sets = "/apis/apps/v1/namespaces/default/daemonsets";
+        self.host.post(daemon_sets, &agent).await?.expect(201)?;
+        let marks = json!({ "metadata": {
+            "labels": { nodeagent::REBOOT_REQUIRED_LABEL: "true" },
+            "annotations": { nodeagent::DUTIES_ANNOTATION: "Reboot", nodeagent::POD_ANNOTATION: "default/agent" },
+        } });
+        self.patch(NODE, marks).await?;
+        let mut rollout = paused_rollout("pool", "worker");
+        rollout["spec"]["paused"] = json!(false);
+        self.host
+            .post(&format!("{ROOT}/noderollouts"), &rollout)
+            .await?
+            .expect(201)?;
+        self.until(ROLLOUT, |rollout| {
+            rollout["metadata"]["finalizers"][0] == noderollout::FINALIZER
+        })
+        .await?;
+        self.until(NODE, |node| {
+            node["spec"].to_string().contains(noderollout::PENDING_TAINT)
+        })
+        .await
+    }
+
     async fn is_uninstalled(&self) -> Result<()> {
-        self.are_gone(&[CURRENT, OLDER, WEBHOOK, DEPLOYMENT]).await?;
+        self.are_gone(&[CURRENT, OLDER, WEBHOOK, DEPLOYMENT, AGENT])
+            .await?;
         let node = self.get(NODE).await?;
+        let marks = json!([
+            node["spec"],
+            node["metadata"]["labels"],
+            node["metadata"]["annotations"]
+        ]);
+        for key in [
+            "noderollout.",
+            nodeagent::DUTIES_ANNOTATION,
+            nodeagent::REBOOT_REQUIRED_LABEL,
+        ] {
+            ensure!(!marks.to_string().contains(key), "{marks}");
+        }
         ensure!(node["spec"]["unschedulable"].is_null(), "{node}");
         ensure!(!node["status"].to_string().contains("DrydockMaintenance"));
         ensure!(node["metadata"]["annotations"]["nodemaintenance.coordination.k8s.io/status"].is_null());
@@ -385,7 +436,13 @@ async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
     with_cluster(async |cluster| {
         let request = cluster.start_drain().await?;
         let maintenance = format!("{ROOT}/nodemaintenances/kernel");
-        cluster.uninstall("", 1, "active maintenances: kernel\n").await?;
+        cluster
+            .uninstall(
+                "",
+                1,
+                "unfinished rollouts: pool\n  active maintenances: kernel\n",
+            )
+            .await?;
         ensure!(cluster.get(&maintenance).await?["spec"]["stage"] == "Drain");
         cluster.drydock.stop_part(Part::Controller).await?;
         cluster
@@ -407,7 +464,7 @@ async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
         ensure!(
             maintenance["spec"]["stage"] == "Complete" && maintenance["metadata"]["finalizers"].is_null()
         );
-        cluster.are_gone(&[&request]).await
+        cluster.are_gone(&[&request, ROLLOUT]).await
     })
     .await
 }
@@ -448,7 +505,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
             })
             .await?;
         cluster
-            .are_gone(&[&request, &format!("{ROOT}/nodemaintenances/kernel")])
+            .are_gone(&[&request, ROLLOUT, &format!("{ROOT}/nodemaintenances/kernel")])
             .await?;
         cluster.get(&format!("{ROOT}/nodemaintenances/planned")).await?;
         ensure!(cluster.get(POD).await?["metadata"]["deletionTimestamp"].is_null());
