@@ -8,13 +8,15 @@ use super::{Endpoint, ROOT};
 const OLD_ROOT: &str = "/apis/coordination.k8s.io/v1alpha1";
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-const RESOURCES: [&str; 6] = [
+const RESOURCES: [&str; 8] = [
     "evictioninterceptors",
     "evictioninterceptors/status",
     "evictionrequests",
     "evictionrequests/status",
     "nodemaintenances",
     "nodemaintenances/status",
+    "noderollouts",
+    "noderollouts/status",
 ];
 const VERBS: [&str; 8] = [
     "create",
@@ -47,6 +49,7 @@ pub async fn resources_are_listed(api: &Endpoint) -> Result<()> {
             ("evictionrequests", "EvictionRequest", "er", true),
             ("nodemaintenances", "NodeMaintenance", "nm", false),
             ("evictioninterceptors", "EvictionInterceptor", "ei", false),
+            ("noderollouts", "NodeRollout", "nr", false),
         ] {
             let resource = find(plural)?;
             let hash = resource["storageVersionHash"].as_str().unwrap_or_default();
@@ -139,7 +142,7 @@ pub async fn groups_are_listed_in_both_forms(api: &Endpoint) -> Result<()> {
         .with_context(|| format!("v1alpha3 is not listed: {group}"))?;
     assert_eq!(version["freshness"], "Current");
     let resources = version["resources"].as_array().context("resources")?;
-    assert_eq!(resources.len(), 3);
+    assert_eq!(resources.len(), 4);
     for resource in resources {
         assert_eq!(resource["verbs"], json!(VERBS));
         ensure!(
@@ -198,6 +201,7 @@ pub async fn openapi_describes_every_kind(api: &Endpoint) -> Result<()> {
             ("EvictionRequest", "namespaces/{namespace}/evictionrequests"),
             ("NodeMaintenance", "nodemaintenances"),
             ("EvictionInterceptor", "evictioninterceptors"),
+            ("NodeRollout", "noderollouts"),
         ] {
             let gvk = json!({ "group": "coordination.k8s.io", "version": "v1alpha3", "kind": kind });
             let count = all

@@ -71,6 +71,14 @@ fn samples(api: &Endpoint) -> Vec<Sample> {
             name: interceptor,
             change: json!({ "priority": 5 }),
         },
+        Sample {
+            kind: "NodeRollout",
+            plural: "noderollouts",
+            collection: format!("{ROOT}/noderollouts"),
+            name: api.name("a"),
+            spec: json!({ "nodeSelector": api.maintenance("a")["spec"]["nodeSelector"], "action": { "reboot": {} } }),
+            change: json!({ "maxUnavailable": "25%" }),
+        },
     ]
 }
 

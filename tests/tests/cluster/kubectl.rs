@@ -136,6 +136,7 @@ async fn resources_are_discovered_and_explained() -> Result<()> {
         ("evictionrequests", "er", "true", "EvictionRequest"),
         ("nodemaintenances", "nm", "false", "NodeMaintenance"),
         ("evictioninterceptors", "ei", "false", "EvictionInterceptor"),
+        ("noderollouts", "nr", "false", "NodeRollout"),
         ("leases", "", "true", "Lease"),
     ] {
         let line = listed
@@ -159,6 +160,7 @@ async fn resources_are_discovered_and_explained() -> Result<()> {
             ],
         ),
         ("nodemaintenances", ["drainPlan", "podPriority", "stageStatuses"]),
+        ("noderollouts", ["maxUnavailable", "reboot", "nextWindow"]),
         (
             "evictioninterceptors",
             ["interceptorName", "matchConditions", "matchedPods"],

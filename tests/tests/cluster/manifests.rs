@@ -180,6 +180,21 @@ const RIGHTS: &[(&str, &str, &str, &str, bool)] = &[
     ),
     (CONTROLLER, "delete", "/nodes", "", false),
     (CONTROLLER, "maintain", "/nodes", "", false),
+    (
+        CONTROLLER,
+        "coordinate",
+        "coordination.k8s.io/noderollouts",
+        "",
+        true,
+    ),
+    (
+        CONTROLLER,
+        "create",
+        "coordination.k8s.io/noderollouts",
+        "",
+        false,
+    ),
+    (CONTROLLER, "create", "batch/jobs", "default", false),
     (CONTROLLER, "list", "apps/daemonsets", "", false),
     (
         CONTROLLER,

@@ -262,6 +262,7 @@ async fn the_merged_openapi_document_renames_and_doubles_nothing() -> Result<()>
         "v1alpha3.EvictionInterceptor",
         "v1alpha3.EvictionRequest",
         "v1alpha3.NodeMaintenance",
+        "v1alpha3.NodeRollout",
     ] {
         ensure!(
             ours.contains(kind) && ours.contains(&*format!("{kind}List")),

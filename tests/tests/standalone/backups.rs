@@ -35,6 +35,11 @@ async fn fill(server: &Standalone) -> Result<u64> {
             .await?
             .expect(201)?;
     }
+    let rollout = drydock_tests::objects::paused_rollout("pool", "node-a");
+    caller
+        .post(&format!("{ROOT}/noderollouts"), &rollout)
+        .await?
+        .expect(201)?;
     let request = eviction_request("default", "web", UID);
     let created = caller
         .post(&requests_of("default"), &request)
@@ -49,6 +54,7 @@ async fn restored(server: &Standalone) -> Result<Vec<Value>> {
     let (caller, mut names) = (server.caller(Protocol::Http2)?, Vec::new());
     for (resource, annotation) in [
         ("nodemaintenances", nodemaintenance::RESTORED_ANNOTATION),
+        ("noderollouts", nodemaintenance::RESTORED_ANNOTATION),
         ("evictionrequests", evictionrequest::RESTORED_ANNOTATION),
     ] {
         let list = caller.get(&format!("{ROOT}/{resource}")).await?.expect(200)?;
@@ -104,7 +110,7 @@ async fn a_scheduled_backup_replaces_an_encrypted_store_once_with_annotations() 
 
     storage(&restore(&number), &data, Some(&keys)).await?;
     ensure!(files_with(&data, "/restored\"")?.is_empty(), "plaintext on disk");
-    assert_eq!(restored(&server).await?, ["cordon", "drain", "idle", UID]);
+    assert_eq!(restored(&server).await?, ["cordon", "drain", "idle", "pool", UID]);
     let again = storage(&restore("9999"), &data, Some(&keys)).await?;
     assert_eq!(again, json!({"alreadyRestored": "one"}));
     Ok(())
@@ -121,6 +127,6 @@ async fn an_import_is_annotated_only_on_request() -> Result<()> {
     storage(&["import", "--from", &file], &data, None).await?;
     ensure!(restored(&server).await?.is_empty());
     storage(&["mark-restored"], &data, None).await?;
-    assert_eq!(restored(&server).await?, ["cordon", "drain", "idle", UID]);
+    assert_eq!(restored(&server).await?, ["cordon", "drain", "idle", "pool", UID]);
     Ok(())
 }

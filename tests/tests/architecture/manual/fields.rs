@@ -20,7 +20,11 @@ fn rows(schema: &Value, path: &str, table: &mut String) {
         let mut kind = named
             .into_iter()
             .find_map(Value::as_str)
-            .unwrap_or("any")
+            .unwrap_or(if inner["x-kubernetes-int-or-string"] == true {
+                "int32 or string"
+            } else {
+                "any"
+            })
             .to_owned();
         if let Some(values) = inner["enum"].as_array() {
             let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
