@@ -1,9 +1,9 @@
 //! What the controller's annotation on a Node says about its maintenances. Pure.
 
 use drydock_client::nodemaintenance::{
-    DRAINED, DrainPlanEntry, NodeMaintenanceSpec, PodType, STATUS_ANNOTATION, Stage,
+    DrainPlanEntry, NodeMaintenanceSpec, PodType, STATUS_ANNOTATION, Stage,
 };
-use drydock_drain::plan::Rules;
+use drydock_drain::plan::{DRAINED_MESSAGE, Rules};
 use drydock_drain::pods::{Profile, is_static};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
@@ -47,7 +47,7 @@ impl Record {
     }
 
     pub(crate) fn is_drained(&self) -> bool {
-        self.message == DRAINED && self.drainers().next().is_some()
+        self.message == DRAINED_MESSAGE && self.drainers().next().is_some()
     }
 
     /// Whether a drain has reached static pods. The targets outlast it while another maintenance cordons the node.

@@ -7,14 +7,12 @@ use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, DrainPlanEntry, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
     Stage,
 };
+pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
 use drydock_drain::plan::PlanPosition;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-
-/// The message of a drained node, and of a maintenance whose nodes are all drained.
-pub(crate) const DRAINED_MESSAGE: &str = "Drained";
 
 /// The content of the annotation, stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -13,6 +13,9 @@ use crate::pods::Profile;
 
 pub use entry::{DRAIN_LABEL, Entry, PlanPosition, SKIP, TargetedFrom, entries};
 
+/// The message of a drained node, and of a maintenance whose nodes are all drained. Node agents read it.
+pub const DRAINED_MESSAGE: &str = "Drained";
+
 /// What a maintenance does with a pod. Numbers are indexes into [`Rules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {

@@ -74,7 +74,7 @@ async fn stop(agent: &Agent, manifests: &Manifests, turn: &Turn, pod: &str) -> R
 /// Feeds the requests of the node's targeted static pods, and no others.
 async fn follow_requests(agent: &Agent, feed: &Feed) -> Infallible {
     let mut current: HashMap<String, Arc<EvictionRequest>> = HashMap::new();
-    let mut nodes = agent.node.subscribe();
+    let (mut nodes, mut offers) = (agent.node.subscribe(), agent.offer.subscribe());
     loop {
         let record = agent.record().unwrap_or_default();
         let mut pods = agent.offer.borrow().static_pods.clone();
@@ -101,7 +101,11 @@ async fn follow_requests(agent: &Agent, feed: &Feed) -> Infallible {
         for request in before.values() {
             feed.forget(request);
         }
-        timeout(interval, nodes.changed()).await.ok();
+        tokio::select! {
+            _ = nodes.changed() => {}
+            _ = offers.changed() => {}
+            () = sleep(interval) => {}
+        }
     }
 }
 
