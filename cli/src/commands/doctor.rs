@@ -17,7 +17,7 @@ use super::installation;
 use crate::api::{DRYDOCK, Kind, Session, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::controller::CONTROLLER;
-use crate::doctor::permissions::{FOR_OWN_PODS, OF_COMPONENTS, OF_USER, reviews};
+use crate::doctor::permissions::{OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
 use crate::doctor::{
     API_SERVICES, DEFAULT_NAMESPACE, Facts, INSTALLER, Read, SERVER, Status, WEBHOOK, Workload, diagnose,
     text,
@@ -107,7 +107,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         let account = workload.and_then(Workload::service_account).unwrap_or(component);
         let mut wanted = reviews(rules, namespace);
         if component == CONTROLLER {
-            wanted.extend(reviews(FOR_OWN_PODS, namespace));
+            wanted.extend(OPTIONAL.iter().flat_map(|(_, rules)| reviews(rules, namespace)));
         }
         let read = denied(session, Some((namespace, account)), wanted).await;
         facts.denied.push((component, read));

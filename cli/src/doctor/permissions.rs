@@ -88,8 +88,24 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
     ),
 ];
 
-/// What the controller needs to protect Drydock's own pods. Older manifests lack it, and drains work without it.
-pub(crate) const FOR_OWN_PODS: &[Rule] = &[
+/// What else the controller needs, and for what. Older manifests lack it, and drains work without it.
+pub(crate) const OPTIONAL: [(&str, &[Rule]); 2] = [
+    ("to protect Drydock's own pods in a drain", FOR_OWN_PODS),
+    ("to run rollouts", FOR_ROLLOUTS),
+];
+
+const FOR_ROLLOUTS: &[Rule] = &[
+    (
+        "list watch patch coordinate",
+        "noderollouts.coordination.k8s.io",
+        "",
+        "",
+    ),
+    ("patch", "noderollouts.coordination.k8s.io/status", "", ""),
+    ("create", "nodemaintenances.coordination.k8s.io", "", ""),
+];
+
+const FOR_OWN_PODS: &[Rule] = &[
     ("get", "apiservices.apiregistration.k8s.io", "", API_SERVICE),
     ("get", "persistentvolumes", "", ""),
     ("get", "persistentvolumeclaims", OWN, ""),
@@ -128,31 +144,36 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         Ok(denied) if denied.is_empty() => CHECK.ok("You may drain nodes."),
         Ok(denied) => CHECK.warning(format!("You may not {}.", denied.join(", ")), bind(facts)),
     }];
-    let optional = reviews(FOR_OWN_PODS, "");
     for (component, read) in &facts.denied {
         let fix = facts.reapply(match *component {
             SERVER => Some("rbac/apiserver.yaml"),
             CONTROLLER => Some("rbac/controller.yaml"),
             _ => None,
         });
-        let is_optional =
-            |one: &String| *component == CONTROLLER && optional.iter().any(|(words, _)| words == one);
+        let is_optional = |one: &String| *component == CONTROLLER && purpose(one).is_some();
         findings.push(match read {
             Err(error) => CHECK.unread(component, error),
             Ok(denied) if denied.is_empty() => {
                 CHECK.ok(format!("{component} has its essential permissions."))
             }
-            Ok(denied) if denied.iter().all(is_optional) => CHECK.warning(
-                format!(
-                    "{component} needs these to protect Drydock's own pods in a drain: {}.",
-                    denied.join(", ")
-                ),
-                fix,
-            ),
+            Ok(denied) if denied.iter().all(is_optional) => {
+                let mut purposes: Vec<_> = denied.iter().filter_map(|one| purpose(one)).collect();
+                purposes.dedup();
+                let (purposes, denied) = (purposes.join(" and "), denied.join(", "));
+                CHECK.warning(format!("{component} needs these {purposes}: {denied}."), fix)
+            }
             Ok(denied) => CHECK.failed(format!("{component} may not {}.", denied.join(", ")), fix),
         });
     }
     findings
+}
+
+/// What an optional permission of the controller is for.
+fn purpose(permission: &str) -> Option<&'static str> {
+    let has_it = |rules| reviews(rules, "").iter().any(|(words, _)| words == permission);
+    OPTIONAL
+        .into_iter()
+        .find_map(|(purpose, rules)| has_it(rules).then_some(purpose))
 }
 
 fn bind(facts: &Facts) -> Fix {

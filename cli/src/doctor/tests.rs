@@ -247,6 +247,9 @@ fn permissions_and_versions_are_checked() {
     check(Warning, "own pods", |facts| {
         facts.denied[1].1 = denied("get persistentvolumes");
     });
+    check(Warning, "to run rollouts", |facts| {
+        facts.denied[1].1 = denied("coordinate noderollouts.coordination.k8s.io");
+    });
     check(Failed, "too old", |facts| {
         facts.host_version = Ok("v1.31.4".to_owned());
     });
