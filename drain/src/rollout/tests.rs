@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, PENDING_TAINT};
-use drydock_machinery::rollout::selector_of;
+use drydock_machinery::rollout::{child_spec, selector_of};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, from_value, json};
 
@@ -53,7 +53,7 @@ fn phases(rollout: &NodeRollout, nodes: &[Node]) -> String {
         .iter()
         .map(|one| format!("{}={}", one.name, one.phase))
         .collect();
-    Vec::from_iter(phases).join(" ")
+    phases.into_iter().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -112,7 +112,11 @@ fn zones_go_one_by_one_with_the_control_plane_first_and_the_server_last() {
     let order = |fields: &[(&str, Value)]| {
         let rollout = rollout(fields);
         let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
-        Vec::from_iter(pool.order(&own).iter().map(|one| one.name)).join(" ")
+        pool.order(&own)
+            .iter()
+            .map(|one| one.name)
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     let key = ("/spec/topologyKey", json!("zone"));
     assert_eq!(order(&[]), "b2 a2 b1 c1 c2 a1");
@@ -124,7 +128,7 @@ fn zones_go_one_by_one_with_the_control_plane_first_and_the_server_last() {
 #[test]
 fn every_selected_node_that_is_out_of_service_counts() {
     let cordon = ("/spec/unschedulable", json!(true));
-    let nodes = [
+    let nodes = vec![
         node("fine", &[]),
         node("cordoned", std::slice::from_ref(&cordon)),
         node(
@@ -183,12 +187,13 @@ fn every_selected_node_that_is_out_of_service_counts() {
         json!([entry("far", "Verifying", "")]),
     );
     let new: NodeMaintenance =
-        from_value(json!({"spec": {"stage": "Cordon", "nodeSelector": selector_of("closing")}})).unwrap();
+        from_value(json!({"spec": child_spec(&ours.spec.template, "closing")})).unwrap();
     let activity = Activity::of(&[&ours, &overlapping, &apart], &[&new], &nodes);
     let pool = Pool::of(&ours, &nodes);
-    let found = pool.unavailable(&activity);
+    let found = pool.unavailable(&activity).into_iter();
+    let found: Vec<_> = found.map(|(name, cause)| format!("{name}: {cause}")).collect();
     assert_eq!(
-        Vec::from_iter(found.iter().map(|(name, cause)| format!("{name}: {cause}"))),
+        found,
         [
             "closing: under maintenance",
             "cordoned: cordoned",

@@ -72,18 +72,9 @@ impl Controller {
             clock,
             ..
         } = &*self.context;
-        // The slots are in their status, so a cache will not do. It also shows that the server is up.
-        let api: Api<Lean<NodeRollout>> = Api::all(clients.drydock.clone());
-        let rollouts: Vec<NodeRollout> = match call(api.list(&ListParams::default())).await {
-            Ok(list) => list.into_iter().map(|Lean(rollout)| rollout).collect(),
-            Err(error) => {
-                tracing::warn!(%error, cause = error.cause(), "cannot list rollouts");
-                return if error.is_forbidden() {
-                    Outcome::Retry
-                } else {
-                    self.after(RETRY)
-                };
-            }
+        let rollouts = match self.list().await {
+            Ok(rollouts) => rollouts,
+            Err(outcome) => return outcome,
         };
         let is_running = !rollouts.iter().all(is_complete);
         let own = if is_running {
@@ -147,27 +138,37 @@ impl Controller {
         Outcome::Wait(next.into_iter().chain(retry).min())
     }
 
-    fn after(&self, delay: Duration) -> Outcome {
-        Outcome::Wait(self.context.clock.now().checked_add(delay).ok())
+    /// The slots are in the status of rollouts, so a cache will not do. The list also shows that the server is up.
+    async fn list(&self) -> Result<Vec<NodeRollout>, Outcome> {
+        let api: Api<Lean<NodeRollout>> = Api::all(self.context.clients.drydock.clone());
+        let list = call(api.list(&ListParams::default())).await.map_err(|error| {
+            tracing::warn!(%error, cause = error.cause(), "cannot list rollouts");
+            if error.is_forbidden() {
+                Outcome::Retry
+            } else {
+                Outcome::Wait(self.context.clock.now().checked_add(RETRY).ok())
+            }
+        })?;
+        Ok(list.into_iter().map(|Lean(rollout)| rollout).collect())
     }
 }
 
 impl Memory {
     /// Compiles the gates if a rollout with gates has changed, and then forgets what they said of nodes.
     async fn compile(&mut self, rollouts: &[NodeRollout]) {
-        let gated = rollouts
+        let with_gates = rollouts
             .iter()
             .filter(|one| !one.spec.gates.is_empty() && !is_complete(one));
-        let gated: Vec<&NodeRollout> = gated.collect();
+        let with_gates: Vec<&NodeRollout> = with_gates.collect();
         let is_known = |one: &NodeRollout| {
             let known = self.gates.get(uid_of(one));
             known.is_some_and(|(generation, _)| *generation == one.metadata.generation)
         };
-        if gated.len() == self.gates.len() && gated.iter().copied().all(is_known) {
+        if with_gates.len() == self.gates.len() && with_gates.iter().copied().all(is_known) {
             return;
         }
         let mut compiled = CompiledGates::new();
-        for rollout in gated {
+        for rollout in with_gates {
             let gates = rollout.spec.gates.clone();
             let gates = tokio::task::spawn_blocking(move || {
                 Gates::compile(&gates).map_err(|errors| errors.to_string())

@@ -51,13 +51,11 @@ pub(super) fn is_stopped(rollout: &NodeRollout, failed: usize) -> bool {
 
 /// The failed nodes, for people.
 pub(super) fn describe_failures(failed: &[&RolloutNode]) -> String {
-    match failed {
-        [one] => format!("Node {} has failed; retry or skip it. {}", one.name, one.message),
-        _ => {
-            let names = failed.iter().map(|one| format!("{} ({})", one.name, one.reason));
-            format!("Nodes have failed; retry or skip them: {}.", first_of(names))
-        }
+    if let [one] = failed {
+        return format!("Node {} has failed; retry or skip it. {}", one.name, one.message);
     }
+    let names = failed.iter().map(|one| format!("{} ({})", one.name, one.reason));
+    format!("Nodes have failed; retry or skip them: {}.", first_of(names))
 }
 
 /// When the next window opens; `None` while one is open.

@@ -348,7 +348,8 @@ fn failed(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Step {
         // The node itself is gone: only the wait for its replacement can be repeated.
         step = attempt.enter(Phase::Verifying);
         if attempt.node.is_none() {
-            step.entry.replacement = replacement(attempt, taken).unwrap_or_default().to_owned();
+            let name = replacement(attempt, taken).unwrap_or_default();
+            name.clone_into(&mut step.entry.replacement);
         }
         step.entry.start_time.clone_from(&step.entry.phase_time);
     } else if attempt.node.is_none() {

@@ -19,11 +19,11 @@ pub(super) type Obstacle = (BlockedReason, String);
 /// The first of these, and how many more there are.
 pub(super) fn first_of(names: impl ExactSizeIterator<Item = String>) -> String {
     let more = names.len().saturating_sub(MAX_NAMED);
-    let named = names.take(MAX_NAMED).collect::<Vec<_>>().join(", ");
+    let first = names.take(MAX_NAMED).collect::<Vec<_>>().join(", ");
     if more == 0 {
-        named
+        first
     } else {
-        format!("{named} and {more} more")
+        format!("{first} and {more} more")
     }
 }
 

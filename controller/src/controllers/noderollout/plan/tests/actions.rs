@@ -207,7 +207,7 @@ fn a_job_that_fails_or_is_deleted_fails_its_node() {
         assert_eq!(world.settle().state(), "n1=Failed/JobFailed");
         assert_eq!((world.created.len(), world.jobs.is_empty()), (2, is_deleted));
         assert_ne!(world.retry("n1").entry("n1").job, name);
-        assert_eq!(Vec::from_iter(world.jobs.keys()), [&world.entry("n1").job]);
+        assert_eq!(world.jobs.keys().collect::<Vec<_>>(), [&world.entry("n1").job]);
     }
 }
 

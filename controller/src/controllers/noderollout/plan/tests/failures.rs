@@ -69,7 +69,7 @@ fn a_retry_has_a_new_child_happens_once_and_never_uncordons() {
         "the new child has not cordoned yet"
     );
     assert_eq!(world.settle().state(), "n1=Acting");
-    assert_eq!(Vec::from_iter(world.maintenances.keys()), [&world.created[1]]);
+    assert_eq!(world.maintenances.keys().collect::<Vec<_>>(), [&world.created[1]]);
     fail(&mut world);
     assert_eq!(world.pass(60).created.len(), 2);
 }
@@ -174,7 +174,7 @@ fn a_retry_that_does_not_reach_the_action_leaves_the_node_cordoned() {
             assert_eq!(world.pass(3601).state(), "n1=Failed/ActionFailed");
         }
         assert_eq!(world.nodes_where(is_cordoned), "n1");
-        assert_eq!(Vec::from_iter(world.maintenances.keys()), [&world.created[0]]);
+        assert_eq!(world.maintenances.keys().collect::<Vec<_>>(), [&world.created[0]]);
     }
 }
 

@@ -81,7 +81,7 @@ impl Simulation {
         if is_chaos {
             self.disturb();
         }
-        for name in Vec::from_iter(self.world.maintenances.keys().cloned()) {
+        for name in self.world.maintenances.keys().cloned().collect::<Vec<_>>() {
             if !is_chaos || self.one_in(2) {
                 self.world.maintain(&name);
             }
@@ -109,7 +109,7 @@ impl Simulation {
             0..=2 if !is_held => self.world.cordon(&name, true),
             3..=4 => self.world.set_ready(&name, false),
             5 if !self.world.maintenances.contains_key("theirs") => {
-                self.world.add_maintenance("theirs", &name)
+                self.world.add_maintenance("theirs", &name);
             }
             6 => self.world.stuck = vec![name],
             7 => self.replace(&name),
@@ -164,13 +164,13 @@ impl Simulation {
 
     /// The external program, the Jobs, and the person who retries failed nodes.
     fn operate(&mut self, is_chaos: bool) {
-        for rollout in Vec::from_iter(self.world.rollouts.values().cloned()) {
+        for rollout in self.world.rollouts.values().cloned().collect::<Vec<_>>() {
             let failed = entries(&rollout)
                 .iter()
                 .filter(|entry| entry.phase == Phase::Failed);
-            let retries = Vec::from_iter(
-                failed.map(|entry| json!({"name": entry.name, "startTime": entry.start_time})),
-            );
+            let retries = failed
+                .map(|entry| json!({"name": entry.name, "startTime": entry.start_time}))
+                .collect::<Vec<_>>();
             if !retries.is_empty() && self.one_in(4) {
                 self.world
                     .patch_rollout(name_of(&*rollout), &json!({"spec": {"retries": retries}}));
@@ -217,7 +217,7 @@ impl Simulation {
         match external.until.as_str() {
             _ if fails => {}
             "Completed" => {
-                world.patch_maintenance(&entry.maintenance, &json!({"spec": {"stage": "Complete"}}))
+                world.patch_maintenance(&entry.maintenance, &json!({"spec": {"stage": "Complete"}}));
             }
             "Rebooted" => world.boot(&entry.name),
             _ => self.replace(&entry.name),
@@ -328,7 +328,11 @@ impl Simulation {
                 .filter(|(_, one)| !is_finished(one) && one.metadata.deletion_timestamp.is_none());
             for (other, _) in running {
                 let selects = |node: &str| other == "r" || is_half(node);
-                let out = Vec::from_iter(self.unavailable(&after).into_iter().filter(|node| selects(node)));
+                let out = self
+                    .unavailable(&after)
+                    .into_iter()
+                    .filter(|node| selects(node))
+                    .collect::<Vec<_>>();
                 let is_within = out.len() <= self.limits[other.as_str()];
                 assert!(
                     counted_before || is_within || !selects(&entry.name),

@@ -230,8 +230,13 @@ impl World {
             (false, false) => {
                 let blocker =
                     json!({"namespace": "shop", "pod": "db", "reason": "Budget", "message": "PDB db."});
-                let blockers =
-                    Vec::from_iter(self.stuck.iter().any(|stuck| stuck == node).then_some(blocker));
+                let blockers = self
+                    .stuck
+                    .iter()
+                    .any(|stuck| stuck == node)
+                    .then_some(blocker)
+                    .into_iter()
+                    .collect::<Vec<_>>();
                 json!({
                     "metadata": {"finalizers": [COMPLETION_FINALIZER]},
                     "status": {"nodeStatuses": [{"nodeRef": {"name": node}}], "blockers": blockers},
@@ -305,8 +310,8 @@ impl World {
         match read {
             _ if self.is_unreadable => live.failure = Some("Forbidden.".to_owned()),
             Read::Node(name) => {
-                let gated = self.rollouts.values().filter(|one| !one.spec.gates.is_empty());
-                let gates: Vec<_> = gated
+                let with_gates = self.rollouts.values().filter(|one| !one.spec.gates.is_empty());
+                let gates: Vec<_> = with_gates
                     .map(|one| (uid_of(&**one), Ok(Gates::compile(&one.spec.gates).unwrap())))
                     .collect();
                 let node = self.nodes.get(&name).map(|node| Node::clone(node));
@@ -404,7 +409,7 @@ impl World {
     pub(super) fn settle(&mut self) -> &mut Self {
         for _ in 0..500 {
             let mut has_changed = self.round();
-            for name in Vec::from_iter(self.maintenances.keys().cloned()) {
+            for name in self.maintenances.keys().cloned().collect::<Vec<_>>() {
                 has_changed |= self.maintain(&name);
             }
             if !has_changed {
@@ -446,7 +451,7 @@ impl World {
                 "" | "Action" => format!("{}={}", entry.name, entry.phase),
                 reason => format!("{}={}/{reason}", entry.name, entry.phase),
             });
-        Vec::from_iter(listed).join(" ")
+        listed.collect::<Vec<_>>().join(" ")
     }
 
     pub(super) fn state(&self) -> String {
@@ -465,7 +470,7 @@ impl World {
 
     pub(super) fn nodes_where(&self, is_meant: impl Fn(&Node) -> bool) -> String {
         let meant = self.nodes.iter().filter(|(_, node)| is_meant(node));
-        Vec::from_iter(meant.map(|(name, _)| name.as_str())).join(" ")
+        meant.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" ")
     }
 
     /// The marks, maintenances, Jobs and finalizers that exist.
