@@ -173,10 +173,12 @@ impl Adviser<'_> {
                 "Move Drydock's store to another node by a backup and a restore: see docs/operations/backup-restore.md.",
             )],
         };
-        advice.extend(
-            self.next
-                .map(|node| does(format!("Or continue without {node}:"), self.on_node("skip", node))),
-        );
+        advice.extend(self.next.map(|node| {
+            does(
+                format!("Or continue without {node}{}:", self.how_long()),
+                self.on_node("skip", node),
+            )
+        }));
         advice
     }
 
@@ -245,7 +247,7 @@ impl Adviser<'_> {
                 self.on_node("retry", name),
             ));
             advice.push(does(
-                format!("Or leave {name} as it is, and continue:"),
+                format!("Or leave {name} as it is{}, and continue:", self.how_long()),
                 self.on_node("skip", name),
             ));
         }
@@ -290,6 +292,15 @@ impl Adviser<'_> {
                 quoted(&job.namespace)
             ),
         ))
+    }
+
+    /// How long a skip lasts, where that could surprise.
+    fn how_long(&self) -> &'static str {
+        if self.rollout.spec.continuous == Some(true) {
+            " until you remove it from spec.skippedNodes"
+        } else {
+            ""
+        }
     }
 
     fn command(&self, verb: &str) -> String {

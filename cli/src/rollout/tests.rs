@@ -155,6 +155,16 @@ fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
 }
 
 #[test]
+fn a_skip_is_said_to_last_in_a_continuous_rollout() {
+    for reason in ["NodeFailed", "Gate"] {
+        let mut rollout = waiting(reason);
+        rollout.spec.continuous = Some(true);
+        let skip = explained(&rollout).advice.pop().unwrap();
+        assert!(skip.text.contains("spec.skippedNodes"), "{skip:?}");
+    }
+}
+
+#[test]
 fn a_controller_that_is_down_replaces_stale_advice() {
     let rollout = waiting("Window");
     let progress = Progress::of(&rollout).with_controller(&rollout, &Liveness::Down("why".to_owned()), now());

@@ -215,6 +215,30 @@ impl Scene<'_> {
             .prints(last, 0, "exec Complete: 1 of 1 node done")
             .await?;
         self.plugin.prints(last, 7, "is complete").await?;
-        self.plugin.ok("rollout cancel exec --wait").await.map(drop)
+        self.plugin
+            .prints("rollout start exec-0 --name exec --wait", 7, "is complete")
+            .await?;
+
+        // A node whose command has not started does not keep a canceled rollout.
+        self.plugin.ok("rollout start exec-0 --name exec").await?;
+        eventually("exec-0 to be drained", PATIENCE, async || {
+            self.plugin
+                .prints("rollout status exec", 0, "Acting")
+                .await
+                .map(Some)
+        })
+        .await?;
+        self.plugin
+            .prints(
+                "rollout cancel exec",
+                0,
+                "kubectl drydock complete nm/exec-exec-0",
+            )
+            .await?;
+        self.follow_advice("drydock complete").await?;
+        self.plugin
+            .kubectl_ends("wait --for=delete noderollout/exec --timeout=1m", 0)
+            .await
+            .map(drop)
     }
 }

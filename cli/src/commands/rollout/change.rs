@@ -16,7 +16,7 @@ use crate::commands::read;
 use crate::error::Error;
 use crate::output::{abridged, print, print_as};
 use crate::rollout::progress::{Progress, State};
-use crate::terminal::{note, printable};
+use crate::terminal::{note, printable, quoted};
 
 /// How often a conditional write is tried. Each status update of the controller is a conflict.
 const TRIES: usize = 10;
@@ -112,7 +112,8 @@ fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error>
 pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -> Result<(), Error> {
     let name = bare(&target.name);
     let names = || words.iter().map(|word| node_name(word));
-    let before = Progress::of(&session.get(None, name).await?);
+    let old: NodeRollout = session.get(None, name).await?;
+    let before = Progress::of(&old);
     let changes = async |rollout: &NodeRollout| {
         for node in names() {
             check_skippable(session, rollout, node).await?;
@@ -127,6 +128,17 @@ pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -
         &object,
         &format!("skips {}", printable(&names().collect::<Vec<_>>().join(", "))),
     )?;
+    if old.spec.continuous == Some(true) {
+        let patch = json!({"spec": {"skippedNodes": old.spec.skipped_nodes}}).to_string();
+        let undo = format!(
+            "kubectl patch noderollouts.coordination.k8s.io {name} --type=merge -p {}",
+            quoted(&patch)
+        );
+        note(&format!(
+            "A continuous rollout never takes a skipped node again. To undo this skip:\n  {}",
+            session.for_same_cluster(&undo)
+        ));
+    }
     note_cordoned(session, &before, |node| names().any(|name| name == node)).await;
     Ok(())
 }
@@ -171,7 +183,16 @@ pub(super) async fn cancel(
         .in_phase(Phase::Acting)
         .map(|node| node.name.clone())
         .collect();
-    if !acting.is_empty() {
+    if rollout.spec.action.external.is_some() {
+        for node in progress.in_phase(Phase::Acting) {
+            let complete = format!("kubectl drydock complete nm/{}", node.maintenance);
+            note(&format!(
+                "The rollout waits for the work on {}, and leaves it cordoned if that times out. If nobody works on it:\n  {}",
+                node.name,
+                session.for_same_cluster(&complete)
+            ));
+        }
+    } else if !acting.is_empty() {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         note(&format!(
             "It is deleted once the action on {} has ended. See: {explain}",

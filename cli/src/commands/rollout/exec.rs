@@ -121,13 +121,48 @@ impl<'a> Runner<'a> {
     /// Records the commands that have exited, and starts those that are due.
     pub(super) async fn step(&mut self, rollout: &NodeRollout) -> Result<(), Error> {
         self.record().await?;
-        if rollout.uid() != self.rollout.uid() || rollout.metadata.deletion_timestamp.is_some() {
+        if rollout.uid() != self.rollout.uid() {
             return Ok(());
+        }
+        if rollout.metadata.deletion_timestamp.is_some() {
+            return self.return_unclaimed(rollout).await;
         }
         for node in acting(rollout) {
             // A retry waits for the command of the attempt that timed out.
             if !self.runs.contains_key(&node.name) && !self.handled.contains(&node.maintenance_uid) {
                 self.start(node).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A canceled rollout would wait for commands that nobody starts, and then leave their nodes cordoned.
+    async fn return_unclaimed(&self, rollout: &NodeRollout) -> Result<(), Error> {
+        // A node that is draining in a retry has failed before.
+        let is_untouched = |node: &&RolloutNode| {
+            matches!(node.phase, Phase::Draining | Phase::Acting)
+                && !node.maintenance.is_empty()
+                && rollout.spec.retries.iter().all(|retry| retry.name != node.name)
+        };
+        for node in entries(rollout).iter().filter(is_untouched) {
+            while let Some(maintenance) = self
+                .session
+                .find::<NodeMaintenance>(None, &node.maintenance)
+                .await?
+                && turn(rollout, &maintenance, &self.claim) == Turn::Claim
+            {
+                let patch = json!({
+                    "metadata": {"resourceVersion": maintenance.metadata.resource_version},
+                    "spec": {"stage": Stage::Complete},
+                });
+                match self
+                    .session
+                    .patch::<NodeMaintenance>(&node.maintenance, &patch)
+                    .await
+                {
+                    Err(Error::Conflict(_) | Error::NotFound(_)) => tokio::time::sleep(INTERVAL).await,
+                    result => result.map(drop)?,
+                }
             }
         }
         Ok(())

@@ -106,11 +106,11 @@ async fn start(
                 },
             )
         }
-        // Repeating the command is how --exec continues, which must not start over.
-        Some(_) if flags.exec.is_some() => {
+        // Repeating the command is how a wait continues, which must not start over.
+        Some(_) if flags.waits() => {
             let cancel = session.for_same_cluster(&format!("kubectl drydock rollout cancel {name} --wait"));
             return Err(Error::Refused(format!(
-                "the rollout {name} is complete. To run the command on its nodes again, choose another --name, or delete it:\n  {cancel}"
+                "the rollout {name} is complete. To take its nodes again, choose another --name, or delete it:\n  {cancel}"
             )));
         }
         _ if nodes.is_empty() && given.continuous != Some(true) => {
