@@ -29,9 +29,10 @@ pub(super) fn patches<'a>(
             && !is_restored(rollout)
             && rollout.finalizers().iter().any(|one| one == FINALIZER)
     });
+    // A started node keeps the taint, or it would attract the pods that tolerate a cordon.
     let pending = running
         .flat_map(|pool| &pool.members)
-        .filter(|member| member.phase == Phase::Pending);
+        .filter(|member| matches!(member.phase, Phase::Pending | Phase::Draining | Phase::Acting));
     let pending: HashSet<&str> = pending.map(|member| member.name).collect();
     let mut patches = Vec::new();
     for node in indexed.cluster.nodes.iter().copied() {

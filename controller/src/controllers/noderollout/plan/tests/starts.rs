@@ -30,11 +30,12 @@ fn nodes_go_one_by_one_and_nothing_is_left() {
     assert_eq!(world.settle().state(), "n1=Acting");
     assert_eq!(
         (tainted(&world), world.nodes_where(is_cordoned)),
-        ("n2 n3".into(), "n1".into())
+        ("n1 n2 n3".into(), "n1".into())
     );
     assert_eq!(world.blocked(), "");
     world.add_node("young");
     assert_eq!(world.complete("n1").state(), "n2=Acting");
+    assert_eq!(tainted(&world), "n2 n3");
     world.nodes.remove("n3");
     assert_eq!(
         world.complete("n2").condition(COMPLETE),
