@@ -38,6 +38,8 @@ spec:
       tolerations:
       - {key: node.kubernetes.io/unschedulable, operator: Exists, effect: NoSchedule}
       - {key: nodemaintenance.coordination.k8s.io/drain, operator: Exists, effect: NoSchedule}
+      # The taint of a rollout's pending nodes would outweigh the affinity, and send the pod back to the node that is drained.
+      - {key: noderollout.coordination.k8s.io/pending, operator: Exists, effect: PreferNoSchedule}
       # It must run when every node is under maintenance, but prefers one that is not.
       affinity:
         nodeAffinity:

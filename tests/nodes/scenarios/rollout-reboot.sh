@@ -17,6 +17,9 @@ for node in n1 n2 n3; do
 done
 grep "Reboot requested" "$CLUSTER"/n?-logind.log | sort -t : -k 2 | tail -n 1 | grep "/$own-logind"
 prints 3 kubectl get noderollout kernel -o 'jsonpath={.status.counts.done}'
+# The controllers tolerate a cordon, but none was on a node during its reboot.
+prints "0 0" system get pods -l app.kubernetes.io/name=drydock-controller --field-selector status.phase=Running \
+  -o 'jsonpath={.items[*].status.containerStatuses[0].restartCount}'
 nodes_are_in_service
 no_client_failed
 
