@@ -11,6 +11,7 @@
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
 //! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
+//! | `rollout` | pod moves and time compared with a loop of `kubectl drain`; writes and CPU per node for 100 and 1,000 nodes |
 //!
 //! ```text
 //! DRYDOCK_DRAIN=drain,rest,herd    only these scenarios
@@ -24,6 +25,7 @@
 //! DRYDOCK_DRAIN_SECONDS=30         how long rest is measured
 //! DRYDOCK_DRAIN_WAITING=1000       the pods that wait for one budget
 //! DRYDOCK_DRAIN_PLACES=10          how many of them it lets go
+//! DRYDOCK_DRAIN_POOL=1000          the nodes of the large rollout
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(
@@ -36,6 +38,7 @@ mod calls;
 mod drains;
 mod herd;
 mod rest;
+mod rollout;
 mod settings;
 mod small;
 mod surge;
@@ -121,6 +124,9 @@ impl Bench<'_> {
         }
         if self.settings.wants("herd") {
             self.measure_herd(report).await?;
+        }
+        if self.settings.wants("rollout") {
+            self.measure_rollouts(report).await?;
         }
         if self.settings.wants("rest") {
             self.measure_rest(report).await?;

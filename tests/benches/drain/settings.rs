@@ -8,7 +8,7 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 5] = ["small", "drain", "surge", "rest", "herd"];
+const SCENARIOS: [&str; 6] = ["small", "drain", "surge", "rest", "herd", "rollout"];
 /// The roads that `DRYDOCK_DRAIN_ROADS` can select.
 const ROADS: [(&str, Road); 2] = [("direct", Road::Direct), ("aggregator", Road::Aggregator)];
 
@@ -35,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) waiting: u64,
     /// How many of them it lets go.
     pub(crate) places: u64,
+    /// The nodes of the large rollout.
+    pub(crate) pool: u64,
 }
 
 impl Settings {
@@ -55,6 +57,7 @@ impl Settings {
             rest: Duration::from_secs(number("DRYDOCK_DRAIN_SECONDS", 30)?),
             waiting: number("DRYDOCK_DRAIN_WAITING", 1000)?,
             places: number("DRYDOCK_DRAIN_PLACES", 10)?,
+            pool: number("DRYDOCK_DRAIN_POOL", 1000)?.max(110),
         })
     }
 

@@ -87,19 +87,29 @@ impl Workload {
 
 /// The name of a node.
 pub(crate) fn node_name(number: u64) -> String {
-    format!("drain-{number:04}")
+    name_in(POOL, number)
+}
+
+/// The name of a node of a pool.
+pub(crate) fn name_in(pool: &str, number: u64) -> String {
+    format!("{pool}-{number:04}")
 }
 
 impl Bench<'_> {
     /// Creates the nodes and waits until they take pods.
     pub(crate) async fn create_nodes(&self) -> Result<()> {
+        self.create_pool(POOL, self.settings.nodes).await
+    }
+
+    /// Creates nodes with this label `pool`, and waits until they take pods.
+    pub(crate) async fn create_pool(&self, pool: &str, size: u64) -> Result<()> {
         let create = |number| {
-            let node = node(&node_name(number), &[("pool", POOL)]);
+            let node = node(&name_in(pool, number), &[("pool", pool)]);
             Call::post("/api/v1/nodes", json!(node).to_string().into())
         };
-        send_all(&self.host, self.settings.nodes, create, |_, _| Ok(())).await?;
+        send_all(&self.host, size, create, |_, _| Ok(())).await?;
         eventually("all nodes to be ready", PATIENCE, async || {
-            let nodes = get(&self.host, &format!("/api/v1/nodes?labelSelector=pool%3D{POOL}")).await?;
+            let nodes = get(&self.host, &format!("/api/v1/nodes?labelSelector=pool%3D{pool}")).await?;
             let nodes = nodes.get("items").and_then(Value::as_array).context("a list")?;
             let is_ready = |node: &Value| {
                 let conditions = node.pointer("/status/conditions").and_then(Value::as_array);

@@ -69,7 +69,7 @@ pub(super) async fn validation(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-/// A new user with this ClusterRole.
+/// A new user with this `ClusterRole`.
 async fn user_with(stage: &Stage, role: &str) -> Result<Caller> {
     let name = format!("{NAME}-{role}");
     let (role, user) = (format!("--clusterrole={role}"), format!("--user={name}"));
