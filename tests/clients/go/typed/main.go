@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/wait"
 	applymetav1 "k8s.io/client-go/applyconfigurations/meta/v1"
 	"k8s.io/client-go/dynamic"
@@ -60,6 +61,7 @@ func main() {
 	informers := p.startInformers()
 	p.maintenances(informers)
 	p.interceptors()
+	p.rollouts()
 	p.requests(informers)
 	p.collections(informers)
 	informers.check()
@@ -260,6 +262,24 @@ func (p *program) maintenances(informers *informers) {
 	again, err := client.ApplyStatus(p.ctx, configuration, metav1.ApplyOptions{FieldManager: "applier"})
 	must("apply the status again", err)
 	ensure(again.ResourceVersion == applied.ResourceVersion, "an apply without a change was written")
+}
+
+func (p *program) rollouts() {
+	client := p.typed.CoordinationV1alpha3().NodeRollouts()
+	nowhere := corev1.NodeSelectorRequirement{Key: label, Operator: corev1.NodeSelectorOpExists}
+	created, err := client.Create(p.ctx, &v1alpha3.NodeRollout{ObjectMeta: p.meta(p.prefix), Spec: v1alpha3.NodeRolloutSpec{
+		NodeSelector:   &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{nowhere}}}},
+		MaxUnavailable: new(intstr.FromString("25%")),
+		Action:         &v1alpha3.Action{Reboot: &v1alpha3.RebootAction{}},
+	}}, metav1.CreateOptions{FieldValidation: strict})
+	must("create a rollout", err)
+	ensure(created.Spec.Action.Reboot != nil && *created.Spec.Timeouts.DrainSeconds == 3600, "created: %+v", created.Spec)
+	change := applyv1alpha3.NodeRollout(p.prefix).WithSpec(applyv1alpha3.NodeRolloutSpec().WithMaxUnavailable(intstr.FromInt32(2)))
+	applied, err := client.Apply(p.ctx, change, metav1.ApplyOptions{FieldManager: "one", Force: true})
+	must("apply a rollout", err)
+	ensure(applied.Spec.Action.Reboot != nil && applied.Spec.MaxUnavailable.IntVal == 2, "applied: %+v", applied.Spec)
+	p.lossless("noderollouts", "", applied)
+	must("delete the rollout", client.Delete(p.ctx, p.prefix, metav1.DeleteOptions{}))
 }
 
 func (p *program) interceptors() {
