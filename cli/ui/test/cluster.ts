@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
 import { dirname } from "node:path";
 import { promisify } from "node:util";
 
@@ -28,10 +30,14 @@ function start(program: string, ...args: string[]) {
   return child;
 }
 
+async function firstOutput(child: ReturnType<typeof start>) {
+  const [line] = await once(child.stdout, "data", { signal: AbortSignal.timeout(PATIENCE_MS) });
+  return String(line).trim();
+}
+
 export async function startUi(...flags: string[]) {
   const child = start("kubectl", "drydock", "ui", ...flags);
-  const [line] = await once(child.stdout, "data", { signal: AbortSignal.timeout(PATIENCE_MS) });
-  return { url: String(line).trim(), stop: () => child.kill("SIGINT") };
+  return { url: await firstOutput(child), stop: () => child.kill("SIGINT") };
 }
 
 /** A connection to the test's API server that can be cut. */
@@ -123,6 +129,35 @@ export async function populate() {
     kubectl wait -n shop --timeout=2m --for='jsonpath={.status.currentHealthy}=1' pdb --all
     kubectl label node worker-a04 disk=ssd`);
   start("backup-interceptor", "shop").stdout.resume();
+}
+
+/** A standalone server with five zones of a thousand nodes, more than kwok can keep ready on a small machine. Returns its flag. */
+export async function startLargeCluster() {
+  const directory = mkdtempSync(`${tmpdir()}/drydock-ui-`);
+  const flag = `--kubeconfig=${directory}/kubeconfig`;
+  start(
+    "drydock-apiserver",
+    "standalone",
+    `--data-dir=${directory}/data`,
+    `--write-kubeconfig=${directory}/kubeconfig`,
+    "--bind-address=127.0.0.1",
+    "--secure-port=0",
+  ).stdout.resume();
+  process.on("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }));
+  await sh(`until test -s ${directory}/kubeconfig && kubectl ${flag} get --raw /readyz; do sleep 0.2; done`);
+  const proxy = (await firstOutput(start("kubectl", "proxy", flag, "--port=0"))).split(" ").at(-1);
+  const fill = async (zone: string) => {
+    for (let index = 1; index <= 1000; index++) {
+      const response = await fetch(`http://${proxy}/api/v1/nodes`, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify(node(zone, index)),
+      });
+      assert.equal(response.status, 201, await response.text());
+    }
+  };
+  await Promise.all([..."abcde"].map(fill));
+  return flag;
 }
 
 /** Writes a message as the interceptor of kafka-2. */

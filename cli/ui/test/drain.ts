@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { chromium, type Locator } from "playwright-core";
-import { PATIENCE_MS, populate, report, sh, startRelay, startUi } from "./cluster";
+import { PATIENCE_MS, populate, report, sh, startLargeCluster, startRelay, startUi } from "./cluster";
 
 const browser = await chromium.launch({
   executablePath: await sh("command -v chromium"),
@@ -187,6 +187,33 @@ async function aRolloutShowsItsPhasesAndWhyItWaits() {
   await shows(header, "3 rollouts");
 }
 
+/** Prints how long a step took. Speed is not asserted. */
+async function timed(step: string, run: () => Promise<unknown>) {
+  const start = performance.now();
+  await run();
+  console.error(`5,000 nodes, ${step}: ${Math.round(performance.now() - start)} ms`);
+}
+
+async function fiveThousandNodesStayUsable() {
+  const flag = await startLargeCluster();
+  const { url } = await startUi(flag);
+  // Selectors by role take seconds among so many links.
+  const tile = (label: string) => page.locator(`a[title^="${label}"]`);
+  await timed("first view", async () => {
+    await page.goto(url);
+    await tile("worker-e1000:").waitFor();
+  });
+  assert.equal(await page.locator(".grid a").count(), 5000);
+  await sh(`kubectl ${flag} cordon worker-c500`);
+  await timed("a cordon", () => tile("worker-c500: Cordoned").waitFor());
+  await screenshot("large");
+  await timed("filter", async () => {
+    await page.locator("#search").fill("worker-c500");
+    await tile("worker-a01:").waitFor({ state: "detached" });
+  });
+  assert.equal(await page.locator(".grid a").count(), 1);
+}
+
 await populate();
 const relay = await startRelay();
 const ui = await startUi("--as=operator", `--server=${relay.url}`);
@@ -201,6 +228,7 @@ try {
   await aRolloutShowsItsPhasesAndWhyItWaits();
   ui.stop();
   await shows(alert, "kubectl drydock ui does not respond");
+  await fiveThousandNodesStayUsable();
   assert.deepEqual(faults, []);
 } catch (error) {
   console.error(faults, await page.locator("body").innerText());

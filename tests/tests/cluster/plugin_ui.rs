@@ -13,11 +13,8 @@ async fn run(command: &mut Command) -> Result<String> {
     let output = timeout(Duration::from_mins(15), command.kill_on_drop(true).output())
         .await
         .with_context(|| format!("{command:?} did not end"))??;
-    ensure!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    eprintln!("{}", String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{command:?} failed");
     Ok(String::from_utf8(output.stdout)?)
 }
 
