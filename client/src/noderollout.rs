@@ -35,7 +35,7 @@ pub const EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/exec";
 /// The annotation of a rollout's maintenance that names the node's Job, as `NAMESPACE/NAME`. No drain of the node evicts
 /// the pods of that Job.
 pub const JOB_ANNOTATION: &str = "noderollout.coordination.k8s.io/job";
-/// The taint of members that have not started, so that evicted pods prefer nodes that are done.
+/// The taint of members until their action ends, so that evicted pods prefer nodes that are done.
 pub const PENDING_TAINT: &str = "noderollout.coordination.k8s.io/pending";
 /// The effect of [`PENDING_TAINT`].
 pub const PENDING_TAINT_EFFECT: &str = "PreferNoSchedule";
@@ -367,6 +367,8 @@ string_enum! {
         Restored = "Restored",
         /// The selector matches no node.
         NoNodeSelected = "NoNodeSelected",
+        /// The controller cannot read nodes, pods, maintenances or Jobs.
+        ReadFailed = "ReadFailed",
     }
 }
 

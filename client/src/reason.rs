@@ -64,7 +64,7 @@ reasons! {
         /// Start its program, or wait for the heartbeat deadline.
         InterceptorSilent,
         /// Only the kubelet can stop a static pod.
-        /// Remove its manifest from the node.
+        /// Remove its manifest from the node, or let the node agent stop static pods.
         StaticPod,
         /// A DaemonSet's pod is evicted only by a drain of its node, and never if it tolerates the drain taint.
         /// Drain the node.

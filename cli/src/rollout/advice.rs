@@ -146,6 +146,9 @@ impl Adviser<'_> {
                     "Change the admission policy, webhook or permission that the message names. The controller tries again.",
                 )];
             }
+            BlockedReason::ReadFailed => {
+                return vec![does("Check the controller and its permissions:", DOCTOR)];
+            }
             BlockedReason::Other(_) => return self.draining(),
             BlockedReason::Gate => {
                 let after: Vec<_> = spec

@@ -114,7 +114,7 @@ fn state(rollout: &NodeRollout) -> State {
         _ if rollout.metadata.deletion_timestamp.is_some() => State::Canceling,
         _ if is_complete(rollout) => State::Complete,
         _ if is_current && !is_active && waits_for_decision(rollout) => State::Stopped,
-        Some(BlockedReason::Other(_)) => State::Blocked,
+        Some(BlockedReason::ReadFailed | BlockedReason::Other(_)) => State::Blocked,
         _ if rollout.spec.paused == Some(true) => State::Paused,
         _ if is_active || !is_current => State::Running,
         _ if rollout.spec.continuous == Some(true)

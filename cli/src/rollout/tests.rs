@@ -83,7 +83,7 @@ fn explained(rollout: &NodeRollout) -> Explained {
 fn every_reason_has_advice_whose_commands_parse() {
     let mut all: Vec<NodeRollout> = BlockedReason::KNOWN
         .iter()
-        .chain(&["Budget", "MaintenanceRejected", "ReadFailed"])
+        .chain(&["Budget", "MaintenanceRejected"])
         .map(|reason| waiting(reason))
         .collect();
     all.push(rollout(&json!({

@@ -18,8 +18,6 @@ use crate::runtime::events::EventContent;
 
 /// The reason of a condition that is False because all is well.
 const PROGRESSING: &str = "Progressing";
-/// The reason of `Blocked` while the controller cannot read what it decides from.
-const READ_FAILED: &str = "ReadFailed";
 
 fn wire(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
@@ -130,7 +128,7 @@ impl Report<'_> {
             );
             Some((BlockedReason::Restored.to_string(), message))
         } else if let Some(message) = read_failure {
-            Some((READ_FAILED.to_owned(), message))
+            Some((BlockedReason::ReadFailed.to_string(), message))
         } else if counts.total == 0 && !is_open {
             let message = "No node that is older than the rollout matches its selector.";
             Some((BlockedReason::NoNodeSelected.to_string(), message.to_owned()))
