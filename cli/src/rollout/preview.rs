@@ -91,6 +91,27 @@ pub(crate) fn without_agent(pool: &Pool<'_>) -> Option<String> {
     })
 }
 
+/// Names the `After` gates that cannot be evaluated on a member. A typo would else show only after the first action.
+pub(crate) fn faulty_gates(pool: &Pool<'_>) -> Vec<String> {
+    let Some(node) = pool.members.iter().find_map(|member| member.node) else {
+        return Vec::new();
+    };
+    // One by one: before the action a gate is usually false, which ends a check of all.
+    let checked = pool.rollout.spec.gates.iter().filter_map(|gate| {
+        let gates = Gates::compile(std::slice::from_ref(gate)).ok()?;
+        gates.check(&GateTime::After, &json!(node)).err()
+    });
+    checked
+        .filter(|gate| gate.error.is_some())
+        .map(|gate| {
+            printable(&format!(
+                "Warning: on node {}, {gate}. Unless the action changes that, the node fails after it.",
+                node.name_any()
+            ))
+        })
+        .collect()
+}
+
 /// The pending node whose turn it is.
 pub(crate) fn next(rollout: &NodeRollout, nodes: &[&Node], own: &OwnNodes) -> Option<String> {
     let pool = Pool::of(rollout, nodes);

@@ -261,3 +261,20 @@ fn a_dry_run_has_the_order_and_the_next_window() {
     golden::check("rollout/dry-run.txt", &preview::render(&pool, &own, now()));
     assert!(preview::without_agent(&pool).unwrap().ends_with(": a2"));
 }
+
+#[test]
+fn an_after_gate_that_cannot_be_evaluated_is_named_before_the_first_action() {
+    let gate =
+        |name: &str, expression: &str| json!({"name": name, "when": "After", "expression": expression});
+    let gates = [
+        gate("later", "node.metadata.name == 'b'"),
+        gate("typo", "node.metadta.name == 'a'"),
+        gate("text", "node.metadata.name"),
+    ];
+    let rollout = rollout(&json!({"status": null, "spec": {"gates": gates}}));
+    let node = node("a1", "a", json!({}));
+    let warnings = preview::faulty_gates(&Pool::of(&rollout, &[&node]));
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].contains("no such key: metadta"), "{warnings:?}");
+    assert!(warnings[1].contains("\"text\""), "{warnings:?}");
+}

@@ -41,7 +41,10 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         ))?;
     }
     let pool = Pool::of(&rollout, &Vec::from_iter(&nodes));
-    if let Some(warning) = preview::without_agent(&pool) {
+    for warning in preview::without_agent(&pool)
+        .into_iter()
+        .chain(preview::faulty_gates(&pool))
+    {
         note(&warning);
     }
     if let state @ (State::Stopped | State::Paused) = Progress::of(&rollout).state {
