@@ -77,8 +77,7 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
     }
     let controller = installation::controller(session, clock).await;
     warn_if_stale(&controller);
-    if matches!(output, Some(Format::Json | Format::Yaml)) {
-        print_as(output, &as_list(&objects))?;
+    if print_as(output, &as_list(&objects))? {
         return Ok(());
     }
     let maintenances = with_interceptors(session, decode(objects)?).await;

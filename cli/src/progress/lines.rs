@@ -90,6 +90,22 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
 
 fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
     let mut lines = Vec::new();
+    let waiting = || {
+        after
+            .intercepted
+            .iter()
+            .map(|one| &one.held)
+            .chain(&after.blockers)
+    };
+    // Else the last line would blame the interceptor for the pod's whole grace period.
+    for known in before.iter().flat_map(|before| &before.intercepted) {
+        if waiting().all(|held| held.pod != known.held.pod) {
+            lines.push(printable(&format!(
+                "{}: no longer waiting for {}",
+                known.held.pod, known.held.reason
+            )));
+        }
+    }
     for held in after.intercepted.iter().map(|one| &one.held) {
         if !before
             .iter()

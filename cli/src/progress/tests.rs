@@ -404,6 +404,8 @@ fn an_active_interceptor_is_shown_instead_of_an_estimate() {
         assert!(text.contains("Forbid) copying 12 GiB"), "{text}");
     }
     assert!(lines::changes(Some(&after), &after).is_empty());
+    let ended = lines::changes(Some(&after), &before).concat();
+    assert!(ended.contains("no longer waiting for a.example.com"), "{ended}");
 }
 
 #[test]

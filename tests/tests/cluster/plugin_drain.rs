@@ -134,6 +134,8 @@ async fn drains_are_repeated_and_ended_by_node_or_selector(stage: &Stage, plugin
     )
     .await?;
     let name = plugin.ok(&pool.expand("drain -l pool=@ -o name --wait")).await?;
+    let listed = plugin.ok("status -o name").await?;
+    ensure!(listed.lines().any(|line| line == name.trim_end()), "{listed}");
     let (object, _) = plugin
         .kubectl_ends(&format!("get {} -o json", name.trim_end()), 0)
         .await?;
