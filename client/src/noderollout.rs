@@ -385,7 +385,9 @@ string_enum! {
         Canceled = "Canceled",
         /// The action has not ended.
         Action = "Action",
-        /// It is not ready, or its maintenance has not released it yet.
+        /// Its maintenance has not uncordoned it yet.
+        Returning = "Returning",
+        /// It is not ready.
         NodeNotReady = "NodeNotReady",
         /// One of its DaemonSet pods is not ready.
         DaemonSetNotReady = "DaemonSetNotReady",

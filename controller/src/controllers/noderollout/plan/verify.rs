@@ -104,7 +104,7 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Option<Check> {
     let (scene, name) = (attempt.scene, name_of(node));
     if !attempt.is_released() {
         let message = "Waiting for the maintenance to return the node.".to_owned();
-        return Some(Err((NodeReason::NodeNotReady, message)));
+        return Some(Err((NodeReason::Returning, message)));
     }
     if !is_node_ready(node) {
         return Some(Err((
