@@ -272,7 +272,7 @@ fn an_after_gate_that_cannot_be_evaluated_is_named_before_the_first_action() {
         gate("text", "node.metadata.name"),
     ];
     let rollout = rollout(&json!({"status": null, "spec": {"gates": gates}}));
-    let node = node("a1", "a", json!({}));
+    let node: Node = typed(json!({"metadata": {"name": "a1", "labels": {"pool": "old"}}})).unwrap();
     let warnings = preview::faulty_gates(&Pool::of(&rollout, &[&node]));
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("no such key: metadta"), "{warnings:?}");
