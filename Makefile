@@ -240,4 +240,5 @@ bench-limits: tools ## Measures large collections and a full store, or the rows 
 .PHONY: bench-traffic
 bench-traffic: root build image-tools ## Counts the requests that fail in drains of real nodes; needs root
 	@deploy/images/build.sh bin "$(CARGO_TARGET_DIR)/bench-images"
-	@DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) tests/nodes/scenario.sh lost-requests bin "$(CARGO_TARGET_DIR)/bench-images" 4
+	@DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) tests/nodes/scenario.sh lost-requests bin "$(CARGO_TARGET_DIR)/bench-images" 4 \
+	  "$$(tests/cluster/build.sh descheduler)"

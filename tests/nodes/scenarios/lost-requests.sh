@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # A benchmark: the requests that fail during a drain, by kubectl drain and by Drydock, and the time of a rolling restart.
+# Its argument is the folder that `tests/cluster/build.sh descheduler` prints; without one, that row is left out.
 source tests/nodes/web.sh
 
 # 20 requests a second, whether earlier ones were answered or not. One that takes a second has failed.
@@ -44,6 +45,25 @@ restart_at_full_capacity() {
   kubectl patch deployment web -p '{"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": 0}}}}' && restart
 }
 
+# deschedule FOLDER: one pass of the descheduler, which evicts from the tainted n1. Its request outlasts it.
+deschedule() {
+  local old
+  old=$(kubectl get pods -l app=web -o name)
+  cat >"$CLUSTER/policy.yaml" <<YAML
+apiVersion: descheduler/v1alpha2
+kind: DeschedulerPolicy
+profiles:
+- name: taints
+  pluginConfig:
+  - {name: DefaultEvictor, args: {podProtections: {defaultDisabled: [PodsWithLocalStorage]}}}
+  - {name: RemovePodsViolatingNodeTaints, args: {namespaces: {include: [default]}}}
+  plugins: {deschedule: {enabled: [RemovePodsViolatingNodeTaints]}}
+YAML
+  kubectl taint node n1 retired:NoSchedule \
+    && show "$1/descheduler" --kubeconfig "$KUBECONFIG" --policy-config-file "$CLUSTER/policy.yaml" --descheduling-interval 0 --secure-port 0 \
+    && kubectl wait --for=delete --timeout=4m "$old" && kubectl taint node n1 retired-
+}
+
 # Only the application runs on the nodes that are drained.
 kubectl_drain n1 n2
 kubectl label nodes n3 n4 pool=system
@@ -62,5 +82,6 @@ kubectl delete pdb web
 only_on n3,n4 upgrade_drydock --set bridge.enabled=true
 bridge_is_called
 measure "one replica: kubectl drain through the bridge" 1 n1 kubectl_drain n1
+[ $# -eq 0 ] || measure "one replica: the descheduler through the bridge" 1 n1 deschedule "$1"
 step Result
 cat "$CLUSTER/report"
