@@ -1,4 +1,8 @@
 //! Whether an uninstall may go ahead.
+//!
+//! A refusal is one line without quotation marks: Helm prints the log of a hook as one quoted string, and escapes both.
+
+use jiff::SignedDuration;
 
 /// How many names a message lists.
 const MAX_NAMED: usize = 10;
@@ -15,11 +19,11 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// One line for each kind of activity; empty if there is none.
+    /// One sentence for each kind of activity; empty if there is none.
     pub(super) fn describe(&self) -> String {
-        line("unfinished rollouts", &self.rollouts)
-            + &line("active maintenances", &self.maintenances)
-            + &line("eviction requests that cannot be canceled", &self.uncancelable)
+        sentence("Unfinished rollouts", &self.rollouts)
+            + &sentence("Active maintenances", &self.maintenances)
+            + &sentence("Eviction requests that cannot be canceled", &self.uncancelable)
     }
 
     /// The maintenances that may end now. A node is not returned in the middle of a Job or a reboot, for which a deleted
@@ -30,27 +34,43 @@ impl Activity {
     }
 }
 
-fn line(what: &str, names: &[String]) -> String {
+fn sentence(what: &str, names: &[String]) -> String {
     match names.split_at(names.len().min(MAX_NAMED)) {
         ([], _) => String::new(),
-        (first, []) => format!("  {what}: {}\n", first.join(", ")),
-        (first, more) => format!("  {what}: {} and {} more\n", first.join(", "), more.len()),
+        (first, []) => format!("{what}: {}. ", first.join(", ")),
+        (first, more) => format!("{what}: {} and {} more. ", first.join(", "), more.len()),
     }
 }
 
 /// How to repeat the uninstall with an option.
 fn again_with(flag: &str, value: &str, namespace: &str) -> String {
     format!(
-        "with Helm (REVISION is the last one in helm history):\n  \
-         helm -n {namespace} rollback drydock REVISION\n  \
-         helm -n {namespace} upgrade drydock deploy/chart --reuse-values --set uninstall.{value}=true\n  \
-         helm -n {namespace} uninstall drydock\n\
-         or with kustomize, which also deletes the data:\n  deploy/uninstall.sh {flag}"
+        "with kustomize, run `deploy/uninstall.sh {flag}`, which also deletes the data; with Helm, take the last REVISION \
+         from helm history, and run `helm -n {namespace} rollback drydock REVISION && \
+         helm -n {namespace} upgrade drydock deploy/chart --reuse-values --set uninstall.{value}=true && \
+         helm -n {namespace} uninstall drydock`"
     )
 }
 
-pub(super) fn again_with_force(namespace: &str) -> String {
+fn again_with_force(namespace: &str) -> String {
     again_with("--force", "force", namespace)
+}
+
+/// Text that includes the words of others, as Helm can print it.
+fn one_line(text: &str) -> String {
+    Vec::from_iter(text.split_whitespace())
+        .join(" ")
+        .replace('"', "'")
+}
+
+/// Why `--return-nodes` gives up. `remaining` is an activity or an error.
+pub(super) fn timeout(after: SignedDuration, remaining: &str, namespace: &str) -> String {
+    one_line(&format!(
+        "Drydock is still installed: not everything has ended after {after:#}. {}. See kubectl drydock status and \
+         kubectl drydock doctor. To uninstall anyway: {}",
+        remaining.trim_end_matches(['.', ' ']),
+        again_with_force(namespace)
+    ))
 }
 
 /// Why an uninstall without `--force` must not start. `activity` is an error if the server is unavailable.
@@ -60,7 +80,7 @@ pub(super) fn refusal(
     return_nodes: bool,
     namespace: &str,
 ) -> Option<String> {
-    let nodes = line("nodes under maintenance", held_nodes);
+    let nodes = sentence("Nodes under maintenance", held_nodes);
     let rollouts = match activity {
         Ok(activity) if !activity.rollouts.is_empty() => {
             "Cancel each rollout (kubectl drydock rollout cancel NAME). "
@@ -71,19 +91,19 @@ pub(super) fn refusal(
         Err(_) if nodes.is_empty() => return None,
         Ok(active) if return_nodes || (active.is_empty() && nodes.is_empty()) => return None,
         Err(error) => format!(
-            "{nodes}  the server is unavailable: {error}\nRepair it (kubectl drydock doctor), or release each node \
-             (kubectl drydock release NODE --force), and uninstall again. To release them all:\n{}",
+            "{nodes}The server is unavailable: {error}. Repair it (kubectl drydock doctor), or release each node \
+             (kubectl drydock release NODE --force), and uninstall again. To release them all: {}",
             again_with_force(namespace)
         ),
         Ok(active) => format!(
             "{active}{nodes}{rollouts}End each maintenance (kubectl drydock complete NAME; if it no longer exists, kubectl drydock \
-             release NODE), let the requests finish, and uninstall again. To do all of that in one step:\n{}",
+             release NODE), let the requests finish, and uninstall again. To do all of that in one step: {}",
             again_with("--return-nodes", "returnNodes", namespace)
         ),
     };
-    Some(format!(
-        "refusing to uninstall; nothing was changed:\n{explanation}"
-    ))
+    Some(one_line(&format!(
+        "refusing to uninstall; nothing was changed. {explanation}"
+    )))
 }
 
 #[cfg(test)]
@@ -98,7 +118,7 @@ mod tests {
         };
         let message = refusal(Ok(&activity), &[], false, "ns").unwrap();
         assert!(
-            message.contains("unfinished rollouts: kernel\nCancel each rollout"),
+            message.contains("Unfinished rollouts: kernel. Cancel each rollout"),
             "{message}"
         );
         activity.maintenances = vec!["draining".to_owned(), "rebooting".to_owned()];
@@ -106,6 +126,15 @@ mod tests {
         assert_eq!(activity.completable(), ["draining"]);
         activity.rollouts.clear();
         assert_eq!(activity.completable(), ["draining", "rebooting"]);
+    }
+
+    #[test]
+    fn a_timeout_is_one_line() {
+        let message = timeout(SignedDuration::from_mins(2), "cannot list \"a\":\n503", "ns");
+        assert!(
+            message.contains("after 2m. cannot list 'a': 503. See"),
+            "{message}"
+        );
     }
 
     #[test]
@@ -121,7 +150,7 @@ mod tests {
             uncancelable: vec!["db/1".to_owned()],
             ..Activity::default()
         };
-        let down = crate::Error::Blocked("503".to_owned());
+        let down = crate::Error::Blocked("503:\n\"down\"".to_owned());
         for (activity, held, return_nodes, expected) in [
             (Ok(&idle), none, false, None),
             (Err(&down), none, false, None),
@@ -133,6 +162,10 @@ mod tests {
         ] {
             let message = refusal(activity, held, return_nodes, "ns");
             assert_eq!(message.is_some(), expected.is_some(), "{activity:?}: {message:?}");
+            assert!(
+                message.iter().all(|text| !text.contains(['\n', '"'])),
+                "{message:?}"
+            );
             for part in expected.into_iter().flatten() {
                 assert!(message.as_ref().unwrap().contains(part), "{message:?}");
             }

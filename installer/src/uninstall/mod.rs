@@ -92,12 +92,10 @@ async fn check_idle(host: &Host, flags: &UninstallFlags) -> Result<(), Error> {
         Ok(activity.describe())
     });
     match remaining.await {
-        Some(remaining) if !flags.force => Err(Error::Blocked(format!(
-            "Drydock is still installed: not everything has ended after {:#}:\n{}\nSee kubectl drydock status and \
-             kubectl drydock doctor. To uninstall anyway:\n{}",
+        Some(remaining) if !flags.force => Err(Error::Blocked(decide::timeout(
             flags.timeout,
-            remaining.trim_end(),
-            decide::again_with_force(&host.namespace)
+            &remaining,
+            &host.namespace,
         ))),
         _ => Ok(()),
     }

@@ -437,11 +437,7 @@ async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
         let request = cluster.start_drain().await?;
         let maintenance = format!("{ROOT}/nodemaintenances/kernel");
         cluster
-            .uninstall(
-                "",
-                1,
-                "unfinished rollouts: pool\n  active maintenances: kernel\n",
-            )
+            .uninstall("", 1, "Unfinished rollouts: pool. Active maintenances: kernel. ")
             .await?;
         ensure!(cluster.get(&maintenance).await?["spec"]["stage"] == "Drain");
         cluster.drydock.stop_part(Part::Controller).await?;
