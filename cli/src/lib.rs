@@ -24,6 +24,8 @@ pub mod explain;
 #[cfg(test)]
 mod golden;
 mod kubectl_filter;
+#[cfg(test)]
+mod mock;
 mod output;
 mod plan;
 mod preflight;

@@ -60,6 +60,11 @@ fn names(object: &Value) -> String {
     }
 }
 
+/// `1 pod`, `2 pods`.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// The first names of a list, and how many follow.
 pub(crate) fn abridged(names: &[String]) -> String {
     match names.split_at_checked(10) {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drydock_drain::preflight::{Finding, Prediction, Severity, UNKNOWN};
 use drydock_drain::surge::COSTS;
 
+use crate::output::counted;
 use crate::terminal::{Colour, Meaning, printable, wrap};
 
 /// How many pods a finding names.
@@ -52,8 +53,10 @@ impl Checked {
         for (node, counts) in &self.prediction.nodes {
             let heading = colour.paint(Meaning::Heading, &printable(node));
             lines.push(format!(
-                "{heading}: {} pods to evict, {} stay",
-                counts.leaving, counts.staying
+                "{heading}: {} to evict, {} {}",
+                counted(counts.leaving, "pod"),
+                counts.staying,
+                if counts.staying == 1 { "stays" } else { "stay" }
             ));
             while let Some(finding) = findings.next_if(|one| one.node == *node) {
                 lines.extend(finding_lines(finding, columns, colour));
@@ -72,8 +75,7 @@ impl Checked {
     fn summary(&self) -> String {
         let warnings = match self.count(Severity::Warns) {
             0 => String::new(),
-            1 => "; 1 warning".to_owned(),
-            warns => format!("; {warns} warnings"),
+            warns => format!("; {}", counted(warns, "warning")),
         };
         let hurts = self
             .prediction
@@ -117,8 +119,8 @@ impl Checked {
             .collect();
         if merged.len() > MOST_WARNINGS {
             lines.push(format!(
-                "Warning: {} more findings; preflight shows all.",
-                merged.len() - MOST_WARNINGS
+                "Warning: {}; preflight shows all.",
+                counted(merged.len() - MOST_WARNINGS, "more finding")
             ));
         }
         // What is not served does not exist.

@@ -194,8 +194,9 @@ pub fn describe(budget: &PodDisruptionBudget) -> String {
         Verdict::Allows(1) => format!("The budget {name} allows 1 disruption."),
         Verdict::Allows(count) => format!("The budget {name} allows {count} disruptions."),
         Verdict::Exhausted { healthy, wanted } => {
+            let pods_are = if healthy == 1 { "pod is" } else { "pods are" };
             format!(
-                "The budget {name} allows no disruption now: {healthy} pods are healthy, {wanted} must be."
+                "The budget {name} allows no disruption now: {healthy} {pods_are} healthy, {wanted} must be."
             )
         }
         Verdict::Never { expected: 0 } => {

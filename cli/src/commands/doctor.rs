@@ -173,14 +173,7 @@ async fn denied(
                 session.create::<SelfSubjectAccessReview>(&review).await?
             }
             Some((namespace, name)) => {
-                let user = format!("system:serviceaccount:{namespace}:{name}");
-                let groups = [
-                    "system:authenticated",
-                    "system:serviceaccounts",
-                    &format!("system:serviceaccounts:{namespace}"),
-                ];
-                let review =
-                    json!({"spec": {"resourceAttributes": attributes, "user": user, "groups": groups}});
+                let review = installation::account_review(namespace, name, &attributes);
                 session.create::<SubjectAccessReview>(&review).await?
             }
         };

@@ -144,7 +144,7 @@ pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec
         } else if is_active(&one) {
             let name = one.name_any();
             return Err(Error::Refused(format!(
-                "the maintenance {name} also holds {}. To return all its nodes to service:\n  {}",
+                "the maintenance {name} also selects {}. To return all its nodes to service:\n  {}",
                 abridged(&others),
                 session.for_same_cluster(&format!("kubectl drydock complete {name}"))
             )));
@@ -167,7 +167,7 @@ async fn still_cordoned(
             let mut holders = read::holders(&node);
             holders.retain(|holder| !names.contains(holder));
             let why = if !holders.is_empty() {
-                format!("still held by {}", holders.join(", "))
+                format!("still under maintenance: {}", holders.join(", "))
             } else if before.contains(&node.name_any()) && read::is_cordoned(&node) {
                 "cordoned before the maintenance; use kubectl uncordon".to_owned()
             } else {

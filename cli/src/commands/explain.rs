@@ -21,7 +21,7 @@ use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::controller::Liveness;
 use crate::error::Error;
-use crate::output::{print, print_as};
+use crate::output::{counted, print, print_as};
 use crate::progress::Snapshot;
 use crate::terminal::{Terminal, cut, note};
 
@@ -83,7 +83,10 @@ fn render(explained: &Explained, clock: &dyn Clock) -> String {
         parts.push(format!("{}\n", explained.nothing));
     }
     if explained.hidden > 0 {
-        parts.push(format!("{} more pods; --limit 0 shows all.\n", explained.hidden));
+        parts.push(format!(
+            "{}; --limit 0 shows all.\n",
+            counted(explained.hidden, "more pod")
+        ));
     }
     parts.join("\n")
 }
@@ -289,7 +292,7 @@ fn vanished(session: &Session, node: &Node, all: &[NodeMaintenance]) -> Option<S
     let command = session.for_same_cluster(&format!("kubectl drydock release {name}"));
     (!is_held).then(|| {
         format!(
-            "Node {name} is held by a maintenance that no longer exists. Return it to service:\n  {command}\n"
+            "Node {name} is under a maintenance that no longer exists. Return it to service:\n  {command}\n"
         )
     })
 }

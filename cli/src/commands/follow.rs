@@ -8,7 +8,7 @@ use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::installation;
-use super::intercepted::intercepted;
+use super::intercepted::{intercepted, keep_earlier};
 use super::interrupt::within;
 use super::read::{FEW_NODES, pods_on, selected_nodes};
 use crate::api::Session;
@@ -155,7 +155,7 @@ impl Follower<'_> {
         let mut before: Option<Snapshot> = None;
         let mut is_away = false;
         loop {
-            let (maintenance, snapshot) = match observe(self.session, self.name, self.clock).await {
+            let (maintenance, mut snapshot) = match observe(self.session, self.name, self.clock).await {
                 Ok(Some((maintenance, snapshot))) => (maintenance, snapshot.without_ended_drain()),
                 // A completed maintenance may be deleted by its TTL.
                 Ok(None) if self.goal != Goal::Drained => return Ok(()),
@@ -181,6 +181,9 @@ impl Follower<'_> {
                 Err(error) => return Err(error),
             };
             is_away = false;
+            if let Some(before) = &before {
+                Box::pin(keep_earlier(self.session, &before.intercepted, &mut snapshot)).await;
+            }
             self.is_controller_down.set(
                 snapshot
                     .blockers

@@ -7,6 +7,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ListParams;
+use serde_json::{Value, json};
 
 use crate::api::Session;
 use crate::components;
@@ -19,6 +20,17 @@ pub(super) async fn service(session: &Session) -> Result<Option<(String, String)
     let found: Option<APIService> = session.find(None, API_SERVICE).await?;
     let service = found.and_then(|found| found.spec?.service);
     Ok(service.and_then(|service| service.namespace.zip(service.name)))
+}
+
+/// The `SubjectAccessReview` that asks whether a service account has a permission.
+pub(super) fn account_review(namespace: &str, name: &str, attributes: &Value) -> Value {
+    let user = format!("system:serviceaccount:{namespace}:{name}");
+    let groups = [
+        "system:authenticated",
+        "system:serviceaccounts",
+        &format!("system:serviceaccounts:{namespace}"),
+    ];
+    json!({"spec": {"resourceAttributes": attributes, "user": user, "groups": groups}})
 }
 
 /// Whether a controller acts.

@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::read::pods_on;
 use crate::api::Session;
-use crate::progress::Intercepted;
+use crate::error::Error;
+use crate::progress::{Intercepted, Snapshot};
 
 const MOST_NODES: usize = 3;
 const MOST_PODS: usize = 10;
@@ -49,4 +50,82 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
         }
     }
     found
+}
+
+/// Keeps the interceptors of the last poll in the sample until a read shows that they have ended. A pod also drops out of
+/// a sample because others take its place, or because a read fails.
+pub(super) async fn keep_earlier(session: &Session, earlier: &[Intercepted], snapshot: &mut Snapshot) {
+    let mut sample = std::mem::take(&mut snapshot.intercepted);
+    for known in earlier {
+        let pod = &known.held.pod;
+        let current = match sample.iter().position(|one| one.held.pod == *pod) {
+            Some(index) => Some(sample.remove(index)),
+            None if snapshot.blockers.iter().any(|one| one.pod == *pod) => None,
+            None => read_again(session, known)
+                .await
+                .unwrap_or_else(|_| Some(known.clone())),
+        };
+        snapshot.intercepted.extend(current);
+    }
+    snapshot.intercepted.extend(sample);
+    snapshot.intercepted.truncate(MOST_PODS);
+}
+
+async fn read_again(session: &Session, known: &Intercepted) -> Result<Option<Intercepted>, Error> {
+    let (namespace, name) = known.held.pod.split_once('/').unwrap_or_default();
+    let pod: Option<Pod> = session.find(Some(namespace), name).await?;
+    let Some(pod) = pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()) else {
+        return Ok(None);
+    };
+    let request = session.find(Some(namespace), pod_fields::uid(&pod)).await?;
+    Ok(request.and_then(|request| Intercepted::of(&pod, &request)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::api::typed;
+    use crate::mock;
+
+    fn pod(name: &str) -> Value {
+        let deleted = (name == "terminating").then_some("2026-01-01T00:00:00Z");
+        json!({"metadata": {"namespace": "shop", "name": name, "uid": name, "deletionTimestamp": deleted}})
+    }
+
+    fn request(name: &str) -> Value {
+        let active = Vec::from_iter((name != "done").then_some("a.example.com"));
+        json!({"status": {"activeInterceptors": active, "interceptors": [{"name": "a.example.com"}]}})
+    }
+
+    fn sample(names: &[&str]) -> Vec<Intercepted> {
+        let of = |name: &&str| Intercepted::of(&typed(pod(name)).unwrap(), &typed(request("")).unwrap());
+        names.iter().filter_map(of).collect()
+    }
+
+    #[tokio::test]
+    async fn a_pod_leaves_the_sample_only_when_its_interceptor_has_ended() {
+        let session = mock::session(|path| match path.rsplit('/').next().unwrap() {
+            "gone" => (404, json!({"code": 404, "details": {"name": "gone"}})),
+            "unreadable" => (403, json!({"code": 403})),
+            name if path.contains("/pods/") => (200, pod(name)),
+            name => (200, request(name)),
+        });
+        let earlier = sample(&[
+            "displaced",
+            "done",
+            "gone",
+            "terminating",
+            "unreadable",
+            "sampled",
+        ]);
+        let mut snapshot = Snapshot::from_status(&NodeMaintenance::default());
+        snapshot.intercepted = sample(&["new", "sampled"]);
+        keep_earlier(&session, &earlier, &mut snapshot).await;
+        assert_eq!(
+            snapshot.intercepted,
+            sample(&["displaced", "unreadable", "sampled", "new"])
+        );
+    }
 }

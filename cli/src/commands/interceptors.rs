@@ -16,7 +16,7 @@ use super::repeat::{Is, repeat};
 use crate::api::Session;
 use crate::args::{Format, PodFlags};
 use crate::error::Error;
-use crate::output::{print, print_as};
+use crate::output::{counted, print, print_as};
 use crate::table::table;
 use crate::terminal::{note, printable};
 
@@ -152,7 +152,11 @@ fn describe(heard: &Heard, now: Timestamp) -> String {
         Heard::BuiltIn => "built in".to_owned(),
         Heard::Last(at) => format!("{} ago", ago(Some(*at), now)),
         Heard::Silent(since, requests) => {
-            format!("silent for {} in {requests} requests", ago(Some(*since), now))
+            format!(
+                "silent for {} in {}",
+                ago(Some(*since), now),
+                counted(*requests, "request")
+            )
         }
         Heard::NeverAsked => "never activated".to_owned(),
     }

@@ -1,12 +1,14 @@
 //! `release`: takes a node back from a maintenance that has vanished or, by force, with the host's API alone.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_drain::rollout::Marks;
 use drydock_machinery::node_conditions;
 use drydock_machinery::node_release::{self, Mark, released_from};
 use k8s_openapi::api::core::v1::Node;
+use serde_json::Value;
 
 use super::read;
-use crate::api::Session;
+use crate::api::{Session, merged, typed};
 use crate::args::{ReleaseFlags, node_name};
 use crate::error::Error;
 use crate::output::print;
@@ -32,6 +34,12 @@ pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), E
 async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), Error> {
     let node = read::node(session, name).await?;
     let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
+        if is_forced && let Some(patch) = pending_taint_removal(&node) {
+            session.patch::<Node>(name, &patch).await?;
+            return print(&format!(
+                "node/{name} untainted; an unfinished rollout still takes it in its turn\n"
+            ));
+        }
         if is_forced && released_from(&node).next().is_some() {
             return print(&format!("node/{name} is released already\n"));
         }
@@ -39,10 +47,13 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
             "no maintenance has left a record on node {name}. If it is cordoned by hand: kubectl uncordon {name}"
         )));
     };
-    if !is_forced {
+    let patch = if is_forced {
+        with_pending_taint_removal(&node, release.patch)?
+    } else {
         ensure_vanished(session, &node, &release.maintenances).await?;
-    }
-    session.patch::<Node>(name, &release.patch).await?;
+        release.patch
+    };
+    session.patch::<Node>(name, &patch).await?;
     if let Some(removal) = node_conditions::removal(&node)
         && let Err(error) = session.patch_status::<Node>(name, &removal).await
     {
@@ -74,6 +85,27 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     Ok(())
 }
 
+/// The annotations of rollouts stay: without them a node would be acted on twice.
+fn pending_taint_removal(node: &Node) -> Option<Value> {
+    let marks = Marks {
+        is_pending: false,
+        ..Marks::of(node)
+    };
+    marks.patch(node)
+}
+
+/// One patch for both, since each replaces the list of taints and needs the node's resource version.
+fn with_pending_taint_removal(node: &Node, mut patch: Value) -> Result<Value, Error> {
+    let released: Node = typed(merged(&typed(node)?, &patch)?)?;
+    if let Some(removal) = pending_taint_removal(&released)
+        && let Some(taints) = removal.pointer("/spec/taints")
+        && let Some(Value::Object(spec)) = patch.get_mut("spec")
+    {
+        spec.insert("taints".to_owned(), taints.clone());
+    }
+    Ok(patch)
+}
+
 /// Removing the record of a maintenance that is there would only make the controller write it again.
 async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> Result<(), Error> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
@@ -83,7 +115,7 @@ async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> 
     if let Some(maintenance) = active.iter().find(holds) {
         let holder = maintenance.metadata.name.as_deref().unwrap_or_default();
         return Err(Error::Refused(format!(
-            "the maintenance {holder} holds node {name}. End it: kubectl drydock complete {holder}\n{force}"
+            "node {name} is under the maintenance {holder}. End it: kubectl drydock complete {holder}\n{force}"
         )));
     }
     for holder in holders {
@@ -95,4 +127,39 @@ async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_client::nodemaintenance::{DRAIN_TAINT, STATUS_ANNOTATION};
+    use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, PENDING_TAINT};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_forced_release_leaves_only_foreign_taints_and_keeps_what_rollouts_have_finished() {
+        for (before, after) in [
+            (vec![DRAIN_TAINT, PENDING_TAINT, "gpu"], vec!["gpu"]),
+            (vec![PENDING_TAINT, DRAIN_TAINT], vec![]),
+            (vec![PENDING_TAINT], vec![]),
+            (vec!["gpu", DRAIN_TAINT], vec!["gpu"]),
+        ] {
+            let taints = before
+                .iter()
+                .map(|key| json!({"key": key, "effect": "NoSchedule"}));
+            let finished = format!("{FINISHED_ANNOTATION_PREFIX}u1");
+            let object = json!({
+                "metadata": {"annotations": {STATUS_ANNOTATION: r#"{"wasUnschedulable":false}"#, finished: "Done"}},
+                "spec": {"unschedulable": true, "taints": taints.collect::<Value>()},
+            });
+            let node: Node = typed(&object).unwrap();
+            let release = node_release::release(&node, Mark::Set).unwrap();
+            let patch = with_pending_taint_removal(&node, release.patch).unwrap();
+            let released: Node = typed(merged(&object, &patch).unwrap()).unwrap();
+            assert!(!read::is_cordoned(&released) && Marks::is_done(&released, "u1"));
+            let taints = released.spec.unwrap().taints.unwrap_or_default();
+            assert_eq!(Vec::from_iter(taints.iter().map(|taint| &taint.key)), after);
+        }
+    }
 }

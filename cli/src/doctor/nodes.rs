@@ -21,7 +21,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
 fn held(facts: &Facts) -> Vec<Finding> {
     let nodes = match &facts.nodes {
         Ok(nodes) => nodes,
-        Err(error) => return vec![CHECK.unread("Held nodes", error)],
+        Err(error) => return vec![CHECK.unread("Nodes under maintenance", error)],
     };
     let is_down = facts.api.as_ref().is_err_and(|error| !error.is_forbidden())
         || matches!(facts.controller, Liveness::Down(_));
@@ -32,7 +32,7 @@ fn held(facts: &Facts) -> Vec<Finding> {
         };
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let held = format!(
-            "{name} is held by a maintenance ({})",
+            "{name} is under a maintenance ({})",
             record.maintenances.join(", ")
         );
         let is_holder = |one: &NodeMaintenance| {
@@ -59,7 +59,7 @@ fn held(facts: &Facts) -> Vec<Finding> {
         });
     }
     if findings.is_empty() {
-        findings.push(CHECK.ok("No node is held."));
+        findings.push(CHECK.ok("No node is under maintenance."));
     }
     findings
 }

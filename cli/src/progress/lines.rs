@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::nodemaintenance::Stage;
 
 use super::Snapshot;
+use crate::output::counted;
 use crate::terminal::printable;
 
 /// The lines about what changed between two snapshots; all of the second when there is no first.
@@ -32,8 +33,7 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
         };
         lines.push(match (node.left, known) {
             (0, _) => format!("{}: {state}", node.name),
-            (1, _) => format!("{}: {state}, 1 pod left", node.name),
-            (left, _) => format!("{}: {state}, {left} pods left", node.name),
+            (left, _) => format!("{}: {state}, {} left", node.name, counted(left, "pod")),
         });
     }
     let key = |held: &super::Held| (held.node.clone(), held.pod.clone(), held.reason.clone());

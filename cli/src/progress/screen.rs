@@ -6,6 +6,7 @@ use jiff::Timestamp;
 
 use super::history::{History, Pace};
 use super::{Held, NodeProgress, Snapshot};
+use crate::output::counted;
 use crate::terminal::{Colour, Meaning, cut, cut_middle};
 
 /// The widest a bar gets.
@@ -99,13 +100,11 @@ fn heading(snapshot: &Snapshot, now: Timestamp, columns: usize, colour: Colour) 
 }
 
 fn summary(snapshot: &Snapshot, history: &History, now: Timestamp) -> String {
-    let left = snapshot.left();
-    let nodes = snapshot.selected_nodes;
     let mut text = format!(
-        "{} of {nodes} {} drained, {left} {} left",
+        "{} of {} drained, {} left",
         snapshot.drained_nodes,
-        if nodes == 1 { "node" } else { "nodes" },
-        if left == 1 { "pod" } else { "pods" },
+        counted(snapshot.selected_nodes, "node"),
+        counted(snapshot.left(), "pod"),
     );
     if snapshot.stage == Stage::Drain && !snapshot.is_drained {
         let pace = match history.pace(now) {
@@ -145,7 +144,11 @@ fn nodes(snapshot: &Snapshot, history: &History, room: usize, columns: usize, co
     if hidden > 0 {
         let left: usize = snapshot.nodes.iter().skip(shown).map(|node| node.left).sum();
         lines.push(cut(
-            &format!("and {hidden} more nodes, {left} pods left"),
+            &format!(
+                "and {}, {} left",
+                counted(hidden, "more node"),
+                counted(left, "pod")
+            ),
             columns,
         ));
     }

@@ -145,9 +145,10 @@ fn activity(name: &str, facts: &Facts, now: Timestamp) -> Option<Finding> {
         Heard::Silent(since, requests) => Warns.finding(
             Reason::InterceptorSilent.as_str(),
             format!(
-                "{name} does not seem to run: since {} ago it was active for {requests} requests and sent no \
+                "{name} does not seem to run: since {} ago it was active for {requests} {} and sent no \
                  heartbeat. Each request waits until the heartbeat deadline.",
-                ago(Some(since), now)
+                ago(Some(since), now),
+                if requests == 1 { "request" } else { "requests" }
             ),
         ),
         Heard::NeverAsked => Notes.finding(

@@ -128,8 +128,8 @@ async fn drains_are_repeated_and_ended_by_node_or_selector(stage: &Stage, plugin
                 0,
                 "other maintenances still keep nodes cordoned",
             ),
-            ("complete @-0", 7, "also holds @-1"),
-            ("uncordon @-0", 1, "also holds @-1"),
+            ("complete @-0", 7, "also selects @-1"),
+            ("uncordon @-0", 1, "also selects @-1"),
         ],
     )
     .await?;

@@ -137,7 +137,7 @@ async fn a_node_is_released_by_force_while_the_server_is_down() -> Result<()> {
     plugin
         .prints("cancel drain-plugin-force", 5, "kubectl drydock doctor")
         .await?;
-    let release = plugin.fix_for("plugin-force is held").await?;
+    let release = plugin.fix_for("plugin-force is under a maintenance").await?;
     assert_eq!(
         plugin.shell(&release).await?,
         "node/plugin-force released from drain-plugin-force and uncordoned\n"

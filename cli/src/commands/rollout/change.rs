@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::noderollout::{NodeRollout, Phase, Retry};
-use drydock_drain::rollout::{Selection, entries, is_retried};
+use drydock_client::noderollout::{NodeRollout, Phase, Retry, Until};
+use drydock_drain::rollout::{Selection, entries, is_retried, until};
 use drydock_machinery::clock::Clock;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::follow::{Goal, follow};
 use super::read::bare;
-use crate::api::Session;
+use crate::api::{Session, typed};
 use crate::args::{Target, WaitFlags, node_name};
 use crate::commands::read;
 use crate::error::Error;
@@ -64,17 +64,34 @@ fn report(target: &Target, object: &Value, done: &str) -> Result<(), Error> {
     print(&format!("noderollout/{} {done}\n", bare(&target.name)))
 }
 
+/// Reports a change after which nodes may start.
+fn report_change(target: &Target, object: &Value, done: &str) -> Result<(), Error> {
+    report(target, object, done)?;
+    if let Some(reminder) = exec_reminder(&typed(object)?) {
+        note(reminder);
+    }
+    Ok(())
+}
+
+/// For a rollout that is about to drain nodes for an external action. Whether that is `--exec` is not stored.
+fn exec_reminder(rollout: &NodeRollout) -> Option<&'static str> {
+    let is_external = until(rollout).is_some_and(|until| until != Until::Drained);
+    (is_external && rollout.spec.paused != Some(true)).then_some(
+        "If it was started with --exec and that rollout start has exited, repeat it: drained nodes wait for the command until --action-timeout.",
+    )
+}
+
 pub(super) async fn pause(session: &Session, target: &Target, is_paused: bool) -> Result<(), Error> {
     let object = update(session, bare(&target.name), async |_| {
         Ok(json!({"paused": is_paused}))
     })
     .await?;
-    report(target, &object, if is_paused { "paused" } else { "resumed" })
+    report_change(target, &object, if is_paused { "paused" } else { "resumed" })
 }
 
 pub(super) async fn retry(session: &Session, target: &Target, nodes: &[String]) -> Result<(), Error> {
     let changes = async |rollout: &NodeRollout| Ok(json!({"retries": retries(rollout, nodes)?}));
-    report(
+    report_change(
         target,
         &update(session, bare(&target.name), changes).await?,
         "retried",
@@ -123,7 +140,7 @@ pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -
         Ok(json!({"skippedNodes": all}))
     };
     let object = update(session, name, changes).await?;
-    report(
+    report_change(
         target,
         &object,
         &format!("skips {}", printable(&names().collect::<Vec<_>>().join(", "))),
@@ -235,7 +252,21 @@ async fn note_cordoned(session: &Session, progress: &Progress, is_left: impl Fn(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::typed;
+
+    #[test]
+    fn only_a_running_rollout_with_an_external_action_reminds_of_exec() {
+        let external = |until: &str| json!({"external": {"until": until}});
+        for (action, paused, reminds) in [
+            (external("Completed"), false, true),
+            (external("Rebooted"), false, true),
+            (external("Completed"), true, false),
+            (external("Drained"), false, false),
+            (json!({"reboot": {}}), false, false),
+        ] {
+            let rollout = typed(json!({"spec": {"action": action, "paused": paused}})).unwrap();
+            assert_eq!(exec_reminder(&rollout).is_some(), reminds, "{action} {paused}");
+        }
+    }
 
     #[test]
     fn a_retry_names_the_failed_attempt_and_keeps_those_that_have_yet_to_start() {

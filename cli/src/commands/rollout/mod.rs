@@ -4,6 +4,7 @@ mod change;
 mod exec;
 mod explain;
 mod follow;
+mod job;
 mod read;
 mod start;
 mod status;

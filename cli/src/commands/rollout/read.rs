@@ -66,14 +66,10 @@ pub(super) async fn or_too_old(session: &Session, result: Result<(), Error>) -> 
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use kube::client::Body;
     use serde_json::json;
 
     use super::*;
-    use crate::same_cluster::SameCluster;
-    use crate::transport::Transport;
+    use crate::mock;
 
     #[tokio::test]
     async fn only_a_server_without_the_kind_is_called_too_old() {
@@ -83,22 +79,13 @@ mod tests {
             ("noderollouts", 403, "rejected"),
             ("", 404, "not installed"),
         ] {
-            let service = tower::service_fn(move |request: http::Request<Body>| async move {
-                let (code, body) = if request.uri().path() == DRYDOCK && !resource.is_empty() {
+            let session = mock::session(move |path| {
+                if path == DRYDOCK && !resource.is_empty() {
                     (200, json!({"resources": [{"name": resource}]}))
                 } else {
                     (code, json!({"code": code, "message": "rejected"}))
-                };
-                http::Response::builder()
-                    .status(code)
-                    .body(Body::from(body.to_string().into_bytes()))
+                }
             });
-            let transport = Transport::new(
-                kube::Client::new(service, "default"),
-                Duration::from_secs(30),
-                false,
-            );
-            let session = Session::new(transport, SameCluster::default());
             let result = session.get::<NodeRollout>(None, "a").await.map(drop);
             let error = or_too_old(&session, result).await.unwrap_err().to_string();
             assert!(error.contains(expected), "{resource} {code}: {error}");

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::change::update;
 use super::exec::Runner;
 use super::follow::{Goal, follow};
+use super::job;
 use super::read::own_nodes;
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{Format, StartFlags};
@@ -25,7 +26,7 @@ use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview;
 use crate::rollout::progress::{Progress, State, describe};
-use crate::terminal::{note, quoted};
+use crate::terminal::{note, printable, quoted};
 
 pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
@@ -46,6 +47,11 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         .chain(preview::faulty_gates(&pool))
     {
         note(&warning);
+    }
+    if let Some(job) = &rollout.spec.action.job {
+        for warning in Box::pin(job::warnings(session, job)).await {
+            note(&printable(&warning));
+        }
     }
     if let state @ (State::Stopped | State::Paused) = Progress::of(&rollout).state {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
