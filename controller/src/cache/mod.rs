@@ -4,6 +4,7 @@ pub mod context;
 pub mod node_state;
 pub mod pod;
 pub mod pod_groups;
+pub mod request;
 pub mod request_labels;
 pub mod stores;
 pub mod watch_metrics;

@@ -92,6 +92,12 @@ pub fn annotations() -> BTreeMap<String, String> {
     missing_annotations(None)
 }
 
+/// Whether this is the key of one of them.
+#[must_use]
+pub fn is_annotation(key: &str) -> bool {
+    ANNOTATIONS.iter().any(|(known, _)| *known == key)
+}
+
 /// The annotations that are missing. A value that somebody else set is kept.
 #[must_use]
 pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeMap<String, String> {

@@ -1,13 +1,11 @@
 //! The kinds that are always watched: one table row, one informer and one store for each.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictioninterceptor::EvictionInterceptor;
-use drydock_client::evictionrequest::{
-    CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EvictionRequest, EvictionRequestStatus,
-};
+use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::metadata::Lean;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION};
 use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STATUS_ANNOTATION};
@@ -22,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::pod::Pod;
+use crate::cache::request;
 use crate::runtime::api::Clients;
 use crate::runtime::informer::{Informer, Object, Store, Watch};
 use crate::runtime::sync::lock;
@@ -82,7 +81,7 @@ macro_rules! watched_kinds {
             #[must_use]
             pub fn new() -> (Self, Stores) {
                 $(let $field = Informer::new($trim);)*
-                (Self { $($field: $field.0,)* }, Stores { $($field: $field.1,)* registered: Arc::default() })
+                (Self { $($field: $field.0.sharing_unchanged(),)* }, Stores { $($field: $field.1,)* registered: Arc::default() })
             }
 
             /// Watches every kind until cancelled, each in a task of its own.
@@ -104,7 +103,7 @@ macro_rules! watched_kinds {
 
 watched_kinds! {
     /// Eviction requests.
-    requests: EvictionRequest, drydock, Essential, trim_request;
+    requests: EvictionRequest, drydock, Essential, request::trim;
     /// Node maintenances.
     maintenances: NodeMaintenance, drydock, Essential, drop_bookkeeping;
     /// Eviction interceptors: the rules that register interceptors.
@@ -221,43 +220,8 @@ impl Stores {
 /// The reason of a budget's condition when its controller cannot compute how many pods may be disrupted.
 pub const SYNC_FAILED: &str = "SyncFailed";
 
-/// The prefix of the annotations of maintenances on their requests, which count after the end of a request.
-const MAINTENANCE_ANNOTATIONS: &str = "nodemaintenance.coordination.k8s.io/";
-
 /// Pods are trimmed while they are decoded.
 fn keep(_pod: &mut Pod) {}
-
-/// Drops of a finished request what is for people: it is kept for its TTL, and a cluster has many of them.
-fn trim_request(request: &mut EvictionRequest) {
-    /// Finalizers are only named in a message, which has no room for more.
-    const FINALIZERS_KEPT: usize = 64;
-    drop_bookkeeping(request);
-    request.metadata.owner_references = None;
-    if let Some(finalizers) = &mut request.metadata.finalizers {
-        finalizers.truncate(FINALIZERS_KEPT);
-        finalizers.shrink_to_fit();
-    }
-    if !request.is_finished() {
-        return;
-    }
-    let metadata = &mut request.metadata;
-    metadata.labels = None;
-    let annotations = metadata.annotations.take().into_iter().flatten();
-    let annotations: BTreeMap<_, _> = annotations
-        .filter(|(key, _)| key.starts_with(MAINTENANCE_ANNOTATIONS) || key == EVICTION_BRIDGE_ANNOTATION)
-        .collect();
-    metadata.annotations = Some(annotations).filter(|annotations| !annotations.is_empty());
-    if let Some(status) = request.status.take() {
-        let conditions = status.conditions.into_iter().filter(|condition| {
-            condition.status == "True" && (condition.type_ == EVICTED || condition.type_ == CANCELED)
-        });
-        request.status = Some(EvictionRequestStatus {
-            conditions: conditions.collect(),
-            eviction_request_cancellation_policy: status.eviction_request_cancellation_policy,
-            ..EvictionRequestStatus::default()
-        });
-    }
-}
 
 /// Drops metadata that no controller reads.
 pub fn drop_bookkeeping<K: ResourceExt>(object: &mut K) {
@@ -319,51 +283,9 @@ fn trim_budget(budget: &mut PodDisruptionBudget) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{empty_stores, typed};
+    use crate::fixtures::empty_stores;
     use crate::runtime::watch_health::READY_GRACE;
-    use serde_json::{Value, json};
     use tokio::time::Instant;
-
-    fn request(condition: &str) -> Value {
-        json!({
-            "metadata": {
-                "name": "uid-1", "uid": "er-1", "resourceVersion": "7", "labels": {"app": "web"},
-                "annotations": {"nodemaintenance.coordination.k8s.io/successor": "{}", "a.example.com/b": "c"},
-            },
-            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": "r.example.com"}]},
-            "status": {
-                "targetInterceptors": [{"name": "a.example.com"}], "processedInterceptors": ["a.example.com"],
-                "interceptors": [{"name": "a.example.com", "message": "done"}],
-                "evictionRequestCancellationPolicy": "Forbid", "podEvictionStatus": {"failedAPIEvictionCounter": 3},
-                "conditions": [
-                    {"type": "Blocked", "status": "False", "reason": "r", "message": "",
-                        "lastTransitionTime": "1970-01-01T00:00:01Z"},
-                    {"type": condition, "status": "True", "reason": "r", "message": "m",
-                        "lastTransitionTime": "1970-01-01T00:00:02Z"},
-                ],
-            },
-        })
-    }
-
-    #[test]
-    fn finished_requests_keep_only_what_counts_after_their_end() {
-        for condition in [EVICTED, CANCELED] {
-            let mut trimmed: EvictionRequest = typed(request(condition));
-            trim_request(&mut trimmed);
-            let mut kept = request(condition);
-            kept["metadata"].as_object_mut().unwrap().remove("labels");
-            kept["metadata"]["annotations"]
-                .as_object_mut()
-                .unwrap()
-                .remove("a.example.com/b");
-            kept["status"] = json!({
-                "evictionRequestCancellationPolicy": "Forbid",
-                "conditions": [request(condition)["status"]["conditions"][1]],
-            });
-            assert_eq!(trimmed, typed(kept));
-            assert!(trimmed.is_finished());
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn failures_are_noticed_when_their_bound_has_passed() {
@@ -418,20 +340,5 @@ mod tests {
             stores.unwatched_budgets().as_deref(),
             Some("their list is not complete")
         );
-    }
-
-    #[test]
-    fn unfinished_requests_are_kept() {
-        let mut kept: EvictionRequest = typed(request("Blocked"));
-        trim_request(&mut kept);
-        assert_eq!(kept, typed(request("Blocked")));
-    }
-
-    #[test]
-    fn requests_keep_few_finalizers() {
-        let mut request: EvictionRequest = typed(request("Blocked"));
-        request.metadata.finalizers = Some(vec!["example.com/f".to_owned(); 40_000]);
-        trim_request(&mut request);
-        assert!((1..100).contains(&request.metadata.finalizers.unwrap().capacity()));
     }
 }

@@ -223,6 +223,8 @@ pub struct Informer<K> {
     deletion_handlers: Vec<DeletionHandler<K>>,
     /// Drops fields that no controller reads.
     trim: fn(&mut K),
+    /// Whether a listed object may share the memory of the stored one.
+    is_same: fn(&K, &K) -> bool,
     /// The list being received, until it is complete.
     list: Objects<K>,
 }
@@ -256,10 +258,21 @@ where
             handlers: Vec::new(),
             deletion_handlers: Vec::new(),
             trim,
+            is_same: |_, _| false,
             list: HashMap::new(),
         };
         let store = informer.store();
         (informer, store)
+    }
+
+    /// Makes a new list share the objects that have not changed, so that it does not double the memory of the store.
+    #[must_use]
+    pub fn sharing_unchanged(mut self) -> Self
+    where
+        K: PartialEq,
+    {
+        self.is_same = K::eq;
+        self
     }
 
     /// The store that it fills.
@@ -368,7 +381,10 @@ where
         match event {
             Event::Init => self.list = HashMap::new(),
             Event::InitApply(object) => {
-                insert(&mut self.list, Arc::new(object));
+                let (namespace, name) = key_of(&object);
+                let stored = self.write(|objects| objects.get(&namespace)?.get(&name).cloned());
+                let same = stored.filter(|stored| (self.is_same)(stored, &object));
+                insert(&mut self.list, same.unwrap_or_else(|| Arc::new(object)));
             }
             Event::InitDone => self.replace_all(),
             Event::Apply(object) => {
@@ -525,6 +541,23 @@ mod tests {
         assert_eq!(store.in_namespace("shop").len(), 1);
         // That the list lacks the first one may mean that the list is old.
         assert_eq!(*deleted.lock().unwrap(), ["b"]);
+    }
+
+    #[test]
+    fn a_new_list_shares_only_unchanged_objects() {
+        let (informer, store) = Informer::<Pod>::new(|_| {});
+        let mut informer = informer.sharing_unchanged();
+        let mut list = |app: &str| {
+            informer.apply(Event::Init);
+            informer.apply(Event::InitApply(pod(
+                &json!({"metadata": {"labels": {"app": app}}}),
+            )));
+            informer.apply(Event::InitDone);
+            store.all().remove(0)
+        };
+        let first = list("web");
+        assert!(Arc::ptr_eq(&first, &list("web")));
+        assert_eq!(list("db").labels()["app"], "db");
     }
 
     #[tokio::test(start_paused = true)]

@@ -21,6 +21,7 @@ use super::refusal::Refusal;
 use super::status;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
+use crate::cache::request::trim;
 use crate::controllers::evictionrequest::metrics::RequestMetrics;
 use crate::runtime::api::{self, Error, StatusPatch, call, merge_patch, merge_patch_status, status_patch};
 use crate::runtime::events::{EventContent, object_reference};
@@ -91,7 +92,7 @@ impl RequestWriter {
             }
             let patch = json!({ "metadata": metadata });
             let patched = merge_patch(&self.requests(request), name(request), &patch).await?;
-            return Ok(Some(Arc::new(patched.0)));
+            return Ok(Some(as_cached(patched)));
         }
         let Some(mut after) = status::after_step(request, step, self.context.clock.now()) else {
             return Ok(None);
@@ -145,7 +146,7 @@ impl RequestWriter {
                 .metrics
                 .count_invalid_status_write("evictionrequests");
         }
-        Ok(Arc::new(patched?.0))
+        patched.map(as_cached)
     }
 
     /// Evicts the pod, or deletes it after `ignoreBudgetsAfter`, and publishes the result. The intent must have been written before.
@@ -305,6 +306,12 @@ impl RequestWriter {
             _ => {}
         }
     }
+}
+
+/// A written request stands in for the cached one until the watch delivers it.
+fn as_cached(Lean(mut request): Lean<EvictionRequest>) -> Arc<EvictionRequest> {
+    trim(&mut request);
+    Arc::new(request)
 }
 
 fn deadline_passed() -> EventContent {

@@ -1,6 +1,6 @@
 //! Observes one request: the stored request, its pod, the budgets that select the pod, and its interceptors.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use drydock_drain::budgets::{Health, Verdict, exempts, verdict};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Api, ResourceExt as _};
 
 use super::budget::Budget;
@@ -22,6 +22,7 @@ use super::{Options, status};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::Disruption;
+use crate::cache::request::{digest, label_digest};
 use crate::cache::request_labels::{self, LabelChanges};
 use crate::cache::stores::is_ready;
 use crate::controllers::evictioninterceptor::rules::Rules;
@@ -53,8 +54,9 @@ pub struct Observer {
     options: Options,
     selectors: BudgetSelectors,
     gone_pods: Arc<GonePods>,
-    /// Labels of requests that their pods do not have and that this program may not remove. Losing them costs a call.
-    foreign_labels: Mutex<HashMap<ObjectKey, BTreeSet<String>>>,
+    /// Of requests with labels that their pods do not have and that this program may not remove: the digests of their labels and
+    /// of those from their pods, when nothing was to change. Losing them costs a call.
+    foreign_labels: Mutex<HashMap<ObjectKey, [Option<u64>; 2]>>,
 }
 
 impl Observer {
@@ -163,44 +165,48 @@ impl Observer {
                 .status
                 .as_ref()
                 .is_some_and(|status| status.is_condition_true(CANCELED))
-            && request_labels::was_requested_by_us(&self.managers(&key_of(request)).await?))
+            && request_labels::was_requested_by_us(
+                &self
+                    .metadata(&key_of(request))
+                    .await?
+                    .managed_fields
+                    .unwrap_or_default(),
+            ))
     }
 
-    /// Cached requests have no managed fields.
-    async fn managers(&self, key: &ObjectKey) -> Result<Vec<ManagedFieldsEntry>, Error> {
+    /// Cached requests have no labels and no managed fields.
+    async fn metadata(&self, key: &ObjectKey) -> Result<ObjectMeta, Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(self.context.clients.drydock.clone(), &key.0);
-        let current = Box::pin(call(requests.get_metadata(&key.1))).await?;
-        Ok(current.metadata.managed_fields.unwrap_or_default())
+        Ok(Box::pin(call(requests.get_metadata(&key.1))).await?.metadata)
     }
 
     /// How the labels of the request are to change. It loses those that it has from its pod and that the pod has lost; a label
     /// that somebody else has set stays.
     async fn label_changes(&self, request: &EvictionRequest, pod: &Pod) -> Result<LabelChanges, Error> {
-        let labels = request.metadata.labels.as_ref();
-        let mut changes = self.context.labels.changes(pod.labels(), labels);
-        let extra = self.context.labels.extra(pod.labels(), labels);
-        let obsolete = self.obsolete(key_of(request), extra).await?;
-        changes.extend(obsolete.into_iter().map(|label| (label, None)));
-        Ok(changes)
-    }
-
-    /// Those of the labels that the request has from this program alone.
-    async fn obsolete(&self, key: ObjectKey, extra: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
-        if extra.is_empty() {
+        let (key, rules) = (key_of(request), &self.context.labels);
+        let (present, wanted) = (
+            label_digest(&request.metadata),
+            digest(&rules.of_pod(pod.labels())),
+        );
+        if present == wanted {
             self.forget(&key);
-            return Ok(extra);
+            return Ok(LabelChanges::new());
         }
-        if lock(&self.foreign_labels)
-            .get(&key)
-            .is_some_and(|foreign| extra.is_subset(foreign))
-        {
-            return Ok(BTreeSet::new());
+        if present.is_none() {
+            return Ok(rules.changes(pod.labels(), None));
         }
-        let managers = self.managers(&key).await?;
-        let ours = request_labels::set_by_us_alone(&managers);
-        let foreign = extra.difference(&ours).cloned().collect();
-        lock(&self.foreign_labels).insert(key, foreign);
-        Ok(extra.intersection(&ours).cloned().collect())
+        if lock(&self.foreign_labels).get(&key) == Some(&[present, wanted]) {
+            return Ok(LabelChanges::new());
+        }
+        let current = self.metadata(&key).await?;
+        let mut changes = rules.changes(pod.labels(), current.labels.as_ref());
+        let extra = rules.extra(pod.labels(), current.labels.as_ref());
+        let ours = request_labels::set_by_us_alone(current.managed_fields.as_deref().unwrap_or_default());
+        changes.extend(extra.intersection(&ours).map(|label| (label.clone(), None)));
+        if changes.is_empty() {
+            lock(&self.foreign_labels).insert(key, [label_digest(&current), wanted]);
+        }
+        Ok(changes)
     }
 
     /// Forgets what is known about a request.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::cache::request::trim;
 use crate::cache::request_labels;
 use crate::fixtures::{
     self, Received, ReceivedRequest, api_double, clock_at, context, empty_stores, failure, merge, typed,
@@ -53,6 +54,12 @@ fn request(status: &Value) -> Value {
         "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": "a.example.com"}]},
         "status": status,
     })
+}
+
+fn cached(request: &Value) -> EvictionRequest {
+    let mut request = typed(request.clone());
+    trim(&mut request);
+    request
 }
 
 #[tokio::test]
@@ -176,7 +183,7 @@ impl Scenario {
         };
         let (clients, received) = api_double(respond);
         let objects = Stores {
-            requests: Store::synced_with(vec![typed(request(status))]),
+            requests: Store::synced_with(vec![cached(&request(status))]),
             pods: Store::synced_with(pods),
             budgets: Store::synced_with(budgets.into_iter().map(typed).collect()),
             ..empty_stores()
@@ -211,7 +218,7 @@ impl Scenario {
         self.stored.lock().unwrap().clone_from(request);
         let context = &self.controller.context;
         let stores = Stores {
-            requests: Store::synced_with(vec![typed(request.clone())]),
+            requests: Store::synced_with(vec![cached(request)]),
             ..context.stores.clone()
         };
         let context = fixtures::context(stores, context.clients.clone(), &self.clock);
@@ -307,6 +314,58 @@ async fn labels_and_annotations_are_written_once() {
     assert_eq!(
         scenario.received.lock().unwrap()[0].body,
         json!({"metadata": metadata})
+    );
+}
+
+#[tokio::test]
+async fn writes_leave_alone_what_is_not_cached() {
+    let other = json!({"type": "example.com/Other", "status": "True", "reason": "R", "message": "",
+        "lastTransitionTime": "1970-01-01T00:00:01Z"});
+    let mut object = request(&json!({"conditions": [other]}));
+    let owner = |manager: &str, label: &str| json!({"manager": manager, "fieldsV1": {"f:metadata": {"f:labels": {label: {}}}}});
+    let requesters: Value = (0..20)
+        .map(|n| json!({"name": format!("r{n}.example.com")}))
+        .collect();
+    merge(
+        &mut object,
+        &json!({
+            "metadata": {
+                "labels": {"app": "old", "lost": "x", "theirs": "x"}, "annotations": {"example.com/note": "x"},
+                "managedFields": [owner(request_labels::MANAGER, "f:lost"), owner("kubectl", "f:theirs")],
+            },
+            "spec": {"requesters": requesters},
+        }),
+    );
+    let scenario = Scenario::new(&json!({}), vec![pod()], Vec::new(), accepted()).with_request(&object);
+    for _ in 0..2 {
+        scenario.reconcile().await;
+        assert_eq!(
+            scenario.calls(),
+            [
+                "GET uid-1",
+                "PATCH uid-1",
+                "GET uid-1",
+                "PATCH status",
+                "POST eviction"
+            ]
+        );
+    }
+    let stored = scenario.stored();
+    assert_eq!(stored["metadata"]["labels"], json!({"app": "web", "theirs": "x"}));
+    assert_eq!(
+        stored["metadata"]["annotations"],
+        object["metadata"]["annotations"]
+    );
+    assert_eq!(stored["spec"], object["spec"]);
+    assert_eq!(stored["status"]["conditions"][0], other);
+
+    let mut relabeled = pod();
+    relabeled.metadata.labels = Some([("app".to_owned(), "db".to_owned())].into());
+    scenario.controller.context.stores.pods.put(relabeled);
+    scenario.reconcile().await;
+    assert_eq!(
+        scenario.stored()["metadata"]["labels"],
+        json!({"app": "db", "theirs": "x"})
     );
 }
 

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+pub use crate::cache::request::REPLACED_ANNOTATION;
 use crate::runtime::backoff::backoff;
 
-/// The annotation with the number of requests that this one replaced, one after the other.
-pub const REPLACED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/replaced-requests";
 /// How many requests are replaced one after the other, for one pod during one drain.
 pub const MAX_REPLACEMENTS: u32 = 5;
 /// For how long a request that is being deleted may wait for finalizers of others before it is reported.

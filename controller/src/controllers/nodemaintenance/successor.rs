@@ -12,10 +12,9 @@ use drydock_client::evictionrequest::{EVICTED, EvictionRequest};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use crate::cache::request::SUCCESSOR_ANNOTATION;
 use crate::runtime::backoff::backoff;
 
-/// The annotation on the request of a successor: its [`Origin`] as JSON.
-pub const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";
 /// How long finished requests of successors are kept, in seconds.
 pub const KEPT_SECONDS: i32 = 86_400;
 /// From this number of lives on, a controller is reported and its successors are requested with a pause.

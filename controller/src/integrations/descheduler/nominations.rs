@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 use super::plan::{Candidate, InFlight, Limits, Outcome, Place, plan};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
+use crate::cache::request::{NOMINATIONS_ANNOTATION, NOMINATIONS_REQUESTER};
 use crate::cache::request_labels::NOMINATIONS_MANAGER;
 use crate::integrations::descheduler::metrics::NominationMetrics;
 use crate::integrations::lookup::Lookup;
@@ -36,9 +37,9 @@ use crate::runtime::sync::lock;
 
 /// Under which names pods are requested.
 pub const PARTY: Party = Party {
-    requester: "descheduler.k8s.io",
+    requester: NOMINATIONS_REQUESTER,
     manager: NOMINATIONS_MANAGER,
-    annotation: "evictionrequest.coordination.k8s.io/descheduling",
+    annotation: NOMINATIONS_ANNOTATION,
 };
 /// The path.
 pub const PATH: &str = "/descheduling/nominations";

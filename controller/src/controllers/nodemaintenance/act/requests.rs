@@ -12,6 +12,7 @@ use kube::{Api, Resource};
 use serde_json::{Value, json};
 
 use crate::cache::context::Context;
+use crate::cache::request::has_all_requesters;
 use crate::cache::request_labels::{self, RequestLabels};
 use crate::controllers::nodemaintenance::model::{Obstacle, PodFacts, RequestAction, RequestFacts, Terms};
 use crate::controllers::nodemaintenance::replacement::REPLACED_ANNOTATION;
@@ -179,7 +180,15 @@ impl Requester {
         observed: Option<&RequestFacts>,
         terms: Terms,
     ) -> Result<Written, Error> {
-        if let Some(request) = self.context.stores.requests.get(&pod.namespace, &pod.uid) {
+        if let Some(mut request) = self.context.stores.requests.get(&pod.namespace, &pod.uid) {
+            if !has_all_requesters(&request) {
+                let whole = call(requests.get(&pod.uid)).await?;
+                // The watch delivers the newer version, which is planned anew.
+                if whole.metadata.resource_version != request.metadata.resource_version {
+                    return Ok(Written::Nothing);
+                }
+                request = Arc::new(whole);
+            }
             let mut requesters = request.spec.requesters.clone();
             let Some(amended) = requesters.get_mut(entry_for_terms(&request)) else {
                 return Ok(Written::Nothing);
@@ -392,5 +401,51 @@ impl DeletedRequests {
     #[must_use]
     pub fn take(&self, name: &str) -> bool {
         lock(&self.0).remove(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::request::trim;
+    use crate::controllers::nodemaintenance::model::PodProperties;
+    use crate::controllers::nodemaintenance::request_facts::request_facts;
+    use crate::controllers::nodemaintenance::shared::Shared;
+    use crate::fixtures::{ReceivedRequest, api_double, clock_at, context, empty_stores, typed};
+
+    #[tokio::test]
+    async fn an_amendment_keeps_the_requesters_that_are_not_cached() {
+        let mut requesters: Vec<Value> = (0..20)
+            .map(|n| json!({"name": format!("r{n}.example.com")}))
+            .collect();
+        requesters.push(json!({"name": NODE_MAINTENANCE_REQUESTER}));
+        let stored = json!({
+            "metadata": {"name": "uid-1", "namespace": "shop", "resourceVersion": "1"},
+            "spec": {"requesters": requesters},
+        });
+        let mut cached: EvictionRequest = typed(stored.clone());
+        trim(&mut cached);
+        let (facts, stores) = (request_facts(&cached, "web"), empty_stores());
+        stores.requests.put(cached);
+        let (clients, received) = api_double(move |_: &ReceivedRequest| (200, stored.clone()));
+        let pod = PodFacts {
+            node: 0,
+            namespace_deleted: None,
+            pod: Shared::from(PodProperties {
+                uid: "uid-1".to_owned(),
+                namespace: "shop".to_owned(),
+                ..PodProperties::default()
+            }),
+        };
+        let terms = Terms {
+            grace_period_seconds: Some(3),
+            ..Terms::default()
+        };
+        let requester = Requester::new(context(stores, clients, &clock_at(0)));
+        let written = requester.write("one", &pod, Some(&facts), RequestAction::Amend, terms);
+        written.await.unwrap();
+        requesters[20]["gracePeriodSeconds"] = json!(3);
+        let patch = received.lock().unwrap().pop().unwrap().body;
+        assert_eq!(patch["spec"]["requesters"], json!(requesters));
     }
 }

@@ -1,0 +1,250 @@
+//! What is kept of an eviction request. A map entry or list item takes many times its stored size here, so a requester's
+//! collections are cut to what controllers read. The status of an unfinished request is whole: writes replace its lists.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use drydock_client::evictionrequest::{
+    CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
+    EvictionRequestSpec, EvictionRequestStatus, INSTIGATORS_FINALIZER, NODE_MAINTENANCE_REQUESTER,
+    RESTORED_ANNOTATION, Requester,
+};
+use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use crate::cache::request_labels;
+
+/// The annotation on the request of a successor: its origin as JSON.
+pub const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";
+/// The annotation with the number of requests that this one replaced, one after the other.
+pub const REPLACED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/replaced-requests";
+/// The annotation that says who nominated the pod.
+pub const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/descheduling";
+/// The requester of nominated pods.
+pub const NOMINATIONS_REQUESTER: &str = "descheduler.k8s.io";
+
+/// The annotations that count after the end of a request.
+const LASTING_ANNOTATIONS: [&str; 3] = [
+    SUCCESSOR_ANNOTATION,
+    REPLACED_ANNOTATION,
+    EVICTION_BRIDGE_ANNOTATION,
+];
+/// Those that count until then.
+const PASSING_ANNOTATIONS: [&str; 3] = [RESTORED_ANNOTATION, EVACUATORS_ANNOTATION, NOMINATIONS_ANNOTATION];
+const OWN_REQUESTERS: [&str; 3] = [
+    NODE_MAINTENANCE_REQUESTER,
+    EVICTION_BRIDGE_REQUESTER,
+    NOMINATIONS_REQUESTER,
+];
+/// How many requesters are kept whether or not a decision depends on them.
+const REQUESTERS_KEPT: usize = 5;
+/// Finalizers of others are only named in a message.
+const FINALIZERS_KEPT: usize = 8;
+
+/// Drops what no controller reads. Trimming twice changes nothing.
+pub fn trim(request: &mut EvictionRequest) {
+    let is_finished = request.is_finished();
+    trim_metadata(&mut request.metadata, is_finished);
+    trim_requesters(&mut request.spec);
+    let Some(status) = &mut request.status else { return };
+    if is_finished {
+        // The rest is for people. A finished request is kept for its TTL, and a cluster has many of them.
+        let mut conditions = std::mem::take(&mut status.conditions);
+        conditions.retain(|one| one.status == "True" && (one.type_ == EVICTED || one.type_ == CANCELED));
+        *status = EvictionRequestStatus {
+            conditions,
+            eviction_request_cancellation_policy: status.eviction_request_cancellation_policy.take(),
+            ..EvictionRequestStatus::default()
+        };
+    }
+    status.conditions.shrink_to_fit();
+}
+
+/// Whether a trimmed request is known to list all its requesters, so that a write may replace the list.
+#[must_use]
+pub const fn has_all_requesters(request: &EvictionRequest) -> bool {
+    request.spec.requesters.len() < REQUESTERS_KEPT
+}
+
+/// Stands for a set of labels in comparisons; `None` for no labels. Its key is random, so nobody can choose a collision.
+#[must_use]
+pub fn digest(labels: &BTreeMap<String, String>) -> Option<u64> {
+    static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    (!labels.is_empty()).then(|| KEY.hash_one(labels))
+}
+
+/// The [`digest`] of the labels of a request, trimmed or not.
+#[must_use]
+pub fn label_digest(metadata: &ObjectMeta) -> Option<u64> {
+    match &metadata.labels {
+        Some(labels) => digest(labels),
+        None => metadata.self_link.as_ref()?.parse().ok(),
+    }
+}
+
+fn trim_metadata(metadata: &mut ObjectMeta, is_finished: bool) {
+    // The interceptors' SDK shares the cached objects, so their type has no field of ours. No server sets `selfLink`.
+    let labels = if is_finished { None } else { label_digest(metadata) };
+    metadata.self_link = labels.map(|digest| digest.to_string());
+    metadata.labels = None;
+    metadata.managed_fields = None;
+    metadata.owner_references = None;
+    let annotations = metadata.annotations.take().into_iter().flatten();
+    let annotations: BTreeMap<_, _> = annotations
+        .filter(|(key, _)| {
+            let is_read =
+                || PASSING_ANNOTATIONS.contains(&key.as_str()) || request_labels::is_annotation(key);
+            LASTING_ANNOTATIONS.contains(&key.as_str()) || (!is_finished && is_read())
+        })
+        .collect();
+    metadata.annotations = Some(annotations).filter(|annotations| !annotations.is_empty());
+    if let Some(finalizers) = &mut metadata.finalizers {
+        let mut is_first = true;
+        keep_first_and(finalizers, FINALIZERS_KEPT, |name| {
+            name == INSTIGATORS_FINALIZER && std::mem::take(&mut is_first)
+        });
+    }
+}
+
+/// Beyond the first few, keeps our own requesters and one for each of the strictest terms.
+fn trim_requesters(spec: &mut EvictionRequestSpec) {
+    let mut grace_period = spec.grace_period_seconds();
+    let (mut deadline, mut ignore_budgets_after) = (spec.deadline(), spec.ignore_budgets_after());
+    keep_first_and(&mut spec.requesters, REQUESTERS_KEPT, |one: &Requester| {
+        let is_decisive = [
+            OWN_REQUESTERS.contains(&one.name.as_str()),
+            grace_period
+                .take_if(|least| Some(*least) == one.grace_period_seconds)
+                .is_some(),
+            deadline
+                .take_if(|first| one.deadline.as_ref().is_some_and(|at| at.0 == *first))
+                .is_some(),
+            ignore_budgets_after
+                .take_if(|first| one.ignore_budgets_after.as_ref().is_some_and(|at| at.0 == *first))
+                .is_some(),
+        ];
+        is_decisive.contains(&true)
+    });
+}
+
+/// Keeps the first items and those that are needed. `is_needed` sees every item, in order.
+fn keep_first_and<T>(items: &mut Vec<T>, first: usize, mut is_needed: impl FnMut(&T) -> bool) {
+    let mut seen = 0;
+    items.retain(|item| {
+        seen += 1;
+        is_needed(item) || seen <= first
+    });
+    items.shrink_to_fit();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::typed;
+    use serde_json::{Value, json};
+
+    fn request(condition: &str) -> Value {
+        json!({
+            "metadata": {
+                "name": "uid-1", "uid": "er-1", "resourceVersion": "7", "labels": {"app": "web"},
+                "annotations": {SUCCESSOR_ANNOTATION: "{}", RESTORED_ANNOTATION: "x"},
+            },
+            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": "r.example.com"}]},
+            "status": {
+                "targetInterceptors": [{"name": "a.example.com"}], "processedInterceptors": ["a.example.com"],
+                "interceptors": [{"name": "a.example.com", "message": "done"}],
+                "evictionRequestCancellationPolicy": "Forbid", "podEvictionStatus": {"failedAPIEvictionCounter": 3},
+                "conditions": [
+                    {"type": "example.com/Other", "status": "False", "reason": "r", "message": "",
+                        "lastTransitionTime": "1970-01-01T00:00:01Z"},
+                    {"type": condition, "status": "True", "reason": "r", "message": "m",
+                        "lastTransitionTime": "1970-01-01T00:00:02Z"},
+                ],
+            },
+        })
+    }
+
+    fn trimmed(request: &Value) -> EvictionRequest {
+        let mut request = typed(request.clone());
+        trim(&mut request);
+        let mut again = request.clone();
+        trim(&mut again);
+        assert_eq!(again, request);
+        request
+    }
+
+    #[test]
+    fn finished_requests_keep_only_what_counts_after_their_end() {
+        for condition in [EVICTED, CANCELED] {
+            let trimmed = trimmed(&request(condition));
+            let mut kept = request(condition);
+            kept["metadata"]["labels"] = Value::Null;
+            kept["metadata"]["annotations"] = json!({SUCCESSOR_ANNOTATION: "{}"});
+            kept["status"] = json!({
+                "evictionRequestCancellationPolicy": "Forbid",
+                "conditions": [request(condition)["status"]["conditions"][1]],
+            });
+            assert_eq!(trimmed, typed(kept));
+            assert_eq!(trimmed.status.unwrap().conditions.capacity(), 1);
+        }
+    }
+
+    #[test]
+    fn unfinished_requests_keep_their_status_and_the_annotations_that_are_read() {
+        let mut sent = request("Blocked");
+        let mut read = request_labels::annotations();
+        let keys = LASTING_ANNOTATIONS.into_iter().chain(PASSING_ANNOTATIONS);
+        read.extend(keys.map(|key| (key.to_owned(), "x".to_owned())));
+        sent["metadata"]["annotations"] = json!(read);
+        sent["metadata"]["annotations"]["nodemaintenance.coordination.k8s.io/other"] = json!("x");
+        let (kept, whole) = (trimmed(&sent), typed::<EvictionRequest>(sent));
+        assert!(has_all_requesters(&kept));
+        assert_eq!((kept.spec, kept.status), (whole.spec, whole.status));
+        assert_eq!(kept.metadata.annotations, Some(read));
+    }
+
+    #[test]
+    fn a_digest_stands_for_the_labels() {
+        let with = |labels: Value| {
+            let sent = json!({"metadata": {"labels": labels}});
+            let kept = trimmed(&sent).metadata;
+            assert_eq!(kept.labels, None);
+            let whole: EvictionRequest = typed(sent);
+            assert_eq!(label_digest(&kept), label_digest(&whole.metadata));
+            label_digest(&kept)
+        };
+        assert_eq!(with(json!({})), None);
+        assert_ne!(with(json!({"a": "bc"})), with(json!({"ab": "c"})));
+    }
+
+    #[test]
+    fn the_last_of_many_finalizers_still_continues_an_evacuation() {
+        let mut finalizers = vec!["example.com/f"; 1000];
+        finalizers.extend([INSTIGATORS_FINALIZER; 1000]);
+        let kept = trimmed(
+            &json!({"metadata": {"finalizers": finalizers, "deletionTimestamp": "1970-01-01T00:00:01Z"}}),
+        );
+        assert_eq!(kept.aborted_at(), None);
+        assert_eq!(kept.metadata.finalizers.unwrap().len(), FINALIZERS_KEPT + 1);
+    }
+
+    #[test]
+    fn many_requesters_keep_their_strictest_terms_and_our_own() {
+        let (late, early) = ("1970-01-01T00:00:09Z", "1970-01-01T00:00:01Z");
+        let entry =
+            |n| json!({"name": format!("r{n}.example.com"), "gracePeriodSeconds": 9, "deadline": late});
+        let mut requesters: Vec<Value> = (0..97).map(entry).collect();
+        requesters[50]["gracePeriodSeconds"] = json!(1);
+        requesters[60]["deadline"] = json!(early);
+        for tied in &mut requesters[70..] {
+            tied["ignoreBudgetsAfter"] = json!(early);
+        }
+        requesters.extend(OWN_REQUESTERS.map(|name| json!({"name": name})));
+        let kept = trimmed(&json!({"spec": {"requesters": requesters}}));
+        let expected =
+            [0, 1, 2, 3, 4, 50, 60, 70, 97, 98, 99].map(|n| typed::<Requester>(requesters[n].clone()));
+        assert_eq!(kept.spec.requesters, expected);
+        assert!(!has_all_requesters(&kept));
+    }
+}
