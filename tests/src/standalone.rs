@@ -104,6 +104,14 @@ impl Standalone {
     /// # Errors
     /// It ended or was not ready in time.
     pub async fn start_controller(&self) -> Result<()> {
+        self.start_controller_within(START_DEADLINE).await.map(drop)
+    }
+
+    /// The same with another deadline. Returns the ID of its process.
+    ///
+    /// # Errors
+    /// It ended or was not ready in time.
+    pub async fn start_controller_within(&self, deadline: Duration) -> Result<u32> {
         let mut command = Command::new(self.binaries.join("drydock-controller"));
         command
             .arg("--kubeconfig")
@@ -114,15 +122,16 @@ impl Standalone {
         let mut process = Process::spawn(command, "controller", self.folder.path(), Lifetime::WithParent)?;
         let caller = self.caller(Protocol::Http1)?;
         process
-            .ready(START_DEADLINE, async || {
+            .ready(deadline, async || {
                 let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
                 let leases = caller.get(leases).await?.expect(200)?;
                 let holder = leases.pointer("/items/0/spec/holderIdentity");
                 Ok(holder.is_some_and(|holder| holder.as_str().is_some_and(|it| !it.is_empty())))
             })
             .await?;
+        let id = process.id();
         self.processes.insert(Part::Controller, process);
-        Ok(())
+        Ok(id)
     }
 
     /// Stops the server with SIGTERM. `None` if it was not started.

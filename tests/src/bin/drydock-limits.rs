@@ -8,6 +8,7 @@
 //!
 //! Each collection is written at its usual size, ten times that, and near its limit. A write is timed until a watch with
 //! a label selector delivers it. `growth` is the time per item relative to the row above: linear work stays near or below 1.
+//! `CPU` is the server's time for all four writes. On a full store a controller is started, which finds every request unfinished.
 #![expect(
     clippy::print_stdout,
     clippy::cast_precision_loss,
@@ -15,11 +16,15 @@
     reason = "a benchmark prints a report about JSON of its own"
 )]
 
+use std::cell::Cell;
+use std::time::Duration;
+
 use anyhow::{Context as _, Result};
+use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_tests::calls::{APPLY_PATCH, Caller, MERGE_PATCH, Response, Watch};
 use drydock_tests::clients::{Protocol, expect_status};
 use drydock_tests::environment::number;
-use drydock_tests::load::{forget_peak, peak_bytes, resident_bytes};
+use drydock_tests::load::{Usage, forget_peak, peak_bytes, resident_bytes};
 use drydock_tests::objects::{
     GROUP_VERSION, ROOT, eviction_request, idle_maintenance, interceptor, is_true, requests_of,
 };
@@ -92,6 +97,46 @@ const COLLECTIONS: [Collection; 12] = [
     }),
 ];
 
+/// Stands for the number of a request in the text of a [`Shape`].
+const NUMBER: usize = 999_999_999_999;
+
+/// What fills a store: a name, and how it changes a request.
+type Shape = (&'static str, fn(&mut Value));
+
+const SHAPES: [Shape; 6] = [
+    // Close to 1 KiB each, so that the limits on bytes and on objects are both reached.
+    ("small", |request| request["metadata"]["labels"] = own_labels(6)),
+    // The most labels that are indexed, in an object just large enough for that.
+    ("indexed", |request| {
+        request["metadata"]["labels"] = own_labels(64);
+        request["metadata"]["annotations"] = json!({"padding": "x".repeat(6_200)});
+    }),
+    ("labels", |request| {
+        request["metadata"]["labels"] = own_labels(5_000)
+    }),
+    ("annotations", |request| {
+        request["metadata"]["annotations"] = map(5_000)
+    }),
+    // Everything of which the controller keeps some, in a small object.
+    ("cached", |request| {
+        request["metadata"]["labels"] = own_labels(1);
+        request["metadata"]["annotations"] = json!({RESTORED_ANNOTATION: ""});
+        request["metadata"]["finalizers"] = list(8, |n| json!(format!("a.b/{n}")));
+        request["spec"]["requesters"] = list(8, |n| json!({"name": format!("r{n}.a.b")}));
+    }),
+    // Just above a size class of the allocator, in an annotation that the controller keeps.
+    ("text", |request| {
+        request["metadata"]["annotations"] = json!({RESTORED_ANNOTATION: "x".repeat((128 << 10) + 1)});
+    }),
+];
+
+/// Labels that no other request has.
+fn own_labels(size: usize) -> Value {
+    (0..size)
+        .map(|key| (key.to_string(), NUMBER.to_string()))
+        .collect()
+}
+
 fn map(size: usize) -> Value {
     (0..size).map(|n| (n.to_string(), "")).collect()
 }
@@ -121,7 +166,9 @@ struct Server {
 
 impl Server {
     async fn start(flags: &[&str]) -> Result<Self> {
-        let standalone = Standalone::start_with(flags).await?;
+        // The comparison of cache and store that tests run would be measured too.
+        let standalone =
+            Standalone::start_with(&[flags, &["--debug-cache-check-period", "24h"]].concat()).await?;
         Ok(Self {
             caller: standalone.caller(Protocol::Http2)?,
             process: standalone.process_id().context("the server runs")?,
@@ -190,17 +237,19 @@ async fn life_cycle(caller: &Caller, (kind, field, .., value): Collection, size:
 
 async fn sweep(collection @ (_, field, usual, limit, _): Collection) -> Result<()> {
     let server = Server::start(&[]).await?;
-    println!("{field}\n   items  create   patch   apply  delete (ms)  growth  peak MiB");
+    println!("{field}\n   items  create   patch   apply  delete (ms)  growth  CPU ms  peak MiB");
     let mut previous = None;
     // A tenth of the limit too: at the small sizes fixed costs hide the growth.
     let tenth = Some(limit / 10).filter(|tenth| *tenth > 10 * usual);
     for size in [usual, 10 * usual].into_iter().chain(tenth).chain([limit]) {
         let baseline = server.baseline()?;
+        let before = Usage::of(&[server.process])?;
         let times @ [create, patch, apply, delete] = life_cycle(&server.caller, collection, size).await?;
         let per_item = times.iter().sum::<f64>() / size as f64;
         let growth = per_item / previous.replace(per_item).unwrap_or(per_item);
         let peak = server.peak_mib_above(baseline)?;
-        println!("{size:8}{create:8.0}{patch:8.0}{apply:8.0}{delete:8.0}{growth:13.2}{peak:+10}");
+        let cpu = Usage::of(&[server.process])?.since(before).as_millis();
+        println!("{size:8}{create:8.0}{patch:8.0}{apply:8.0}{delete:8.0}{growth:13.2}{cpu:8}{peak:+10}");
     }
     Ok(())
 }
@@ -208,7 +257,10 @@ async fn sweep(collection @ (_, field, usual, limit, _): Collection) -> Result<(
 /// From the create of a request with a collection until the controller has evicted its pod.
 async fn controller() -> Result<()> {
     let server = Server::start(&[]).await?;
-    server.standalone.start_controller().await?;
+    let controller = server
+        .standalone
+        .start_controller_within(Duration::from_mins(1))
+        .await?;
     let (caller, requests) = (&server.caller, requests_of("default"));
     let pods = "/api/v1/namespaces/default/pods";
     for (_, field, usual, limit, value) in COLLECTIONS {
@@ -228,10 +280,11 @@ async fn controller() -> Result<()> {
                 text("uid")
             );
             let mut watch = caller.watch(&selected).await?;
-            let start = Instant::now();
+            let (start, before) = (Instant::now(), Usage::of(&[controller])?);
             caller.post(&requests, &request).await?.expect(201)?;
             while !is_true(&watch.event().await?["object"], "Evicted") {}
-            print!("  {size} in {} ms", start.elapsed().as_millis());
+            let cpu = Usage::of(&[controller])?.since(before).as_millis();
+            print!("  {size} in {} ms (CPU {cpu})", start.elapsed().as_millis());
         }
         println!();
     }
@@ -249,22 +302,62 @@ async fn rejected() -> Result<()> {
     Ok(())
 }
 
-/// Fills a store with requests of which no two share a label.
-async fn full_store(labels: usize) -> Result<()> {
-    const WRITERS: usize = 8;
+/// Lists in another namespace, while one of many labels changes again and again.
+async fn neighbor() -> Result<()> {
+    const CHANGES: usize = 5;
+    let server = Server::start(&[]).await?;
+    let (requests, object) = (requests_of("default"), request(0, map(60_000)));
+    server.caller.post(&requests, &object).await?.expect(201)?;
+    let is_done = Cell::new(false);
+    let change = async {
+        for n in 0..CHANGES {
+            let patch = json!({"metadata": {"labels": {"0": n.to_string()}}});
+            let response = server
+                .caller
+                .patch(&path_of(&requests, &object), MERGE_PATCH, &patch)
+                .await?;
+            // Decoding it would delay the lists in this process.
+            anyhow::ensure!(response.status == 200, "{}: {}", response.what, response.text());
+        }
+        is_done.set(true);
+        anyhow::Ok(())
+    };
+    let list = async {
+        let mut connection = server.standalone.raw_client(Protocol::Http2)?.connect().await?;
+        let selected = format!("{}?labelSelector=app%3Dweb", requests_of("other"));
+        let (mut lists, mut slowest) = (0, Duration::ZERO);
+        while !is_done.get() {
+            let start = Instant::now();
+            let response = connection.send(http::Request::get(&selected).body("")?).await?;
+            expect_status(&response, 200)?;
+            (lists, slowest) = (lists + 1, slowest.max(start.elapsed()));
+        }
+        anyhow::Ok((lists, slowest.as_millis()))
+    };
+    let ((), (lists, slowest)) = tokio::try_join!(change, list)?;
+    println!("neighbor of {CHANGES} changes among 60000 labels: {lists} lists, the slowest in {slowest} ms");
+    Ok(())
+}
+
+/// Fills a store with requests of one shape, then starts a controller on it.
+async fn full_store((name, shape): Shape) -> Result<()> {
+    const WRITERS: usize = 32;
     let limit: u64 = number("DRYDOCK_LIMITS_STORE_MIB", 64)?;
     let server = Server::start(&[&format!("--storage-object-bytes-limit={limit}Mi")]).await?;
+    let requests = requests_of("default");
+    let mut object = request(NUMBER, Value::Null);
+    shape(&mut object);
+    let (text, placeholder) = (object.to_string(), NUMBER.to_string());
+    let parts: Vec<&str> = text.split(&placeholder).collect();
     let baseline = server.baseline()?;
     let write = async |writer| {
-        let mut connection = server.standalone.raw_client(Protocol::Http2)?.connect().await?;
+        let mut connection = server.standalone.raw_client(Protocol::Http1)?.connect().await?;
         let mut created = 0;
         loop {
             let n: usize = created * WRITERS + writer;
-            let object = request(
-                n,
-                (0..labels).map(|key| (key.to_string(), n.to_string())).collect(),
-            );
-            let post = http::Request::post(requests_of("default")).body(object.to_string())?;
+            let post = http::Request::post(&requests)
+                .header(http::header::CONTENT_TYPE, "application/json")
+                .body(parts.join(&format!("{n:012}")))?;
             let response = connection.send(post).await?;
             if response.status() != 201 {
                 return expect_status(&response, 503).map(|()| created);
@@ -273,8 +366,24 @@ async fn full_store(labels: usize) -> Result<()> {
         }
     };
     let objects: usize = try_join_all((0..WRITERS).map(write)).await?.into_iter().sum();
-    let peak = server.peak_mib_above(baseline)?;
-    println!("full store of {limit} MiB, {objects} objects with {labels} labels: peak +{peak} MiB");
+    let (peak, cpu) = (
+        server.peak_mib_above(baseline)?,
+        Usage::of(&[server.process])?.cpu.as_secs(),
+    );
+    println!("full store of {limit} MiB, {name}: {objects} objects, server +{peak} MiB in {cpu} CPU s");
+    // Room for the controller's Lease, which it takes once its lists are complete.
+    for n in 0..objects.min(4 * WRITERS) {
+        let path = path_of(&requests, &request(n, Value::Null));
+        let released = json!({"metadata": {"finalizers": null}});
+        server.caller.patch(&path, MERGE_PATCH, &released).await?;
+        server.caller.delete(&path).await?;
+    }
+    let controller = server
+        .standalone
+        .start_controller_within(Duration::from_mins(30))
+        .await?;
+    let (controller, peak) = (peak_bytes(controller)? >> 20, server.peak_mib_above(baseline)?);
+    println!("  after the controller's list: server +{peak} MiB, controller {controller} MiB");
     Ok(())
 }
 
@@ -293,9 +402,12 @@ async fn main() -> Result<()> {
     if wants("rejected") {
         rejected().await?;
     }
-    for labels in [6, 5_000] {
-        if wants(&format!("full store {labels}")) {
-            full_store(labels).await?;
+    if wants("neighbor") {
+        neighbor().await?;
+    }
+    for shape in SHAPES {
+        if wants(&format!("full store {}", shape.0)) {
+            full_store(shape).await?;
         }
     }
     Ok(())
