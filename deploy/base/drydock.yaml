@@ -774,7 +774,7 @@ spec:
         terminationMessagePolicy: FallbackToLogsOnError
         resources:
           limits:
-            memory: 2Gi
+            memory: 6Gi
           requests:
             cpu: 100m
             memory: 128Mi
@@ -926,7 +926,7 @@ spec:
         terminationMessagePolicy: FallbackToLogsOnError
         resources:
           limits:
-            memory: 4Gi
+            memory: 6Gi
           requests:
             cpu: 200m
             memory: 512Mi

@@ -134,7 +134,8 @@ apiserver:
   nodeSelector: {}
   resources:
     requests: {cpu: 200m, memory: 512Mi}
-    limits: {memory: 4Gi}
+    # Four times --storage-object-bytes-limit: docs/reference/limits.md.
+    limits: {memory: 6Gi}
 
 controller:
   replicas: 2
@@ -144,7 +145,8 @@ controller:
   nodeSelector: {}
   resources:
     requests: {cpu: 100m, memory: 128Mi}
-    limits: {memory: 2Gi}
+    # Four times the server's --storage-object-bytes-limit too.
+    limits: {memory: 6Gi}
 
 installer:
   extraArgs: []

@@ -99,7 +99,7 @@ spec:
         terminationMessagePolicy: FallbackToLogsOnError
         resources:
           limits:
-            memory: 2Gi
+            memory: 6Gi
           requests:
             cpu: 100m
             memory: 128Mi

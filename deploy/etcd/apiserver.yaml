@@ -95,7 +95,7 @@ spec:
         terminationMessagePolicy: FallbackToLogsOnError
         resources:
           limits:
-            memory: 4Gi
+            memory: 6Gi
           requests:
             cpu: 200m
             memory: 512Mi
