@@ -137,6 +137,52 @@ async fn maintenance_completes_when_no_node_that_the_api_lists_names_it() {
     }
 }
 
+#[tokio::test]
+async fn maintenance_that_lists_its_nodes_reads_no_others_to_complete() {
+    let field = |operator: &str, name: &str| json!({"matchFields": [{"key": "metadata.name", "operator": operator, "values": [name]}]});
+    let label = json!({"matchExpressions": [{"key": "pool", "operator": "Exists"}]});
+    // Node "one" is held. An empty name stands for all nodes.
+    for (terms, expected, completes) in [
+        (json!([field("In", "two")]), &["two"][..], true),
+        (
+            json!([field("In", "two"), field("In", "one")]),
+            &["one", "two"],
+            false,
+        ),
+        (json!([field("NotIn", "two")]), &[""], false),
+        (json!([field("In", "two"), label]), &[""], false),
+    ] {
+        let (executor, mut observed, received) = executor(|request| {
+            if request.path != "/api/v1/nodes" {
+                return object(request);
+            }
+            let items = Vec::from_iter((!request.query.contains("%3Dtwo")).then(|| json!(*uncordoned())));
+            (200, json!({"metadata": {}, "items": items}))
+        });
+        let mut maintenance = maintenance_in("Complete");
+        maintenance.spec.node_selector = Some(typed(json!({"nodeSelectorTerms": terms})));
+        observed.maintenances = vec![Arc::new(maintenance)];
+        let plan = Plan {
+            maintenances: vec![(0, MaintenanceAction::RemoveFinalizer)],
+            ..Plan::default()
+        };
+        executor.execute(&observed, &plan).await;
+        let received = received.lock().unwrap();
+        let lists = received.iter().filter(|one| one.method == "GET");
+        let names = lists.map(|one| {
+            let mut parameters = one.query.split('&');
+            let name = parameters.find_map(|one| one.strip_prefix("fieldSelector=metadata.name%3D"));
+            name.unwrap_or_default()
+        });
+        assert_eq!(names.collect::<Vec<_>>(), expected, "{terms}");
+        assert_eq!(
+            received.iter().any(|one| one.method == "PATCH"),
+            completes,
+            "{terms}"
+        );
+    }
+}
+
 /// A node under maintenance that somebody has made schedulable.
 fn uncordoned() -> Arc<Node> {
     let text = serde_json::to_string(&record()).unwrap();
