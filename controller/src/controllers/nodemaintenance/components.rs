@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::index::PodGroup;
 use super::model::{Maintenance, NodeFacts};
+use super::nodes::position;
 
 /// One group, by indexes into the lists of maintenances and nodes, ascending.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,7 +48,7 @@ pub(super) fn group_nodes(
     maintenances: &[Maintenance],
     nodes: &[NodeFacts],
 ) -> BTreeMap<String, Vec<usize>> {
-    let find = |name: &String| nodes.binary_search_by(|node| node.name.cmp(name)).ok();
+    let find = |name: &String| position(nodes, name);
     let mut groups: BTreeMap<_, Vec<_>> = groups
         .iter()
         .map(|group| (group.name.clone(), group.nodes.iter().filter_map(find).collect()))
@@ -66,7 +67,7 @@ pub(super) fn group_nodes(
 }
 
 /// The groups, in the order of their first nodes; those without a node come last. `is_relevant` tells whether a node
-/// without a maintenance matters. The nodes in each of `links` are planned together.
+/// without a maintenance matters. The nodes in each of `links` are planned together. `nodes` is sorted by name.
 pub(super) fn components(
     maintenances: &[Maintenance],
     nodes: &[NodeFacts],
@@ -75,11 +76,6 @@ pub(super) fn components(
 ) -> Vec<Component> {
     let count = nodes.len();
     let mut sets = Sets((0..count + maintenances.len()).collect());
-    let by_name: HashMap<&str, usize> = nodes
-        .iter()
-        .enumerate()
-        .map(|(index, node)| (node.name.as_str(), index))
-        .collect();
     let mut numbers: HashMap<&str, usize> = HashMap::new();
     for (index, maintenance) in maintenances.iter().enumerate() {
         let number = count + index;
@@ -91,8 +87,8 @@ pub(super) fn components(
         let status = &maintenance.status;
         let listed = status.node_statuses.iter().map(|one| &one.node_ref.name);
         for name in listed.chain(&status.cordoned_before) {
-            if let Some(node) = by_name.get(name.as_str()) {
-                sets.merge(number, *node);
+            if let Some(node) = position(nodes, name) {
+                sets.merge(number, node);
             }
         }
     }

@@ -189,14 +189,15 @@ impl ClusterIndex {
         contents.unwrap_or_default()
     }
 
-    /// Whether a pod of the node has an unfinished request for maintenances.
+    /// The nodes with a pod that has an unfinished request for maintenances.
     #[must_use]
-    pub fn has_requested_pods(&self, node: &str) -> bool {
+    pub fn nodes_with_requested_pods(&self) -> HashSet<String> {
         let indexes = lock(&self.indexes);
-        indexes
+        let nodes = indexes
             .nodes
-            .get(node)
-            .is_some_and(|node| !node.requested.is_empty())
+            .iter()
+            .filter(|(_, node)| !node.requested.is_empty());
+        nodes.map(|(name, _)| name.clone()).collect()
     }
 
     /// The name of the node of the pod with this UID, if it is bound.
@@ -391,7 +392,7 @@ mod tests {
         });
         let state = || {
             (
-                index.has_requested_pods("one"),
+                index.nodes_with_requested_pods().contains("one"),
                 index.contents_of("one").lives.len(),
             )
         };

@@ -9,6 +9,7 @@ pub mod index;
 pub mod metrics;
 pub mod model;
 mod node_conditions;
+mod nodes;
 pub mod observe;
 mod own_interceptors;
 pub mod own_pods;

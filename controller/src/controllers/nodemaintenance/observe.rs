@@ -8,12 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_client::nodemaintenance::{
-    COMPLETION_FINALIZER, HELD_LABEL, NodeMaintenance, RESTORED_ANNOTATION, Stage,
-};
+use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, RESTORED_ANNOTATION, Stage};
 use drydock_drain::plan::Rules;
 use drydock_drain::{pods, surge};
-use drydock_machinery::node_release::released_from;
 use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -21,9 +18,10 @@ use k8s_openapi::api::core::v1::Node;
 use super::components::{Component, components, group_nodes};
 use super::index::{ClusterIndex, group_of};
 use super::model::{
-    ClusterState, Controller, Maintenance, NodeFacts, Plan, PodFacts, PodProperties, RecordSource,
-    RequestFacts, StaticPods,
+    ClusterState, Controller, Maintenance, Plan, PodFacts, PodProperties, RecordSource, RequestFacts,
+    StaticPods,
 };
+use super::nodes::Nodes;
 use super::own_pods::fates::Fates;
 use super::own_pods::inventory::Inventory;
 use super::recovery::recover_records;
@@ -33,10 +31,10 @@ use super::shared::Shared;
 use super::successor::Life;
 use super::volumes::Volumes;
 use super::withheld::withhold;
-use crate::cache::node_state::{self, Untidy};
+use crate::cache::node_state::Untidy;
 use crate::cache::pod::{Pod, Volume};
 use crate::cache::pod_groups::PodGroups;
-use crate::cache::stores::{Stores, is_ready};
+use crate::cache::stores::Stores;
 use crate::runtime::sync::lock;
 
 /// The longest time without a plan of a group: it bounds the harm of a missed change.
@@ -81,8 +79,8 @@ pub struct Observer {
 struct Cache {
     /// By UID.
     maintenances: HashMap<String, CachedMaintenance>,
-    /// By the same indexes: what the maintenances were matched against.
-    nodes: Vec<(Arc<Node>, NodeFacts)>,
+    /// What the maintenances were matched against.
+    nodes: Nodes,
     /// By the name of the node.
     contents: HashMap<String, CachedContents>,
     /// The requests of all pods in `contents`, by the UID of the pod.
@@ -94,7 +92,7 @@ struct Cache {
 #[derive(Debug)]
 struct CachedMaintenance {
     generation: Option<i64>,
-    spec: Arc<CompiledSpec>,
+    spec: CompiledSpec,
     /// Its nodes, by index.
     nodes: Vec<usize>,
 }
@@ -147,13 +145,13 @@ impl Observer {
         });
         objects.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         let mut cache = lock(&self.cache);
-        let has_same_names_and_labels = cache.update_nodes(self.stores.nodes.all());
-        let mut maintenances = cache.update_maintenances(&objects, has_same_names_and_labels);
-        let mut nodes: Vec<NodeFacts> = cache.nodes.iter().map(|(_, facts)| facts.clone()).collect();
-        withhold(&mut maintenances, &mut nodes);
+        let relabeled = cache.nodes.update(self.stores.nodes.all());
+        let mut maintenances = cache.update_maintenances(&objects, relabeled.as_deref());
+        withhold(&mut maintenances, &mut cache.nodes.facts);
+        let nodes = &cache.nodes.facts;
         let fates = self.fates(own, &maintenances, &cache.nodes);
         let pod_groups = self.index.groups(&self.pod_groups);
-        let links = group_nodes(&pod_groups, &maintenances, &nodes);
+        let links = group_nodes(&pod_groups, &maintenances, nodes);
         let pod_groups: BTreeMap<_, _> = pod_groups
             .into_iter()
             .filter(|group| links.contains_key(&group.name))
@@ -162,16 +160,17 @@ impl Observer {
         let volumes_unknown = self.volumes.as_ref().and_then(|volumes| volumes.unavailable());
         let shared = (&fates, &pod_groups, &volumes_unknown);
         let shared = BuildHasherDefault::<DefaultHasher>::default().hash_one(shared);
+        let requested = self.index.nodes_with_requested_pods();
         let is_relevant = |index: usize| {
             nodes.get(index).is_some_and(|node| {
                 node.record.is_some()
                     || node.is_tainted
                     || node.untidy != Untidy::default()
                     || node.record_source == RecordSource::Damaged
-                    || self.index.has_requested_pods(&node.name)
+                    || requested.contains(&node.name)
             })
         };
-        let groups = components(&maintenances, &nodes, &links, is_relevant);
+        let groups = components(&maintenances, nodes, &links, is_relevant);
         cache.retain_contents(&groups);
         let mut settled = std::mem::take(&mut cache.settled);
         let mut observation = Observation::default();
@@ -186,7 +185,7 @@ impl Observer {
             let untidy: Vec<_> = group
                 .nodes
                 .iter()
-                .filter_map(|index| Some(nodes.get(*index)?.untidy))
+                .filter_map(|index| Some(cache.nodes.facts.get(*index)?.untidy))
                 .collect();
             let fingerprint = self.fingerprint(&group, &objects, &cache.nodes, &(shared, withheld, untidy));
             if let Some(due) = settled.remove(&fingerprint).filter(|due| *due > now) {
@@ -198,7 +197,7 @@ impl Observer {
             chosen.maintenances.extend(group.maintenances);
             chosen.nodes.extend(group.nodes);
         }
-        observation.cluster = self.read(chosen, &objects, maintenances, nodes, &mut cache);
+        observation.cluster = self.read(chosen, &objects, maintenances, &mut cache);
         observation.cluster.state.own_pods = fates;
         observation.cluster.state.together = pod_groups;
         observation.cluster.state.volumes_unknown = volumes_unknown;
@@ -206,19 +205,14 @@ impl Observer {
     }
 
     /// Judges the own pods. A node that any maintenance is about to cordon is no place for them.
-    fn fates(
-        &self,
-        own: &Inventory,
-        maintenances: &[Maintenance],
-        nodes: &[(Arc<Node>, NodeFacts)],
-    ) -> Fates {
+    fn fates(&self, own: &Inventory, maintenances: &[Maintenance], nodes: &Nodes) -> Fates {
         let closing: Vec<&str> = maintenances
             .iter()
             .filter(|one| one.is_active() || one.is_new())
             .flat_map(|one| &one.nodes)
-            .filter_map(|index| Some(nodes.get(*index)?.1.name.as_str()))
+            .filter_map(|index| Some(nodes.facts.get(*index)?.name.as_str()))
             .collect();
-        let nodes: Vec<&Node> = nodes.iter().map(|(node, _)| &**node).collect();
+        let nodes: Vec<&Node> = nodes.objects.iter().map(Arc::as_ref).collect();
         Fates::judge(own, &own.placement(&nodes, &closing), |pod| {
             let key = pod.metadata.namespace.as_deref().zip(pod.metadata.uid.as_deref());
             let request = key.and_then(|(namespace, uid)| self.stores.requests.get(namespace, uid));
@@ -245,7 +239,7 @@ impl Observer {
         &self,
         group: &Component,
         objects: &[Arc<NodeMaintenance>],
-        nodes: &[(Arc<Node>, NodeFacts)],
+        nodes: &Nodes,
         derived: &impl Hash,
     ) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -254,7 +248,8 @@ impl Observer {
             object.metadata.uid.hash(&mut hasher);
             object.metadata.resource_version.hash(&mut hasher);
         }
-        for (node, facts) in group.nodes.iter().filter_map(|index| nodes.get(*index)) {
+        let find = |index: &usize| nodes.objects.get(*index).zip(nodes.facts.get(*index));
+        for (node, facts) in group.nodes.iter().filter_map(find) {
             node.metadata.uid.hash(&mut hasher);
             node.metadata.resource_version.hash(&mut hasher);
             facts.name.hash(&mut hasher);
@@ -274,7 +269,6 @@ impl Observer {
         mut chosen: Component,
         objects: &[Arc<NodeMaintenance>],
         maintenances: Vec<Maintenance>,
-        nodes: Vec<NodeFacts>,
         cache: &mut Cache,
     ) -> ObservedCluster {
         chosen.maintenances.sort_unstable();
@@ -291,12 +285,9 @@ impl Observer {
                 observed.maintenances.extend(objects.get(index).cloned());
             }
         }
-        for (index, facts) in nodes.into_iter().enumerate() {
-            if numbers.contains_key(&index) {
-                state.nodes.push(facts);
-                let object = cache.nodes.get(index).map(|(node, _)| Arc::clone(node));
-                observed.nodes.extend(object);
-            }
+        for index in chosen.nodes {
+            state.nodes.extend(cache.nodes.facts.get(index).cloned());
+            observed.nodes.extend(cache.nodes.objects.get(index).cloned());
         }
         recover_records(state);
         self.update_contents(state, cache);
@@ -382,39 +373,11 @@ impl Observer {
 }
 
 impl Cache {
-    /// Takes over the nodes. Returns whether all have the names and labels that they had.
-    fn update_nodes(&mut self, mut objects: Vec<Arc<Node>>) -> bool {
-        objects.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
-        let before = std::mem::take(&mut self.nodes);
-        let is_same = |(old, new): (&(Arc<Node>, NodeFacts), &Arc<Node>)| {
-            Arc::ptr_eq(&old.0, new)
-                || (old.0.metadata.name == new.metadata.name && old.0.metadata.labels == new.metadata.labels)
-        };
-        let are_same = before.len() == objects.len() && before.iter().zip(&objects).all(is_same);
-        let mut before: HashMap<String, (Arc<Node>, NodeFacts)> = before
-            .into_iter()
-            .map(|cached| (cached.1.name.clone(), cached))
-            .collect();
-        self.nodes = objects
-            .into_iter()
-            .map(|object| {
-                let known = before.remove(object.metadata.name.as_deref().unwrap_or_default());
-                known
-                    .filter(|(known, _)| Arc::ptr_eq(known, &object))
-                    .unwrap_or_else(|| {
-                        let facts = node(&object);
-                        (object, facts)
-                    })
-            })
-            .collect();
-        are_same
-    }
-
-    /// Takes over the maintenances, and returns them as the planner sees them.
+    /// Takes over the maintenances, and returns them as the planner sees them. `relabeled` is from [`Nodes::update`].
     fn update_maintenances(
         &mut self,
         objects: &[Arc<NodeMaintenance>],
-        has_same_nodes: bool,
+        relabeled: Option<&[usize]>,
     ) -> Vec<Maintenance> {
         let mut before = std::mem::take(&mut self.maintenances);
         let mut maintenances = Vec::with_capacity(objects.len());
@@ -423,17 +386,22 @@ impl Cache {
             let known = before
                 .remove(&uid)
                 .filter(|known| known.generation == object.metadata.generation);
-            let cached = match known {
-                Some(known) if has_same_nodes => known,
-                known => {
-                    let spec = known.map_or_else(|| Arc::new(CompiledSpec::of(object)), |known| known.spec);
-                    CachedMaintenance {
-                        generation: object.metadata.generation,
-                        nodes: spec.select(&self.nodes),
-                        spec,
-                    }
+            let changed = relabeled.filter(|_| known.is_some());
+            let mut cached = known.unwrap_or_else(|| CachedMaintenance {
+                generation: object.metadata.generation,
+                spec: CompiledSpec::of(object),
+                nodes: Vec::new(),
+            });
+            if let Some(matcher) = &cached.spec.matcher {
+                if let Some(changed) = changed {
+                    self.nodes
+                        .select(matcher, changed.iter().copied(), &mut cached.nodes);
+                } else {
+                    cached.nodes.clear();
+                    self.nodes
+                        .select(matcher, 0..self.nodes.facts.len(), &mut cached.nodes);
                 }
-            };
+            }
             maintenances.push(maintenance(object, &cached));
             self.maintenances.insert(uid, cached);
         }
@@ -451,7 +419,7 @@ impl Cache {
         let grouped = groups.iter().flat_map(|group| &group.nodes);
         let mut known = std::mem::take(&mut self.contents);
         for index in grouped {
-            let name = self.nodes.get(*index).map(|(_, facts)| facts.name.as_str());
+            let name = self.nodes.facts.get(*index).map(|facts| facts.name.as_str());
             if let Some((name, contents)) = name.and_then(|name| known.remove_entry(name)) {
                 self.contents.insert(name, contents);
             }
@@ -469,21 +437,6 @@ impl CompiledSpec {
             matcher: selector.and_then(|selector| NodeMatcher::try_from(selector).ok()),
             rules: Arc::new(Rules::of_stored(object.spec.clone())),
         }
-    }
-
-    /// The indexes of the nodes that it selects.
-    fn select(&self, nodes: &[(Arc<Node>, NodeFacts)]) -> Vec<usize> {
-        let Some(matcher) = &self.matcher else {
-            return Vec::new();
-        };
-        let is_selected = |(node, facts): &(Arc<Node>, NodeFacts)| {
-            let labels = node.metadata.labels.as_ref();
-            let label = |key: &str| labels.and_then(|labels| labels.get(key)).map(String::as_str);
-            // A selector on the label that maintenances set would take and release its nodes for ever.
-            matcher.matches(&facts.name, |key| label(key).filter(|_| key != HELD_LABEL))
-        };
-        let selected = nodes.iter().enumerate().filter(|(_, node)| is_selected(node));
-        selected.map(|(index, _)| index).collect()
     }
 }
 
@@ -512,38 +465,6 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
             .iter()
             .any(|all| all.contains_key(RESTORED_ANNOTATION)),
         withheld: BTreeMap::new(),
-    }
-}
-
-fn node(object: &Node) -> NodeFacts {
-    let record = node_state::record(object);
-    let is_labeled = object
-        .metadata
-        .labels
-        .iter()
-        .any(|all| all.contains_key(HELD_LABEL));
-    NodeFacts {
-        released_from: released_from(object).map(str::to_owned).collect(),
-        untidy: Untidy {
-            label: is_labeled != node_state::is_under_maintenance(object),
-            mark: false,
-        },
-        record_source: if record.is_none() && node_state::is_under_maintenance(object) {
-            RecordSource::Damaged
-        } else {
-            RecordSource::Annotation
-        },
-        name: object.metadata.name.clone().unwrap_or_default(),
-        is_unschedulable: object
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.unschedulable)
-            .unwrap_or(false),
-        is_tainted: node_state::is_tainted(object),
-        is_unready: !is_ready(object),
-        unused_volumes: Vec::new(),
-        agent: None,
-        record,
     }
 }
 

@@ -262,6 +262,7 @@ enum Event {
     Pod(usize, Option<usize>, &'static str),
     Request(usize, &'static str, &'static str),
     Node(usize, &'static str),
+    NodeDeleted(usize),
     Maintenance(&'static str, &'static str),
 }
 
@@ -276,7 +277,8 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
             .prop_map(|(pod, node, phase)| Event::Pod(pod, node, phase)),
         4 => (0_usize..5, requester, condition)
             .prop_map(|(pod, requester, condition)| Event::Request(pod, requester, condition)),
-        1 => (0_usize..4, pool()).prop_map(|(node, pool)| Event::Node(node, pool)),
+        3 => (0_usize..5, pool()).prop_map(|(node, pool)| Event::Node(node, pool)),
+        1 => (0_usize..5).prop_map(Event::NodeDeleted),
         1 => (pool(), stage).prop_map(|(pool, stage)| Event::Maintenance(pool, stage)),
     ];
     proptest::collection::vec(event, 0..40)
@@ -307,6 +309,7 @@ proptest! {
                 Event::Pod(pod, node, phase) => cluster.put_pod(pod, node, phase),
                 Event::Request(pod, requester, condition) => cluster.put_request(pod, requester, condition),
                 Event::Node(node, pool) => cluster.put_node(node, pool),
+                Event::NodeDeleted(node) => cluster.stores.nodes.delete("", &format!("node-{node}")),
                 Event::Maintenance(pool, stage) => cluster.put_maintenance(pool, stage),
             }
             let whole = cluster.observer().observe(&Inventory::default(), at(1));

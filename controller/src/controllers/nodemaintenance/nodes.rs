@@ -1,0 +1,121 @@
+//! All nodes with their facts, kept across rounds, so that a round reads only the nodes that have changed.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use drydock_client::nodemaintenance::HELD_LABEL;
+use drydock_machinery::node_release::released_from;
+use drydock_machinery::selector::NodeMatcher;
+use k8s_openapi::api::core::v1::Node;
+
+use super::model::{NodeFacts, RecordSource};
+use crate::cache::node_state::{self, Untidy};
+use crate::cache::stores::is_ready;
+
+/// The nodes, sorted by name.
+#[derive(Debug, Default)]
+pub(super) struct Nodes {
+    pub(super) objects: Vec<Arc<Node>>,
+    /// By the same indexes.
+    pub(super) facts: Vec<NodeFacts>,
+    /// In the order of the store. It seldom changes, so comparing pointers finds the few nodes to look at.
+    listed: Vec<Arc<Node>>,
+}
+
+/// The index of a node among those that are sorted by name.
+pub(super) fn position(nodes: &[NodeFacts], name: &str) -> Option<usize> {
+    nodes.binary_search_by(|node| node.name.as_str().cmp(name)).ok()
+}
+
+impl Nodes {
+    /// Takes over the nodes of the store. Returns the indexes of those whose labels have changed, or `None` if a node has come
+    /// or gone, which changes the indexes.
+    pub(super) fn update(&mut self, listed: Vec<Arc<Node>>) -> Option<Vec<usize>> {
+        let before = std::mem::replace(&mut self.listed, listed);
+        let relabeled = self.update_in_place(&before);
+        if relabeled.is_none() {
+            let pointers = self.objects.iter().map(Arc::as_ptr);
+            let mut known: HashMap<_, _> = pointers.zip(std::mem::take(&mut self.facts)).collect();
+            let mut objects = self.listed.clone();
+            objects.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+            let facts = |node: &Arc<Node>| known.remove(&Arc::as_ptr(node)).unwrap_or_else(|| facts_of(node));
+            self.facts = objects.iter().map(facts).collect();
+            self.objects = objects;
+        }
+        relabeled
+    }
+
+    fn update_in_place(&mut self, before: &[Arc<Node>]) -> Option<Vec<usize>> {
+        if before.len() != self.listed.len() {
+            return None;
+        }
+        let mut relabeled = Vec::new();
+        let pairs = self.listed.iter().zip(before);
+        for (new, _) in pairs.filter(|(new, old)| !Arc::ptr_eq(new, old)) {
+            let index = position(&self.facts, new.metadata.name.as_deref().unwrap_or_default())?;
+            let old = std::mem::replace(self.objects.get_mut(index)?, Arc::clone(new));
+            *self.facts.get_mut(index)? = facts_of(new);
+            relabeled.extend((old.metadata.labels != new.metadata.labels).then_some(index));
+        }
+        Some(relabeled)
+    }
+
+    /// Matches the nodes of these indexes anew. `selected` is ascending.
+    pub(super) fn select(
+        &self,
+        matcher: &NodeMatcher,
+        indexes: impl IntoIterator<Item = usize>,
+        selected: &mut Vec<usize>,
+    ) {
+        for index in indexes {
+            let Some((node, facts)) = self.objects.get(index).zip(self.facts.get(index)) else {
+                continue;
+            };
+            // A selector on the label that maintenances set would take and release its nodes for ever.
+            let label = |key: &str| {
+                let value = node.metadata.labels.as_ref()?.get(key);
+                value.map(String::as_str).filter(|_| key != HELD_LABEL)
+            };
+            match (
+                selected.binary_search(&index),
+                matcher.matches(&facts.name, label),
+            ) {
+                (Err(at), true) => selected.insert(at, index),
+                (Ok(at), false) => drop(selected.remove(at)),
+                _ => {}
+            }
+        }
+    }
+}
+
+fn facts_of(object: &Node) -> NodeFacts {
+    let record = node_state::record(object);
+    let is_labeled = object
+        .metadata
+        .labels
+        .iter()
+        .any(|all| all.contains_key(HELD_LABEL));
+    NodeFacts {
+        released_from: released_from(object).map(str::to_owned).collect(),
+        untidy: Untidy {
+            label: is_labeled != node_state::is_under_maintenance(object),
+            mark: false,
+        },
+        record_source: if record.is_none() && node_state::is_under_maintenance(object) {
+            RecordSource::Damaged
+        } else {
+            RecordSource::Annotation
+        },
+        name: object.metadata.name.clone().unwrap_or_default(),
+        is_unschedulable: object
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.unschedulable)
+            .unwrap_or(false),
+        is_tainted: node_state::is_tainted(object),
+        is_unready: !is_ready(object),
+        unused_volumes: Vec::new(),
+        agent: None,
+        record,
+    }
+}
