@@ -136,29 +136,32 @@ impl<'a> Pool<'a> {
     /// control plane, which may not be older than its nodes, and Drydock's servers last.
     #[must_use]
     pub fn order(&self, own: &OwnNodes) -> Vec<&Member<'a>> {
-        // By zone: whether it is idle, has not begun, and has a server. Each puts it later.
-        let mut zones: HashMap<&str, (bool, bool, bool)> = HashMap::new();
-        for member in self.members.iter().filter(|member| member.node.is_some()) {
-            let rank = zones.entry(self.zone(member)).or_insert((true, true, false));
+        // By zone: whether it is idle, has not begun, and has a server, each of which puts it later; and who waits in it.
+        let mut zones: BTreeMap<&str, ((bool, bool, bool), Vec<_>)> = BTreeMap::new();
+        for member in &self.members {
+            let Some(node) = member.node else { continue };
+            let zone = zones.entry(self.zone(member));
+            let (rank, waiting) = zone.or_insert(((true, true, false), Vec::new()));
             rank.0 &= !member.is_active();
             rank.1 &= matches!(member.phase, Phase::Pending | Phase::Skipped);
-            rank.2 |= self.is_waiting(member) && own.servers.contains(member.name);
+            if self.is_waiting(member) {
+                let (is_pending, is_server) = (member.entry.is_none(), own.servers.contains(member.name));
+                rank.2 |= is_server;
+                let is_worker = !is_control_plane(node);
+                waiting.push((
+                    (is_pending, is_pending && is_server, is_worker, member.name),
+                    member,
+                ));
+            }
         }
-        let mut waiting: Vec<_> = self.members.iter().filter(|one| self.is_waiting(one)).collect();
-        waiting.sort_by_cached_key(|member| {
-            let (zone, is_pending) = (self.zone(member), member.entry.is_none());
-            let is_server = is_pending && own.servers.contains(member.name);
-            let is_worker = !member.node.is_some_and(is_control_plane);
-            (
-                zones.get(zone).copied(),
-                zone,
-                is_pending,
-                is_server,
-                is_worker,
-                member.name,
-            )
-        });
-        waiting
+        let mut zones: Vec<_> = zones.into_values().collect();
+        zones.sort_by_key(|(rank, _)| *rank);
+        let mut order = Vec::new();
+        for (_, mut waiting) in zones {
+            waiting.sort_unstable_by_key(|(key, _)| *key);
+            order.extend(waiting.into_iter().map(|(_, member)| member));
+        }
+        order
     }
 
     /// The names of the nodes that count no more: those that are skipped or retired.

@@ -51,6 +51,7 @@ use crate::runtime::conditions::whole_seconds;
 use blockers::{BlockersByNode, find_blockers};
 use holds::{Hold, find_holds};
 use progress::DrainProgress;
+pub(crate) use report::first_names;
 use taint::Taint;
 
 /// Plans what to do. After the plan is executed, the next plan contains nothing to do.

@@ -221,14 +221,12 @@ fn vanished_nodes(state: &ClusterState, maintenance: &Maintenance) -> Option<Mai
 }
 
 /// The first names, and how many more there are.
-pub(super) fn first_names(names: &[impl ToString]) -> String {
-    let mut texts: Vec<String> = names
-        .iter()
-        .take(MAX_NODES_NAMED)
-        .map(ToString::to_string)
-        .collect();
-    if names.len() > texts.len() {
-        texts.push(format!("{} more", names.len() - texts.len()));
+pub(crate) fn first_names(names: impl IntoIterator<Item: ToString, IntoIter: ExactSizeIterator>) -> String {
+    let names = names.into_iter();
+    let more = names.len().saturating_sub(MAX_NODES_NAMED);
+    let mut texts: Vec<String> = names.take(MAX_NODES_NAMED).map(|name| name.to_string()).collect();
+    if more > 0 {
+        texts.push(format!("{more} more"));
     }
     texts.join(", ")
 }

@@ -13,10 +13,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::limits::{Limits, Obstacle, first_of};
+use super::limits::{Limits, Obstacle};
 use super::scene::Scene;
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
+use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::{child_name, name_of, uid_of};
 use crate::controllers::noderollout::workloads::DAEMON_SET;
 use crate::runtime::conditions::whole_seconds;
@@ -55,7 +56,7 @@ pub(super) fn describe_failures(failed: &[&RolloutNode]) -> String {
         return format!("Node {} has failed; retry or skip it. {}", one.name, one.message);
     }
     let names = failed.iter().map(|one| format!("{} ({})", one.name, one.reason));
-    format!("Nodes have failed; retry or skip them: {}.", first_of(names))
+    format!("Nodes have failed; retry or skip them: {}.", first_names(names))
 }
 
 /// When the next window opens; `None` while one is open.
@@ -159,6 +160,10 @@ fn choose<'a>(
             let message = "The status has no room for another node. Retry or skip failed nodes.";
             admission.obstacle = Some((BlockedReason::NodeFailed, message.to_owned()));
             break;
+        }
+        // Only the first obstacle is reported, and a full pool may have thousands of waiting members.
+        if admission.obstacle.is_some() && limits.is_full(pool, node) {
+            continue;
         }
         match check(scene, limits, pool, member, node) {
             None => (is_known, unread) = (false, unread + 1),

@@ -8,24 +8,11 @@ use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
 use super::scene::{Scene, is_deleting};
+use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::{name_of, uid_of};
-
-/// How many nodes a message names.
-const MAX_NAMED: usize = 5;
 
 /// Why no node starts.
 pub(super) type Obstacle = (BlockedReason, String);
-
-/// The first of these, and how many more there are.
-pub(super) fn first_of(names: impl ExactSizeIterator<Item = String>) -> String {
-    let more = names.len().saturating_sub(MAX_NAMED);
-    let first = names.take(MAX_NAMED).collect::<Vec<_>>().join(", ");
-    if more == 0 {
-        first
-    } else {
-        format!("{first} and {more} more")
-    }
-}
 
 /// The stored slots, and those taken in this pass. One that is freed counts until that is stored.
 pub(super) struct Limits<'a> {
@@ -71,18 +58,29 @@ impl<'a> Limits<'a> {
         }
     }
 
-    /// Whether the node may start in the pool.
+    /// The first pool that has no room for the node.
     ///
     /// One that is unavailable already takes no further slot. Even so, no more nodes than the limit are worked on at a time: a
     /// cordoned node still runs its pods.
+    fn full_pool(&self, pool: &Pool<'_>, node: &Node) -> Option<&Slots<'a>> {
+        self.pools.iter().find(|slots| {
+            let limit = slots.pool.limit();
+            let has_room = slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
+            (!has_room || slots.active >= limit)
+                && (uid_of(slots.pool.rollout) == uid_of(pool.rollout) || slots.selects(node))
+        })
+    }
+
+    /// Whether `maxUnavailable` keeps the node from starting. Unlike [`Self::check`], it does not say why.
+    pub(super) fn is_full(&self, pool: &Pool<'_>, node: &Node) -> bool {
+        self.full_pool(pool, node).is_some()
+    }
+
+    /// Whether the node may start in the pool.
     pub(super) fn check(&self, pool: &Pool<'_>, node: &Node) -> Result<(), Obstacle> {
-        for slots in &self.pools {
+        if let Some(slots) = self.full_pool(pool, node) {
             let (rollout, limit) = (slots.pool.rollout, slots.pool.limit());
             let is_own = uid_of(rollout) == uid_of(pool.rollout);
-            let has_room = slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
-            if (has_room && slots.active < limit) || !(is_own || slots.selects(node)) {
-                continue;
-            }
             let own_failure = Unavailable::Failed(name_of(pool.rollout));
             let failed = slots.unavailable.values().filter(|cause| **cause == own_failure);
             let reason = if failed.count() >= limit {
@@ -101,7 +99,7 @@ impl<'a> Limits<'a> {
             };
             let message = format!(
                 "maxUnavailable{whose} is {limit}. Unavailable: {}.",
-                first_of(names)
+                first_names(names)
             );
             return Err((reason, message));
         }
