@@ -11,7 +11,8 @@
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
 //! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
-//! | `rollout` | pod moves and time compared with a loop of `kubectl drain`; writes and CPU per node for 100 and 1,000 nodes |
+//! | `moves` | pod moves and time of a rollout, compared with a loop of `kubectl drain` |
+//! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
 //!
 //! ```text
 //! DRYDOCK_DRAIN=drain,rest,herd    only these scenarios
@@ -25,7 +26,7 @@
 //! DRYDOCK_DRAIN_SECONDS=30         how long rest is measured
 //! DRYDOCK_DRAIN_WAITING=1000       the pods that wait for one budget
 //! DRYDOCK_DRAIN_PLACES=10          how many of them it lets go
-//! DRYDOCK_DRAIN_POOL=1000          the nodes of the large rollout
+//! DRYDOCK_DRAIN_ROLLOUTS=100/10,1000/100,1000/10   for each rollout, its nodes and how many go at a time
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(
@@ -124,6 +125,9 @@ impl Bench<'_> {
         }
         if self.settings.wants("herd") {
             self.measure_herd(report).await?;
+        }
+        if self.settings.wants("moves") {
+            self.measure_moves(report).await?;
         }
         if self.settings.wants("rollout") {
             self.measure_rollouts(report).await?;

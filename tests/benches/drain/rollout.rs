@@ -41,15 +41,11 @@ fn deployment(number: u64) -> Value {
 
 impl Bench<'_> {
     pub(crate) async fn measure_rollouts(&self, report: &mut Report) -> Result<()> {
-        self.measure_moves(report).await?;
-        let large = self.settings.pool;
-        // With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
-        for (pool, nodes, limits) in [("few", 100, vec![10]), ("many", large, vec![large / 10, 10])] {
-            self.create_pool(pool, nodes).await?;
-            for limit in limits {
-                self.measure_cost(report, pool, nodes, limit).await?;
-            }
-            self.delete_pool(pool).await?;
+        for (index, (nodes, limit)) in self.settings.rollouts.iter().copied().enumerate() {
+            let pool = format!("pool{index}");
+            self.create_pool(&pool, nodes).await?;
+            self.measure_cost(report, &pool, nodes, limit).await?;
+            self.delete_pool(&pool).await?;
         }
         Ok(())
     }
@@ -159,7 +155,7 @@ impl Bench<'_> {
         Ok((moves / pods as f64, time))
     }
 
-    async fn measure_moves(&self, report: &mut Report) -> Result<()> {
+    pub(crate) async fn measure_moves(&self, report: &mut Report) -> Result<()> {
         self.create_pool(MOVES, NODES).await?;
         self.create_namespace(MOVES).await?;
         let kubectl = self.drydock.control_plane().admin();

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 6] = ["small", "drain", "surge", "rest", "herd", "rollout"];
+const SCENARIOS: [&str; 7] = ["small", "drain", "surge", "rest", "herd", "moves", "rollout"];
+/// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
+const ROLLOUTS: &str = "100/10,1000/100,1000/10";
 /// The roads that `DRYDOCK_DRAIN_ROADS` can select.
 const ROADS: [(&str, Road); 2] = [("direct", Road::Direct), ("aggregator", Road::Aggregator)];
 
@@ -35,8 +37,8 @@ pub(crate) struct Settings {
     pub(crate) waiting: u64,
     /// How many of them it lets go.
     pub(crate) places: u64,
-    /// The nodes of the large rollout.
-    pub(crate) pool: u64,
+    /// For each rollout, its nodes and how many go at a time.
+    pub(crate) rollouts: Vec<(u64, u64)>,
 }
 
 impl Settings {
@@ -57,7 +59,7 @@ impl Settings {
             rest: Duration::from_secs(number("DRYDOCK_DRAIN_SECONDS", 30)?),
             waiting: number("DRYDOCK_DRAIN_WAITING", 1000)?,
             places: number("DRYDOCK_DRAIN_PLACES", 10)?,
-            pool: number("DRYDOCK_DRAIN_POOL", 1000)?.max(110),
+            rollouts: rollouts("DRYDOCK_DRAIN_ROLLOUTS")?,
         })
     }
 
@@ -75,6 +77,18 @@ impl fmt::Display for Settings {
             self.pods, self.nodes, self.finished, self.live, self.waiting
         )
     }
+}
+
+/// The comma-separated pairs `NODES/LIMIT` of an environment variable.
+fn rollouts(variable: &str) -> Result<Vec<(u64, u64)>> {
+    let text = std::env::var(variable).unwrap_or_else(|_| ROLLOUTS.to_owned());
+    let positive = |number: &str| number.parse().ok().filter(|number| *number > 0);
+    let parse = |pair: &str| {
+        let numbers = pair.split_once('/');
+        let numbers = numbers.and_then(|(nodes, limit)| positive(nodes).zip(positive(limit)));
+        numbers.with_context(|| format!("{variable}: {pair:?} is not NODES/LIMIT, such as 100/10"))
+    };
+    text.split(',').map(parse).collect()
 }
 
 /// The comma-separated words of an environment variable, each of which must be known.
