@@ -58,7 +58,8 @@ fn again_with_force(namespace: &str) -> String {
 
 /// Text that includes the words of others, as Helm can print it.
 fn one_line(text: &str) -> String {
-    Vec::from_iter(text.split_whitespace())
+    text.split_whitespace()
+        .collect::<Vec<_>>()
         .join(" ")
         .replace('"', "'")
 }
