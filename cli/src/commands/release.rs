@@ -159,7 +159,7 @@ mod tests {
             let released: Node = typed(merged(&object, &patch).unwrap()).unwrap();
             assert!(!read::is_cordoned(&released) && Marks::is_done(&released, "u1"));
             let taints = released.spec.unwrap().taints.unwrap_or_default();
-            assert_eq!(Vec::from_iter(taints.iter().map(|taint| &taint.key)), after);
+            assert_eq!(taints.iter().map(|taint| &taint.key).collect::<Vec<_>>(), after);
         }
     }
 }
