@@ -419,15 +419,15 @@ mod tests {
             .map(|n| json!({"name": format!("r{n}.example.com")}))
             .collect();
         requesters.push(json!({"name": NODE_MAINTENANCE_REQUESTER}));
-        let stored = json!({
+        let whole = json!({
             "metadata": {"name": "uid-1", "namespace": "shop", "resourceVersion": "1"},
             "spec": {"requesters": requesters},
         });
-        let mut cached: EvictionRequest = typed(stored.clone());
+        let mut cached: EvictionRequest = typed(whole.clone());
         trim(&mut cached);
         let (facts, stores) = (request_facts(&cached, "web"), empty_stores());
         stores.requests.put(cached);
-        let (clients, received) = api_double(move |_: &ReceivedRequest| (200, stored.clone()));
+        let (clients, received) = api_double(move |_: &ReceivedRequest| (200, whole.clone()));
         let pod = PodFacts {
             node: 0,
             namespace_deleted: None,
