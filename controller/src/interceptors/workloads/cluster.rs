@@ -1,5 +1,6 @@
 //! What the workload interceptors know of the cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,11 +104,9 @@ impl Cluster {
         };
         let informers = &mut registry.informers;
         informers.pods.add_handler(cluster.pods.by(Key::of_controller));
-        informers.budgets.add_handler(
-            cluster
-                .closed_budgets
-                .by(|budget| surge::never_allows(budget).then_some(namespace_key(&budget.namespace()?))),
-        );
+        informers
+            .budgets
+            .add_handler(cluster.closed_budgets.by(closed_budget_key));
         informers.nodes.add_handler(cluster.schedulable_nodes.by(|node| {
             let is_cordoned = node
                 .spec
@@ -144,10 +143,8 @@ impl Cluster {
 
     /// The name of a PDB of the pod that never allows a disruption.
     pub(super) fn closed_budget(&self, pod: &Pod) -> Option<String> {
-        let mut budgets = self
-            .closed_budgets
-            .get([&namespace_key(pod.namespace())])
-            .into_iter();
+        let keys = budget_keys(pod.namespace(), pod.labels());
+        let mut budgets = self.closed_budgets.get(&keys).into_iter();
         Some(
             budgets
                 .find(|budget| selects(budget, pod.namespace(), pod.labels()))?
@@ -163,10 +160,11 @@ impl Cluster {
         let hosts: Vec<_> = pods
             .filter_map(|pod| self.context.stores.nodes.get("", pod.spec.node_name.as_ref()?))
             .collect();
-        let nodes = self.schedulable_nodes.get([&namespace_key("")]);
-        deployment
-            .constraints
-            .allow_any(nodes.iter().map(Arc::as_ref), hosts.iter().map(Arc::as_ref))
+        self.schedulable_nodes.scan(&namespace_key(""), |nodes| {
+            deployment
+                .constraints
+                .allow_any(nodes.map(|node| &**node), hosts.iter().map(Arc::as_ref))
+        })
     }
 
     /// The time, and the timeout of a workload or autoscaler.
@@ -201,6 +199,61 @@ impl Cluster {
     }
 }
 
+/// One label that the PDB requires, so that a pod is not compared with the PDBs of all other workloads; else its namespace.
+fn closed_budget_key(budget: &PodDisruptionBudget) -> Option<Key> {
+    let namespace = budget.namespace().filter(|_| surge::never_allows(budget))?;
+    let labels = budget.spec.as_ref()?.selector.as_ref()?.match_labels.as_ref();
+    Some(match labels.and_then(BTreeMap::last_key_value) {
+        Some((label, value)) => Key::new(&namespace, label, value),
+        None => namespace_key(&namespace),
+    })
+}
+
+/// Where the PDBs that select these labels are indexed.
+fn budget_keys(namespace: &str, labels: &BTreeMap<String, String>) -> Vec<Key> {
+    let keys = labels
+        .iter()
+        .map(|(label, value)| Key::new(namespace, label, value));
+    keys.chain([namespace_key(namespace)]).collect()
+}
+
 fn namespace_key(name: &str) -> Key {
     Key::new("", "Namespace", name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::typed;
+
+    #[test]
+    fn a_pod_meets_its_closed_budgets_and_not_those_of_other_workloads() {
+        let labels = typed(json!({"app": "web", "tier": "front"}));
+        let keys = budget_keys("shop", &labels);
+        for (namespace, limit, selector, is_met) in [
+            ("shop", 0, json!({"matchLabels": {"app": "web"}}), true),
+            ("shop", 0, json!({"matchLabels": labels}), true),
+            (
+                "shop",
+                0,
+                json!({"matchExpressions": [{"key": "app", "operator": "Exists"}]}),
+                true,
+            ),
+            ("shop", 0, json!({"matchLabels": {}}), true),
+            ("shop", 0, json!({"matchLabels": {"app": "api"}}), false),
+            ("shop", 1, json!({"matchLabels": {"app": "web"}}), false),
+            ("bank", 0, json!({"matchLabels": {"app": "web"}}), false),
+        ] {
+            let spec = json!({"maxUnavailable": limit, "selector": selector});
+            let budget = typed(json!({"metadata": {"namespace": namespace}, "spec": spec}));
+            let key = closed_budget_key(&budget);
+            assert_eq!(
+                key.is_some_and(|key| keys.contains(&key)),
+                is_met,
+                "{namespace}: {spec}"
+            );
+        }
+    }
 }
