@@ -112,10 +112,10 @@ const SHAPES: [Shape; 6] = [
         request["metadata"]["annotations"] = json!({"padding": "x".repeat(6_200)});
     }),
     ("labels", |request| {
-        request["metadata"]["labels"] = own_labels(5_000)
+        request["metadata"]["labels"] = own_labels(5_000);
     }),
     ("annotations", |request| {
-        request["metadata"]["annotations"] = map(5_000)
+        request["metadata"]["annotations"] = map(5_000);
     }),
     // Everything of which the controller keeps some, in a small object.
     ("cached", |request| {
