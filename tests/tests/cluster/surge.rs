@@ -86,7 +86,7 @@ async fn all_scenes(drydock: &Drydock<'_>) -> Result<()> {
         deployments::scale_down, deployments::scale_to_zero, deployments::deletion, deployments::autoscaler_and_reapply,
         deployments::full_quota, deployments::no_room, deployments::never_ready, deployments::closed_budget,
         deployments::exclusive_claim, deployments::invalid_annotations, deployments::forged_record,
-        deployments::removed_owner, deployments::no_matching_node,
+        deployments::removed_owner, deployments::no_matching_node, deployments::slow_termination,
         others::stateful_set, others::autoscaler, others::replica_set,
     )
     .await?;

@@ -2,10 +2,11 @@
 
 use anyhow::{Result, ensure};
 use drydock_tests::calls::MERGE_PATCH;
+use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
 use super::scene::{MARK, NODE, SURGE, Scene, TIMEOUT, autoscaler_of, name, workload};
-use crate::stage::{ROOT, condition, idle_maintenance, is_true};
+use crate::stage::{PATIENCE, ROOT, condition, idle_maintenance, is_true};
 
 /// Drains a node that has all pods of a Deployment, which the real scheduler places.
 async fn drain_pool(scene: &Scene<'_>, replicas: usize, has_spare: bool) -> Result<Vec<Value>> {
@@ -65,6 +66,28 @@ pub(super) async fn drain(scene: Scene<'_>) -> Result<()> {
     drain_pool(&scene, 6, true).await?;
     complete_when_drained(&scene).await?;
     scene.ends(6, 6..=8).await
+}
+
+/// A terminating pod does not count against `maxSurge`: all four are replaced while none of them is gone.
+pub(super) async fn slow_termination(scene: Scene<'_>) -> Result<()> {
+    let pods = scene.deploy(4, |_| {}).await?;
+    let finalizers = |names: &[&str]| json!({"metadata": {"finalizers": names}});
+    for pod in &pods {
+        scene
+            .patch("Pod", name(pod), finalizers(&["example.com/slow"]))
+            .await?;
+        scene.request(pod).await?;
+    }
+    eventually("four terminating pods", PATIENCE * 2, async || {
+        let mut pods = scene.start_pods().await?;
+        pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_string());
+        Ok((pods.len() == 4).then_some(()))
+    })
+    .await?;
+    for pod in &pods {
+        scene.patch("Pod", name(pod), finalizers(&[])).await?;
+    }
+    scene.ends(4, 4..=5).await
 }
 
 pub(super) async fn no_node_left(scene: Scene<'_>) -> Result<()> {
