@@ -1,4 +1,4 @@
-//! What plain `kubectl drain` gets through the eviction bridge: surge, its grace period, and one eviction per pod.
+//! What plain `kubectl drain` gets through the eviction bridge: surge, its grace period and timeout, and one eviction per pod.
 
 use std::collections::BTreeSet;
 
@@ -108,6 +108,22 @@ impl<'a> Workload<'a> {
         Ok(())
     }
 
+    /// After a `Retry-After`, client-go repeats a call without returning to kubectl, which then overruns its timeout.
+    async fn drain_times_out(&self, suffix: &str) -> Result<()> {
+        let node = format!("{}-{suffix}", self.name);
+        let output = drain(&self.stage.kubectl(), &[&node, "--timeout=3s", "-v=6"]).await?;
+        let log = String::from_utf8_lossy(&output.stderr);
+        ensure!(log.contains("global timeout reached"), "{log}");
+        let count = |words: [&str; 2]| {
+            let has_words = |line: &&str| words.iter().all(|word| line.contains(word));
+            log.lines().filter(has_words).count()
+        };
+        let calls = count(["POST", "/eviction"]);
+        let shown = count(["error when evicting", "will retry after"]);
+        ensure!(calls > 0 && calls == shown, "{calls} calls, {shown} shown: {log}");
+        Ok(())
+    }
+
     /// Acts as the interceptor of the pod.
     async fn intercept(&self) -> Result<()> {
         let path = format!(
@@ -167,5 +183,6 @@ async fn each_kubectl_drain_evicts_the_pod_of_a_stateful_set_once() -> Result<()
         let requests = web.host.get(&requests_of(&web.name)).await?.expect(200)?;
         assert_eq!(requests["items"].as_array().map(Vec::len), Some(drains));
     }
+    web.drain_times_out("a").await?;
     web.remove().await
 }
