@@ -1,6 +1,6 @@
 //! What surging costs per pod when many Deployments of one replica are drained at once.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::Road;
 use drydock_tests::load::{Call, Goal, Report, Unit, show};
@@ -11,6 +11,17 @@ use super::calls::{PATIENCE, count, send, send_all};
 use super::drains::workload;
 use super::usage::{describe, served};
 use super::workload::node_name;
+
+/// The size of the larger drain, unless the settings have fewer pods. The smaller one is a tenth of it.
+const DEPLOYMENTS: u64 = 1000;
+/// Up to this ratio of the two sizes, a cost per pod is flat.
+const FLAT: Goal = Goal::AtMost(1.25, Unit::Ratio);
+
+/// Per pod.
+struct Costs {
+    writes: f64,
+    memory: f64,
+}
 
 fn deployment(namespace: &'static str, number: u64) -> Value {
     let pod = workload(namespace, 1).pod_object(number, 1);
@@ -34,8 +45,15 @@ fn deployment(namespace: &'static str, number: u64) -> Value {
 
 impl Bench<'_> {
     pub(crate) async fn measure_surge(&self, report: &mut Report) -> Result<()> {
-        for (namespace, size) in [("surge-few", 100), ("surge-many", 1000)] {
-            self.measure_deployments(report, namespace, size).await?;
+        let size = self.settings.pods.clamp(10, DEPLOYMENTS);
+        let few = self.measure_deployments(report, "surge-few", size / 10).await?;
+        let many = self.measure_deployments(report, "surge-many", size).await?;
+        for (what, ratio) in [
+            ("writes", many.writes / few.writes),
+            ("controller memory", many.memory / few.memory),
+        ] {
+            let what = format!("{what} per pod, {size} Deployments / {}", size / 10);
+            report.row(&what, FLAT, ratio, &[]);
         }
         Ok(())
     }
@@ -62,7 +80,7 @@ impl Bench<'_> {
         report: &mut Report,
         namespace: &'static str,
         size: u64,
-    ) -> Result<()> {
+    ) -> Result<Costs> {
         self.create_namespace(namespace).await?;
         self.split_nodes(true).await?;
         self.drydock.start_controller(Road::Direct).await?;
@@ -97,30 +115,47 @@ impl Bench<'_> {
         let time = self.drain(namespace, &term).await?;
         let writes = self.writes_when_quiet().await? - writes;
         let (cpu, peak) = (self.read_meter()?.since(meter), self.controller_peak()?);
-        for (what, unit, total) in [
-            ("writes of requests", Unit::Ratio, writes),
-            ("controller CPU", Unit::Seconds, cpu.controller.as_secs_f64()),
-            (
-                "added controller memory",
-                Unit::Bytes,
-                peak.saturating_sub(empty) as f64,
-            ),
+        let after = served(&self.host).await?;
+        let per_pod = |total: f64| total / size as f64;
+        let calls = [("PATCH", ""), ("APPLY", ""), ("POST", "eviction")];
+        let [patches, applies, evictions] = calls.map(|(verb, subresource)| {
+            let key = (verb.to_owned(), "pods".to_owned(), subresource.to_owned());
+            per_pod(after.get(&key).unwrap_or(&0.0) - host.get(&key).unwrap_or(&0.0))
+        });
+        ensure!(
+            patches >= 1.0,
+            "not every pod was surged: {patches:.2} patches per pod"
+        );
+        let costs = Costs {
+            writes: per_pod(writes) + patches + applies + evictions,
+            memory: per_pod(peak.saturating_sub(empty) as f64),
+        };
+        let kinds = format!(
+            "EvictionRequests {:.2}, pods {:.2}, evictions {evictions:.2}",
+            per_pod(writes),
+            patches + applies
+        );
+        let memory = format!(
+            "idle {}, peak {}",
+            Unit::Bytes.show(empty as f64),
+            Unit::Bytes.show(peak as f64)
+        );
+        let cpu = per_pod(cpu.controller.as_secs_f64());
+        for (what, unit, value, beside) in [
+            ("writes", Unit::Ratio, costs.writes, kinds),
+            ("controller memory above idle", Unit::Bytes, costs.memory, memory),
+            ("controller CPU", Unit::Seconds, cpu, format!("in {}", show(time))),
         ] {
-            report.row(
-                &format!("{size} Deployments: {what} per pod"),
-                Goal::None(unit),
-                total / size as f64,
-                &[],
-            );
+            let what = format!("{size} Deployments: {what} per pod");
+            report.row(&what, Goal::None(unit), value, &[beside]);
         }
         report.note(format!(
-            "{size} Deployments: {}, peak memory {}; requests of all clients per pod at kube-apiserver: {}",
-            show(time),
-            Unit::Bytes.show(peak as f64),
-            describe(&host, &served(&self.host).await?, size)
+            "{size} Deployments: requests of all clients per pod at kube-apiserver: {}",
+            describe(&host, &after, size)
         ));
         self.end_maintenance(namespace).await?;
         send(&self.host, Call::delete(deployments)).await?;
-        running(0).await
+        running(0).await?;
+        Ok(costs)
     }
 }
