@@ -46,7 +46,11 @@ const FINALIZERS_KEPT: usize = 8;
 pub fn trim(request: &mut EvictionRequest) {
     let is_finished = request.is_finished();
     trim_metadata(&mut request.metadata, is_finished);
-    trim_requesters(&mut request.spec);
+    let dropped = trim_requesters(&mut request.spec);
+    if !dropped.is_empty() {
+        // As with `selfLink` below: the server rejects a request with this field.
+        request.metadata.generate_name = Some(dropped.join(" "));
+    }
     let Some(status) = &mut request.status else { return };
     if is_finished {
         // The rest is for people. A finished request is kept for its TTL, and a cluster has many of them.
@@ -65,6 +69,13 @@ pub fn trim(request: &mut EvictionRequest) {
 #[must_use]
 pub const fn has_all_requesters(request: &EvictionRequest) -> bool {
     request.spec.requesters.len() < REQUESTERS_KEPT
+}
+
+/// The names of all requesters of a trimmed request.
+pub fn requester_names(request: &EvictionRequest) -> impl Iterator<Item = &str> {
+    let kept = request.spec.requesters.iter().map(|one| one.name.as_str());
+    let dropped = request.metadata.generate_name.as_deref().unwrap_or_default();
+    kept.chain(dropped.split_whitespace())
 }
 
 /// Stands for a set of labels in comparisons; `None` for no labels. Its key is random, so nobody can choose a collision.
@@ -107,11 +118,11 @@ fn trim_metadata(metadata: &mut ObjectMeta, is_finished: bool) {
     }
 }
 
-/// Beyond the first few, keeps our own requesters and one for each of the strictest terms.
-fn trim_requesters(spec: &mut EvictionRequestSpec) {
+/// Beyond the first few, keeps our own requesters and one for each of the strictest terms. Returns the names of the others.
+fn trim_requesters(spec: &mut EvictionRequestSpec) -> Vec<String> {
     let mut grace_period = spec.grace_period_seconds();
     let (mut deadline, mut ignore_budgets_after) = (spec.deadline(), spec.ignore_budgets_after());
-    keep_first_and(&mut spec.requesters, REQUESTERS_KEPT, |one: &Requester| {
+    let dropped = keep_first_and(&mut spec.requesters, REQUESTERS_KEPT, |one: &Requester| {
         let is_decisive = [
             OWN_REQUESTERS.contains(&one.name.as_str()),
             grace_period
@@ -126,16 +137,19 @@ fn trim_requesters(spec: &mut EvictionRequestSpec) {
         ];
         is_decisive.contains(&true)
     });
+    dropped.into_iter().map(|one| one.name).collect()
 }
 
-/// Keeps the first items and those that are needed. `is_needed` sees every item, in order.
-fn keep_first_and<T>(items: &mut Vec<T>, first: usize, mut is_needed: impl FnMut(&T) -> bool) {
+/// Keeps the first items and those that are needed, and returns the others. `is_needed` sees every item, in order.
+fn keep_first_and<T>(items: &mut Vec<T>, first: usize, mut is_needed: impl FnMut(&T) -> bool) -> Vec<T> {
     let mut seen = 0;
-    items.retain(|item| {
+    let is_dropped = |item: &mut T| {
         seen += 1;
-        is_needed(item) || seen <= first
-    });
+        !is_needed(item) && seen > first
+    };
+    let dropped = items.extract_if(.., is_dropped).collect();
     items.shrink_to_fit();
+    dropped
 }
 
 #[cfg(test)]
@@ -246,5 +260,8 @@ mod tests {
             [0, 1, 2, 3, 4, 50, 60, 70, 97, 98, 99].map(|n| typed::<Requester>(requesters[n].clone()));
         assert_eq!(kept.spec.requesters, expected);
         assert!(!has_all_requesters(&kept));
+        let names: std::collections::BTreeSet<_> = requester_names(&kept).collect();
+        let sent = requesters.iter().map(|one| one["name"].as_str().unwrap());
+        assert_eq!(names, sent.collect());
     }
 }

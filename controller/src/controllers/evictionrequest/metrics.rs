@@ -3,6 +3,7 @@
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
+use crate::cache::request::requester_names;
 use crate::cache::stores::Stores;
 use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter};
 
@@ -72,8 +73,8 @@ pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
         if request.is_finished() {
             continue;
         }
-        for requester in &request.spec.requesters {
-            requesters.count(&requester.name);
+        for name in requester_names(&request) {
+            requesters.count(name);
         }
         let Some(status) = &request.status else { continue };
         for name in &status.active_interceptors {
