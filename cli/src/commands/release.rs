@@ -37,7 +37,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         if is_forced && let Some(patch) = pending_taint_removal(&node) {
             session.patch::<Node>(name, &patch).await?;
             return print(&format!(
-                "node/{name} untainted; an unfinished rollout still takes it in its turn\n"
+                "node/{name} untainted; an unfinished rollout will still drain it\n"
             ));
         }
         if is_forced && released_from(&node).next().is_some() {

@@ -93,7 +93,7 @@ impl Case<'_> {
             Reason::Webhook => vec![does("Ask who runs the webhook or policy, or see its rules:", "kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations,validatingadmissionpolicies")],
             Reason::Throttled | Reason::EvictionFailed => vec![does("The eviction is retried. If it keeps failing, check kube-apiserver:", "kubectl get --raw '/readyz?verbose'")],
             Reason::NamespaceTerminating => vec![does(
-                "Its namespace is being deleted, and its pods with it. See what holds that:",
+                "Its namespace is being deleted, and its pods with it. See what that waits for:",
                 format!("kubectl get namespace {namespace} -o jsonpath='{{.status.conditions}}'"),
             )],
             Reason::Finalizers => self.or_stop_waiting(does(
@@ -132,9 +132,10 @@ impl Case<'_> {
             ],
             Reason::Restored | Reason::Released | Reason::OwnPod | Reason::OwnPodWaiting => self.about_drydock(reason.as_str()),
             Reason::RequestObstructed if self.explanation.request.is_some() => vec![does("See the request:", format!("kubectl get {} -o yaml", self.request()))],
-            Reason::RequestRefused | Reason::RequestObstructed => vec![does(
-                "The request cannot be created. Look for a quota, a policy or a missing permission:",
-                format!("kubectl get resourcequotas -n {namespace}"),
+            Reason::RequestObstructed => vec![does("Delete the request that is in the way, or remove its finalizer:", format!("kubectl get evictionrequests -n {namespace}"))],
+            Reason::RequestRefused => vec![does(
+                "The request cannot be created. Look for the admission webhook or policy that the message names:",
+                "kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations,validatingadmissionpolicies",
             )],
             Reason::ComesBack => vec![self.comes_back().unwrap_or_else(|| says("Remove nodeName, or the toleration of the cordon, from the template of that workload."))],
             Reason::NoNodeSelected => vec![
