@@ -130,10 +130,10 @@ pub enum StorageCommand {
         #[arg(long, value_name = "DIR")]
         from: PathBuf,
     },
-    /// Annotate unfinished maintenances and eviction requests as `restore` does. Run it after restoring a snapshot of etcd
+    /// Annotate unfinished rollouts, maintenances and eviction requests as `restore` does. Run it after restoring a snapshot of etcd
     /// or of a volume, or importing an old export, before a server starts.
     MarkRestored(StorageFlags),
-    /// Restore a backup into an absent or empty store. Unfinished maintenances and eviction requests are annotated as
+    /// Restore a backup into an absent or empty store. Unfinished rollouts, maintenances and eviction requests are annotated as
     /// restored, and drain nothing new until they are confirmed.
     Restore {
         /// The store.

@@ -102,7 +102,7 @@ pub enum ConfigError {
     Value(#[from] InvalidFlag),
 }
 
-/// Carries out EvictionRequests and NodeMaintenances.
+/// Carries out EvictionRequests, NodeMaintenances and NodeRollouts.
 #[derive(Debug, Parser)]
 #[command(name = "drydock-controller", version, args_override_self = true)]
 struct Flags {
