@@ -473,7 +473,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         cluster.drydock.kill_part(Part::Controller);
         cluster.drydock.kill_part(Part::ApiServer);
         cluster
-            .uninstall("--return-nodes", 1, "the server is unavailable")
+            .uninstall("--return-nodes", 1, "The server is unavailable")
             .await?;
         cluster.uninstall("--force", 0, "released Node worker").await?;
         cluster.is_uninstalled().await?;
