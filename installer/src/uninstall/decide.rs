@@ -1,6 +1,6 @@
 //! Whether an uninstall may go ahead.
 //!
-//! A refusal is one line without quotation marks: Helm prints the log of a hook as one quoted string, and escapes both.
+//! A refusal is one line without quotation marks: Helm 4 prints the log of a hook as one quoted string, and escapes both.
 
 use jiff::SignedDuration;
 
@@ -26,6 +26,29 @@ impl Activity {
             + &sentence("Eviction requests that cannot be canceled", &self.uncancelable)
     }
 
+    /// How to end it by hand. Without a maintenance, a node that is still held has to be released.
+    fn remedy(&self, has_held_nodes: bool) -> String {
+        let steps = [
+            (
+                !self.rollouts.is_empty(),
+                "Cancel each rollout (kubectl drydock rollout cancel NAME). ",
+            ),
+            (
+                !self.maintenances.is_empty(),
+                "Return the nodes (kubectl drydock complete NAME). ",
+            ),
+            (
+                self.maintenances.is_empty() && has_held_nodes,
+                "Return the nodes (kubectl drydock release NODE). ",
+            ),
+            (!self.uncancelable.is_empty(), "Let the requests finish. "),
+        ];
+        steps
+            .into_iter()
+            .filter_map(|(applies, step)| applies.then_some(step))
+            .collect()
+    }
+
     /// The maintenances that may end now. A node is not returned in the middle of a Job or a reboot, for which a deleted
     /// rollout waits.
     pub(super) fn completable(&self) -> Vec<String> {
@@ -42,13 +65,11 @@ fn sentence(what: &str, names: &[String]) -> String {
     }
 }
 
-/// How to repeat the uninstall with an option.
+/// How to repeat the uninstall with an option. After a refusal, Helm lists the release as `uninstalling`.
 fn again_with(flag: &str, value: &str, namespace: &str) -> String {
     format!(
-        "with kustomize, run `deploy/uninstall.sh {flag}`, which also deletes the data; with Helm, take the last REVISION \
-         from helm history, and run `helm -n {namespace} rollback drydock REVISION && \
-         helm -n {namespace} upgrade drydock deploy/chart --reuse-values --set uninstall.{value}=true && \
-         helm -n {namespace} uninstall drydock`"
+        "with Helm, set uninstall.{value}=true; with kustomize, run `deploy/uninstall.sh {flag}`, which deletes the data. \
+         To keep or upgrade a Helm release, first run `helm -n {namespace} rollback drydock REVISION` (the last in helm history)."
     )
 }
 
@@ -82,23 +103,18 @@ pub(super) fn refusal(
     namespace: &str,
 ) -> Option<String> {
     let nodes = sentence("Nodes under maintenance", held_nodes);
-    let rollouts = match activity {
-        Ok(activity) if !activity.rollouts.is_empty() => {
-            "Cancel each rollout (kubectl drydock rollout cancel NAME). "
-        }
-        _ => "",
-    };
-    let explanation = match activity.map(Activity::describe) {
+    let explanation = match activity {
         Err(_) if nodes.is_empty() => return None,
-        Ok(active) if return_nodes || (active.is_empty() && nodes.is_empty()) => return None,
+        Ok(active) if return_nodes || (active.describe().is_empty() && nodes.is_empty()) => return None,
         Err(error) => format!(
             "{nodes}The server is unavailable: {error}. Repair it (kubectl drydock doctor), or release each node \
              (kubectl drydock release NODE --force), and uninstall again. To release them all: {}",
             again_with_force(namespace)
         ),
         Ok(active) => format!(
-            "{active}{nodes}{rollouts}End each maintenance (kubectl drydock complete NAME; if it no longer exists, kubectl drydock \
-             release NODE), let the requests finish, and uninstall again. To do all of that in one step: {}",
+            "{}{nodes}{}Then uninstall again. Or in one step: {}",
+            active.describe(),
+            active.remedy(!held_nodes.is_empty()),
             again_with("--return-nodes", "returnNodes", namespace)
         ),
     };
@@ -130,6 +146,21 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_has_only_the_steps_that_apply_and_helm_first() {
+        let activity = Activity {
+            maintenances: vec!["kernel".to_owned()],
+            ..Activity::default()
+        };
+        assert_eq!(
+            refusal(Ok(&activity), &["n1".to_owned()], false, "ns").unwrap(),
+            "refusing to uninstall; nothing was changed. Active maintenances: kernel. Nodes under maintenance: n1. \
+             Return the nodes (kubectl drydock complete NAME). Then uninstall again. Or in one step: with Helm, set \
+             uninstall.returnNodes=true; with kustomize, run `deploy/uninstall.sh --return-nodes`, which deletes the data. \
+             To keep or upgrade a Helm release, first run `helm -n ns rollback drydock REVISION` (the last in helm history)."
+        );
+    }
+
+    #[test]
     fn a_timeout_is_one_line() {
         let message = timeout(SignedDuration::from_mins(2), "cannot list \"a\":\n503", "ns");
         assert!(
@@ -157,8 +188,13 @@ mod tests {
             (Err(&down), none, false, None),
             (Ok(&draining), some, true, None),
             (Ok(&draining), none, false, Some(["kernel", "--return-nodes"])),
-            (Ok(&migrating), none, false, Some(["db/1", "--return-nodes"])),
-            (Ok(&idle), some, false, Some(["n9 and 2 more", "--return-nodes"])),
+            (
+                Ok(&migrating),
+                none,
+                false,
+                Some(["db/1", "Let the requests finish"]),
+            ),
+            (Ok(&idle), some, false, Some(["n9 and 2 more", "release NODE"])),
             (Err(&down), some, true, Some(["503", "uninstall.force"])),
         ] {
             let message = refusal(activity, held, return_nodes, "ns");
