@@ -240,6 +240,7 @@ pub(super) async fn explain_subject(
         .filter_map(|node| vanished(session, node, all.as_ref()?))
         .collect();
     let all = all.unwrap_or_default();
+    let nothing = nodes.first().map(|node| nothing_on(node, &all));
     let controller = installation::controller(session, clock).await;
     let now = clock.now();
     let mut explained = explain_pods(
@@ -277,10 +278,20 @@ pub(super) async fn explain_subject(
             }
         }
     }
-    if let Subject::Node(name) = subject {
-        explained.nothing = format!("No pod has to be evicted from node {name}.");
+    if let (Subject::Node(_), Some(nothing)) = (subject, nothing) {
+        explained.nothing = nothing;
     }
     Ok(explained)
+}
+
+/// What to say about a node that no pod has to leave.
+fn nothing_on(node: &Node, all: &[NodeMaintenance]) -> String {
+    let mut sentences = vec![format!("No pod has to be evicted from node {}.", node.name_any())];
+    for one in all.iter().filter(|one| is_active_on(one, node)) {
+        let (name, stage) = (one.name_any(), &one.spec.stage);
+        sentences.push(format!("Maintenance {name} holds it (stage {stage})."));
+    }
+    sentences.join(" ")
 }
 
 /// What to do about a node that carries the record of maintenances that no longer exist.
@@ -511,4 +522,32 @@ pub(super) async fn explain_one(
             now: clock.now(),
         }),
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_drained_node_names_the_maintenances_that_hold_it() {
+        let node: Node = serde_json::from_value(json!({"metadata": {"name": "n1"}})).unwrap();
+        let maintenance = |name: &str, stage: &str, selected: &str| -> NodeMaintenance {
+            let field = json!({"key": "metadata.name", "operator": "In", "values": [selected]});
+            let selector = json!({"nodeSelectorTerms": [{"matchFields": [field]}]});
+            let spec = json!({"stage": stage, "nodeSelector": selector});
+            serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+        };
+        let all = [
+            maintenance("kernel", "Drain", "n1"),
+            maintenance("earlier", "Complete", "n1"),
+            maintenance("elsewhere", "Drain", "n2"),
+        ];
+        assert_eq!(
+            nothing_on(&node, &all),
+            "No pod has to be evicted from node n1. Maintenance kernel holds it (stage Drain)."
+        );
+        assert_eq!(nothing_on(&node, &[]), "No pod has to be evicted from node n1.");
+    }
 }
