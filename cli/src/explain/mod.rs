@@ -142,6 +142,8 @@ impl Text {
             (State::Intercepted, _) => (Meaning::Warning, "an interceptor is active"),
             (State::Evicting, _) => (Meaning::Warning, "being evicted"),
             (State::Terminating, _) => (Meaning::Warning, "stopping"),
+            // Only a pod that exists has a node.
+            (State::Evicted, _) if !explanation.node.is_empty() => (Meaning::Good, "ended, but still exists"),
             (State::Evicted, _) => (Meaning::Good, "gone"),
             (State::Canceled, _) => (Meaning::Warning, "its request was canceled"),
         };

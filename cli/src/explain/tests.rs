@@ -292,6 +292,14 @@ fn final_requests_are_explained() {
 }
 
 #[test]
+fn a_pod_that_has_ended_is_not_called_gone() {
+    for phase in ["Failed", "Succeeded"] {
+        let ended = pod(&json!({"/status/phase": phase}));
+        Scene::new(Some(ended), None).says(": ended, but still exists", "gone");
+    }
+}
+
+#[test]
 fn what_blocks_is_found_without_the_condition() {
     let reason = |scene: &Scene| scene.explain().blocked.map(|blocked| blocked.reason);
     let selector = json!({"matchLabels": {"app": "db"}});
