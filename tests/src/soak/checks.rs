@@ -85,7 +85,7 @@ pub(super) async fn past(shared: Arc<Shared>, mut sender: Sender, classes: Vec<C
         if !beats.next().await {
             return;
         }
-        if let Some(revision) = shared.revision_before(window * 4 / 5)
+        if let Some(revision) = shared.revision_before(shared.settings.probes_back)
             && let Err(fault) = replay(&shared, &mut sender, *class, revision).await
         {
             shared.run.fault(

@@ -35,11 +35,14 @@ pub struct Settings {
     pub lists_every: Duration,
     /// The time between reads of the past.
     pub probes_every: Duration,
+    /// How far back they read: less than the window.
+    pub probes_back: Duration,
     /// The time between backups.
     pub backups_every: Duration,
     /// The time between lines of progress.
     pub reports_every: Duration,
-    /// The server's history window.
+    /// The server's history window. No watch may lag by as much, or it gets 410, which counts as a fault. With less
+    /// than 15 % of its disk free, the server keeps at most 75 s.
     pub window: Duration,
     /// The time before memory is sampled.
     pub warm_up: Duration,
@@ -55,6 +58,7 @@ impl Settings {
     pub fn from_environment() -> Result<Self> {
         let seconds = |variable, default| number(variable, default).map(Duration::from_secs);
         let time = seconds("DRYDOCK_SOAK_SECONDS", 8 * 3600)?;
+        let window = seconds("DRYDOCK_SOAK_WINDOW_SECONDS", 300)?;
         let settings = Self {
             time,
             objects: number("DRYDOCK_SOAK_OBJECTS", 150_000)?,
@@ -66,9 +70,10 @@ impl Settings {
             pause: Duration::from_secs(10),
             lists_every: seconds("DRYDOCK_SOAK_LIST_SECONDS", 6)?,
             probes_every: Duration::from_mins(1),
+            probes_back: window * 4 / 5,
             backups_every: seconds("DRYDOCK_SOAK_BACKUP_SECONDS", 600)?,
             reports_every: Duration::from_mins(1),
-            window: seconds("DRYDOCK_SOAK_WINDOW_SECONDS", 300)?,
+            window,
             warm_up: (time / 2).min(Duration::from_mins(20)),
             growth_per_hour: number::<u64>("DRYDOCK_SOAK_GROWTH_MIB_PER_HOUR", 16)? << 20,
         };

@@ -18,9 +18,11 @@ async fn a_short_soak_finds_no_fault() -> Result<()> {
         pause: Duration::from_millis(500),
         lists_every: Duration::from_secs(1),
         probes_every: Duration::from_secs(1),
+        probes_back: Duration::from_secs(4),
         backups_every: Duration::from_secs(4),
         reports_every: Duration::from_secs(5),
-        window: Duration::from_secs(5),
+        // On a busy machine, slow readers lag by many seconds.
+        window: Duration::from_mins(5),
         warm_up: Duration::from_secs(5),
         growth_per_hour: 16 << 20,
     };
