@@ -28,6 +28,8 @@ etcd:
   # A full image reference. Empty: etcd:3.7.3 in image.registry.
   image: ""
   size: 20Gi
+  # Servers and controllers hold all objects in memory: keep their limits at three times this. See docs/reference/limits.md.
+  quotaGiB: 2
   nodeSelector: {}
   resources:
     requests: {cpu: 200m, memory: 512Mi}
