@@ -120,7 +120,7 @@ impl Refusal {
                 None => (
                     Reason::Budget,
                     format!(
-                        "PodDisruptionBudget {} has {} healthy pods now and wants {}.",
+                        "PodDisruptionBudget {} blocks the eviction: currentHealthy is {}, desiredHealthy is {}.",
                         budget.name, budget.healthy, budget.desired_healthy
                     ),
                 ),
@@ -222,7 +222,7 @@ mod tests {
                 &needs,
                 vec![budget("db")],
                 Reason::Budget,
-                "PodDisruptionBudget db has 2 healthy pods now and wants 3.",
+                "PodDisruptionBudget db blocks the eviction: currentHealthy is 2, desiredHealthy is 3.",
             ),
             (
                 &needs,
