@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Bench;
 use super::calls::{PATIENCE, count, get, send, send_all};
-use super::usage::{describe, requests, served};
+use super::usage::{FLAT, describe, requests, served};
 use super::workload::name_in;
 
 /// The time between two polls of a rollout.
@@ -24,6 +24,8 @@ const MOVES: &str = "moves";
 const NODES: u64 = 10;
 const DEPLOYMENTS: u64 = 20;
 const REPLICAS: u64 = 5;
+/// What is measured per node.
+const COSTS: [(&str, Unit); 2] = [("writes", Unit::Ratio), ("controller CPU", Unit::Seconds)];
 
 fn deployment(number: u64) -> Value {
     let labels = json!({ "app": format!("web-{number}") });
@@ -41,11 +43,21 @@ fn deployment(number: u64) -> Value {
 
 impl Bench<'_> {
     pub(crate) async fn measure_rollouts(&self, report: &mut Report) -> Result<()> {
+        let mut first: Option<(String, [f64; 2])> = None;
         for (index, (nodes, limit)) in self.settings.rollouts.iter().copied().enumerate() {
             let pool = format!("pool{index}");
             self.create_pool(&pool, nodes).await?;
-            self.measure_cost(report, &pool, nodes, limit).await?;
+            let costs = self.measure_cost(report, &pool, nodes, limit).await?;
             self.delete_pool(&pool).await?;
+            let size = format!("{nodes} nodes, {limit} at a time");
+            let Some((first_size, first_costs)) = &first else {
+                first = Some((size, costs));
+                continue;
+            };
+            for (((measure, _), cost), first_cost) in COSTS.into_iter().zip(costs).zip(first_costs) {
+                let what = format!("{measure} per node, {size} / {first_size}");
+                report.row(&what, FLAT, cost / first_cost, &[]);
+            }
         }
         Ok(())
     }
@@ -100,7 +112,14 @@ impl Bench<'_> {
             + requests(&self.host, "nodes", Some("")).await?)
     }
 
-    async fn measure_cost(&self, report: &mut Report, pool: &str, nodes: u64, limit: u64) -> Result<()> {
+    /// Reports and returns the [`COSTS`] of one rollout.
+    async fn measure_cost(
+        &self,
+        report: &mut Report,
+        pool: &str,
+        nodes: u64,
+        limit: u64,
+    ) -> Result<[f64; 2]> {
         self.drydock.start_controller(Road::Direct).await?;
         self.controller_is_idle().await?;
         let (host, ours) = (served(&self.host).await?, served(&self.ours).await?);
@@ -108,14 +127,13 @@ impl Bench<'_> {
         let time = self.roll_out(pool, nodes, limit).await?;
         let cpu = self.read_meter()?.since(meter).controller;
         let what = format!("rollout of {nodes} nodes, {limit} at a time");
-        for (measure, unit, total) in [
-            ("writes", Unit::Ratio, self.rollout_writes().await? - writes),
-            ("controller CPU", Unit::Seconds, cpu.as_secs_f64()),
-        ] {
+        let totals = [self.rollout_writes().await? - writes, cpu.as_secs_f64()];
+        let costs = totals.map(|total| total / nodes as f64);
+        for ((measure, unit), value) in COSTS.into_iter().zip(costs) {
             report.row(
                 &format!("{what}: {measure} per node"),
                 Goal::None(unit),
-                total / nodes as f64,
+                value,
                 &[],
             );
         }
@@ -125,7 +143,8 @@ impl Bench<'_> {
             describe(&host, &served(&self.host).await?, nodes),
             describe(&ours, &served(&self.ours).await?, nodes),
         ));
-        self.drydock.stop_part(Part::Controller).await.map(drop)
+        self.drydock.stop_part(Part::Controller).await?;
+        Ok(costs)
     }
 
     async fn pods_run(&self, wanted: u64) -> Result<()> {

@@ -9,13 +9,11 @@ use serde_json::{Value, json};
 use super::Bench;
 use super::calls::{PATIENCE, count, send, send_all};
 use super::drains::workload;
-use super::usage::{describe, served};
+use super::usage::{FLAT, describe, served};
 use super::workload::node_name;
 
 /// The size of the larger drain, unless the settings have fewer pods. The smaller one is a tenth of it.
 const DEPLOYMENTS: u64 = 1000;
-/// Up to this ratio of the two sizes, a cost per pod is flat.
-const FLAT: Goal = Goal::AtMost(1.25, Unit::Ratio);
 
 /// Per pod.
 struct Costs {
