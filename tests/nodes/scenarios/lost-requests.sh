@@ -1,7 +1,10 @@
 # shellcheck shell=bash
 # A benchmark: the requests that fail during a drain, by kubectl drain and by Drydock, and the time of a rolling restart.
 # Its argument is the folder that `tests/cluster/build.sh descheduler` prints; without one, that row is left out.
+# It fails if a drain through Drydock or the bridge loses a request or does not finish.
 source tests/nodes/web.sh
+
+declare -A milliseconds_of
 
 # 20 requests a second, whether earlier ones were answered or not. One that takes a second has failed.
 client() {
@@ -24,6 +27,7 @@ measure() {
   start=${EPOCHREALTIME/./}
   "${@:4}" || outcome=", did not finish"
   milliseconds=$(((${EPOCHREALTIME/./} - start) / 1000))
+  milliseconds_of[$1]=$milliseconds
   eventually 120 is_settled web
   rm "$CLUSTER/load.on"
   wait $!
@@ -32,6 +36,12 @@ measure() {
   kubectl delete nodemaintenances --all
   kubectl delete deployments,services,pods -l app=web
   kubectl uncordon n1 n2
+}
+
+# ratio WORKLOAD RESTART: Drydock's time divided by that of the restart.
+ratio() {
+  printf '%s: Drydock takes %.2f times as long as %s\n' "$1" \
+    "$((1000 * ${milliseconds_of["$1: Drydock"]} / ${milliseconds_of["$1: $2"]}))e-3" "$2"
 }
 
 # As a drain does, this ends when the old pods are gone.
@@ -85,3 +95,10 @@ measure "one replica: kubectl drain through the bridge" 1 n1 kubectl_drain n1
 [ $# -eq 0 ] || measure "one replica: the descheduler through the bridge" 1 n1 deschedule "$1"
 step Result
 cat "$CLUSTER/report"
+ratio "one replica" "kubectl rollout restart"
+ratio "four replicas on two nodes" "kubectl rollout restart"
+ratio "four replicas on two nodes" "restart with maxUnavailable 0"
+
+step "Drydock and the bridge finish without a failed request"
+grep -E 'Drydock|bridge' "$CLUSTER/report" >"$CLUSTER/drydock-rows"
+fails grep -vE ' 0 of +[1-9][0-9]* failed, +[0-9.]+ s$' "$CLUSTER/drydock-rows"
