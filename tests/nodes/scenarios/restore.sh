@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # A scheduled backup from the middle of a drain is restored after the node has returned to service.
+# Then the data volume is lost, and the newest backup is restored to an empty one.
 source tests/nodes/steps.sh
 
 backups() { system exec drydock-apiserver-0 -- drydock-apiserver storage list-backups --from=/var/backups/drydock/store; }
@@ -34,3 +35,27 @@ kubectl delete nm "drain-$node" --timeout=2m
 step "A restart does not restore again"
 system delete pod drydock-apiserver-0
 eventually 120 prints "" kubectl get nm -o name
+
+step "The data volume is lost"
+# Otherwise the first backup would be restored to the new volume at once.
+upgrade_drydock --set restore.id= --set restore.backup=0
+eventually 120 is_available
+show kubectl drydock cordon "$node"
+eventually 120 is_cordoned "$node"
+uid=$(kubectl get nm "cordon-$node" -o 'jsonpath={.metadata.uid}')
+backup=$(($(newest_backup) + 2))
+eventually 60 has_backup $backup
+# The new claim gets an unused volume: each node has two, and a released one is not bound again.
+system delete pvc data-drydock-apiserver-0 --wait=false
+system delete pod drydock-apiserver-0
+eventually 180 prints "" kubectl get nm -o name
+eventually 120 mentions "holds backups of the store" system logs drydock-apiserver-0
+is_cordoned "$node"
+
+step "The newest backup brings the objects back"
+upgrade_drydock --set restore.id=second
+eventually 120 prints "$uid" kubectl get nm "cordon-$node" -o 'jsonpath={.metadata.uid}'
+backup=$(($(newest_backup) + 1))
+eventually 60 has_backup $backup
+complete_drain "cordon-$node"
+nodes_are_in_service
