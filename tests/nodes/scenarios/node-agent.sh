@@ -6,6 +6,7 @@ sentinel_labels() { kubectl get nodes -l nodemaintenance.coordination.k8s.io/reb
 mirror_pod() { kubectl get pod static-n1 --ignore-not-found -o name; }
 static_pod_answers() { request http://10.77.0.11:8080; }
 ledger_request() { kubectl get evictionrequest "$ledger" -o "jsonpath=$1"; }
+agent_log() { agents logs "$(agent_of "$1")"; }
 as_agent() { kubectl --kubeconfig /dev/null --server https://10.77.0.1:6443 --certificate-authority "$CLUSTER/ca.crt" --token "$token" "$@"; }
 
 # is_denied PATTERN COMMAND...
@@ -23,6 +24,20 @@ spec:
   stage: Drain
   nodeSelector: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [$1]}]}]}
 YAML
+}
+
+# inhibit_as_kubelet NODE: takes the inhibitor of the kubelet's graceful node shutdown on the node's private bus, until it is killed.
+inhibit_as_kubelet() {
+  cd "$CLUSTER" && exec /usr/bin/python3 - "unix:path=$1/dbus/system_bus_socket" <<'PYTHON'
+import signal, sys
+from jeepney import DBusAddress, new_method_call
+from jeepney.io.blocking import open_dbus_connection
+
+manager = DBusAddress("/org/freedesktop/login1", "org.freedesktop.login1", "org.freedesktop.login1.Manager")
+bus = open_dbus_connection(sys.argv[1], enable_fds=True)
+inhibitor = bus.send_and_get_reply(new_method_call(manager, "Inhibit", "ssss", ("shutdown", "kubelet", "test", "delay")))
+signal.pause()
+PYTHON
 }
 
 step "Install Drydock on n2, with every duty of the agent"
@@ -117,3 +132,14 @@ step "The agents' resident memory"
 for process in /proc/[0-9]*; do
   if [[ $(readlink "$process/exe") == */drydock-node-agent ]]; then grep -E '^(VmRSS|RssAnon)' "$process/status" | xargs; fi
 done | grep VmRSS
+
+step "The agent warns if the kubelet's graceful node shutdown is on too"
+warning="graceful node shutdown is on too"
+agent_log n2 >"$CLUSTER/agent.log"
+fails grep "$warning" "$CLUSTER/agent.log"
+inhibit_as_kubelet n2 &>"$CLUSTER/inhibitor.log" &
+inhibitor=$!
+eventually 30 prints 1 logged n2 "inhibited by kubelet"
+agents delete pod "$(agent_of n2)"
+eventually 120 mentions "$warning" agent_log n2
+kill $inhibitor
