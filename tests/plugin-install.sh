@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Proves that the plugin installs outside the checkout, without RocksDB or protoc: with `cargo install --git` from the
-# last commit, and from the krew archive of that program.
+# last commit, and from the krew archive of that program, with krew and with tar.
 #
 #   tests/plugin-install.sh [BIN_DIRECTORY]
 #
-# With a directory, its kubectl-drydock is packed and cargo is not run. If krew is on the PATH, it installs the archive.
+# With a directory, its kubectl-drydock is packed and cargo is not run.
 set -euo pipefail
 
 fail() { echo "plugin-install.sh: $*" >&2; exit 1; }
@@ -43,17 +43,15 @@ fi
 manifest=$(DRYDOCK_BIN_DIR=$bin "$root/deploy/krew/package.sh" "$work/dist" https://example.com/kubectl-drydock.tar.gz)
 archive=$(echo "$work"/dist/*.tar.gz)
 echo "$(sed -n 's/^ *sha256: //p' "$manifest")  $archive" | sha256sum --check --quiet
-mkdir -p krew/bin
-if command -v krew >/dev/null; then
-  # krew insists on an index, even for a local manifest.
-  git init --quiet krew/index/default
-  git -C krew/index/default remote add origin "$work/krew/index/default"
-  KREW_ROOT=$work/krew KREW_NO_UPGRADE_CHECK=1 PATH="$work/krew/bin:$PATH" krew install --manifest "$manifest" --archive "$archive"
-else
-  echo "krew is not on the PATH: unpacking the archive with tar"
-  tar --extract --file "$archive" --directory krew/bin
-fi
+krew=$("$root/tests/cluster/build.sh" krew)/krew
+# krew insists on an index, even for a local manifest.
+git init --quiet krew/index/default
+git -C krew/index/default remote add origin "$work/krew/index/default"
+KREW_ROOT=$work/krew KREW_NO_UPGRADE_CHECK=1 PATH="$work/krew/bin:$PATH" "$krew" install --manifest "$manifest" --archive "$archive"
 runs "$work/krew/bin"
+mkdir unpacked
+tar --extract --file "$archive" --directory unpacked
+runs "$work/unpacked"
 readelf --wide --sections --dynamic krew/bin/kubectl-drydock >elf
 if grep -E '\.symtab|\.debug_(info|line)' elf; then fail "the plugin in the archive is not stripped"; fi
 if grep -E 'NEEDED.*(rocksdb|stdc\+\+)' elf; then fail "the plugin links RocksDB"; fi

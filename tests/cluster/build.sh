@@ -9,11 +9,12 @@
 #   build.sh helm                   only Helm
 #   build.sh coredns                only CoreDNS, for real nodes
 #   build.sh descheduler            only the descheduler
+#   build.sh krew                   only krew
 #   build.sh prometheus             only Prometheus and promtool
 #
 #   DRYDOCK_CACHE   where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
-# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, Prometheus) is a Go module of its own beside this script, since
+# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, krew, Prometheus) is a Go module of its own beside this script, since
 # their requirements conflict, with its own folder in the cache, so that an interrupted run keeps
 # what it finished. A folder's name ends in a hash of everything that determines its contents.
 set -euo pipefail
@@ -23,7 +24,7 @@ cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/cluster
 version=${1:-${DRYDOCK_KUBERNETES_VERSION:-1.37.2}}
 only=
 case $version in
-  sample-apiserver | etcd | helm | coredns | descheduler | prometheus) only=$version ;;
+  sample-apiserver | etcd | helm | coredns | descheduler | krew | prometheus) only=$version ;;
   kubectl) only=kubectl version=${2:?the Kubernetes release} ;;
 esac
 version=${version#v}
@@ -140,6 +141,10 @@ fi
 if [ "$only" = descheduler ]; then
   only "$cache/descheduler-$descheduler_version-$(key "$here/descheduler" "")" \
     "$here/descheduler" "" "3 minutes" sigs.k8s.io/descheduler/cmd/descheduler
+fi
+
+if [ "$only" = krew ]; then
+  only "$cache/krew-$(key "$here/krew" "")" "$here/krew" "" "half a minute" sigs.k8s.io/krew/cmd/krew
 fi
 
 if [ "$only" = prometheus ]; then
