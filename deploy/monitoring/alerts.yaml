@@ -33,7 +33,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left'
-      description: Below 1 GiB it refuses writes that grow objects.
+      description: Below 1 GiB it rejects writes that grow objects.
   - alert: DrydockObjectsNearLimit
     expr: >-
       drydock_storage_object_bytes{job="drydock-apiserver"}
@@ -49,7 +49,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: 'Watches at {{ $labels.instance }} can resume over {{ $value | humanizeDuration }} only'
-      description: Clients that are away for longer list everything again. The disk is nearly full, or writes are too many.
+      description: Clients that are disconnected for longer must relist. The disk is nearly full, or the write rate is too high.
   - alert: DrydockServerErrors
     expr: >-
       sum by (instance) (rate(apiserver_request_total{job="drydock-apiserver", code=~"5.."}[5m]))
@@ -57,8 +57,8 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $labels.instance }} answers more than 5 % of its requests with 5xx'
-      description: Reviews at kube-apiserver that fail are the usual cause; apiserver_delegated_authz_request_total has their codes.
+      summary: '{{ $labels.instance }} responds to more than 5 % of its requests with 5xx'
+      description: Failed SubjectAccessReviews at kube-apiserver are the usual cause; apiserver_delegated_authz_request_total has their codes.
   - alert: DrydockServingCertificateExpires
     expr: >-
       min by (instance) (apiserver_serving_certificate_expiration_timestamp_seconds{job="drydock-apiserver"}) - time()
@@ -74,8 +74,8 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: No drydock-controller leads
-      description: No drain goes on, and no requested eviction is carried out. Look at the pods, and at the Lease.
+      summary: No drydock-controller is the leader
+      description: Drains and eviction requests make no progress. Check the pods and the Lease.
   - alert: DrydockControllerLags
     expr: >-
       histogram_quantile(0.99, sum by (name, le)
@@ -83,16 +83,16 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: Keys of {{ $labels.name }} wait {{ $value | humanizeDuration }} for a worker
-      description: The host or the server is slow to answer the controller.
+      summary: Items in the work queue {{ $labels.name }} wait {{ $value | humanizeDuration }} for a worker
+      description: kube-apiserver or drydock-apiserver responds slowly to the controller.
   - alert: DrydockControllerWatchFails
     expr: max by (instance, resource) (drydock_controller_watch_failing_seconds{job="drydock-controller"}) > 60
     labels: {severity: warning}
     annotations:
       summary: The controller has not been able to watch {{ $labels.resource }} for {{ $value | humanizeDuration }}
       description: >-
-        Its log has the error; most often a right is missing. Without budgets, evictions go on, and pods that a budget holds are
-        tried at growing intervals. Without anything else the controller gives up its lease.
+        Its log has the error; most often an RBAC permission is missing. If the watch of PDBs fails, evictions continue, and those that
+        a PDB blocks are retried with backoff. If another watch fails, the controller releases its Lease.
   - alert: DrydockControllerStuck
     expr: max by (instance, name) (workqueue_longest_running_processor_seconds{job="drydock-controller"}) > 300
     labels: {severity: warning}
@@ -105,7 +105,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $value }} nodes stay cordoned for maintenances that vanished'
-      description: Create the maintenance again, or give the node up with `kubectl drydock release NODE`.
+      description: Create the maintenance again, or release the node with `kubectl drydock release NODE`.
   - alert: DrydockRolloutFailed
     expr: max(noderollout_controller_rollouts{job="drydock-controller", state="Failed"}) > 0
     for: 5m
