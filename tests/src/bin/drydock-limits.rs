@@ -1,7 +1,7 @@
 //! Measures what client-controlled collections cost, on standalone servers of its own.
 //!
 //! ```text
-//! drydock-limits [WORD...]       only the rows whose name contains a word, e.g. `labels` or `full`
+//! drydock-limits [WORD...]       only the rows whose name contains a word, e.g. `labels`, `Rollout` or `full`
 //! DRYDOCK_LIMITS_STORE_MIB=64    the storage limit of the `full store` rows
 //! DRYDOCK_BIN_DIR=bin            the directory of the programs
 //! ```
@@ -22,28 +22,31 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_tests::calls::{APPLY_PATCH, Caller, MERGE_PATCH, Response, Watch};
-use drydock_tests::clients::{Protocol, expect_status};
+use drydock_tests::clients::{Protocol, eventually, expect_status};
 use drydock_tests::environment::number;
 use drydock_tests::load::{Usage, forget_peak, peak_bytes, resident_bytes};
 use drydock_tests::objects::{
-    GROUP_VERSION, ROOT, eviction_request, idle_maintenance, interceptor, is_true, requests_of,
+    GROUP_VERSION, ROOT, eviction_request, idle_maintenance, interceptor, is_true, paused_rollout,
+    requests_of,
 };
 use drydock_tests::standalone::Standalone;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Kind {
     Request,
     Maintenance,
     Interceptor,
+    Rollout,
 }
 
 /// The kind, the field, its usual and largest size, and its value at a size.
 type Collection = (Kind, &'static str, usize, usize, fn(usize) -> Value);
 
-const COLLECTIONS: [Collection; 12] = [
+/// The gates and windows of a rollout are left out: validation allows only 16 and 32.
+const COLLECTIONS: [Collection; 18] = [
     (Kind::Request, "metadata.labels", 10, 60_000, map),
     (Kind::Request, "metadata.annotations", 10, 40_000, map),
     (Kind::Request, "metadata.finalizers", 2, 40_000, |size| {
@@ -75,13 +78,9 @@ const COLLECTIONS: [Collection; 12] = [
         "spec.nodeSelector.nodeSelectorTerms",
         3,
         6_666,
-        |size| {
-            list(size, |n| {
-                json!({"matchFields": [
-                {"key": "metadata.name", "operator": "In", "values": [n.to_string()]}]})
-            })
-        },
+        terms,
     ),
+    (Kind::Maintenance, "spec.podSelector.matchLabels", 2, 60_000, map),
     (Kind::Maintenance, "spec.drainPlan", 2, 52, |size| {
         list(size, |n| json!({"podType": "Default", "podPriority": n}))
     }),
@@ -90,12 +89,44 @@ const COLLECTIONS: [Collection; 12] = [
     }),
     (Kind::Interceptor, "spec.podSelector.matchLabels", 2, 60_000, map),
     (Kind::Interceptor, "spec.matchConditions", 1, 64, |size| {
+        // Only the last is false, so that all are evaluated and the interceptor holds no pod.
+        (0..size)
+            .map(|n| json!({"name": format!("c{n}"), "expression": format!("{n} + 1 < {size}")}))
+            .collect()
+    }),
+    (
+        Kind::Rollout,
+        "spec.nodeSelector.nodeSelectorTerms",
+        3,
+        6_666,
+        terms,
+    ),
+    (
+        Kind::Rollout,
+        "spec.template.podSelector.matchLabels",
+        2,
+        60_000,
+        map,
+    ),
+    (Kind::Rollout, "spec.skippedNodes", 2, 500, |size| {
+        list(size, |n| json!(n.to_string()))
+    }),
+    (Kind::Rollout, "spec.retries", 2, 500, |size| {
         list(
             size,
-            |n| json!({"name": format!("c{n}"), "expression": format!("{n} >= 0")}),
+            |n| json!({"name": n.to_string(), "startTime": "2026-01-01T00:00:00Z"}),
+        )
+    }),
+    (Kind::Rollout, "status.nodes", 3, 500, |size| {
+        list(
+            size,
+            |n| json!({"name": n.to_string(), "uid": n.to_string(), "phase": "Failed"}),
         )
     }),
 ];
+
+/// How long the controller may take to start or to finish its work.
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Stands for the number of a request in the text of a [`Shape`].
 const NUMBER: usize = 999_999_999_999;
@@ -143,6 +174,13 @@ fn map(size: usize) -> Value {
 
 fn list(size: usize, item: fn(usize) -> Value) -> Value {
     (0..size).map(item).collect()
+}
+
+fn terms(size: usize) -> Value {
+    list(
+        size,
+        |n| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [n.to_string()]}]}),
+    )
 }
 
 fn request(n: usize, labels: Value) -> Value {
@@ -196,19 +234,27 @@ async fn timed(watch: &mut Watch, write: impl Future<Output = Result<Response>>)
     Ok(start.elapsed().as_secs_f64() * 1000.0)
 }
 
-/// The times of create, patch, apply and delete.
-async fn life_cycle(caller: &Caller, (kind, field, .., value): Collection, size: usize) -> Result<[f64; 4]> {
-    let (collection, mut object) = match kind {
-        Kind::Request => (requests_of("default"), request(size, Value::Null)),
+/// Where objects of a kind are created, and one without large collections.
+fn plain(kind: Kind, number: usize) -> (String, Value) {
+    match kind {
+        Kind::Request => (requests_of("default"), request(number, Value::Null)),
         Kind::Maintenance => (format!("{ROOT}/nodemaintenances"), idle_maintenance("m", "n")),
         Kind::Interceptor => (
             format!("{ROOT}/evictioninterceptors"),
             interceptor("i.example.com", "a"),
         ),
-    };
-    *field
-        .split('.')
-        .fold(&mut object, |parent, name| &mut parent[name]) = value(size);
+        Kind::Rollout => (format!("{ROOT}/noderollouts"), paused_rollout("r", "n")),
+    }
+}
+
+fn set(object: &mut Value, field: &str, value: Value) {
+    *field.split('.').fold(object, |parent, name| &mut parent[name]) = value;
+}
+
+/// The times of create, patch, apply and delete.
+async fn life_cycle(caller: &Caller, (kind, field, .., value): Collection, size: usize) -> Result<[f64; 4]> {
+    let (collection, mut object) = plain(kind, size);
+    set(&mut object, field, value(size));
     object["metadata"]["labels"]["size"] = size.to_string().into();
     let path = path_of(&collection, &object);
     let watch = &mut caller
@@ -235,9 +281,9 @@ async fn life_cycle(caller: &Caller, (kind, field, .., value): Collection, size:
     ])
 }
 
-async fn sweep(collection @ (_, field, usual, limit, _): Collection) -> Result<()> {
+async fn sweep(collection @ (kind, field, usual, limit, _): Collection) -> Result<()> {
     let server = Server::start(&[]).await?;
-    println!("{field}\n   items  create   patch   apply  delete (ms)  growth  CPU ms  peak MiB");
+    println!("{kind:?} {field}\n   items  create   patch   apply  delete (ms)  growth  CPU ms  peak MiB");
     let mut previous = None;
     // A tenth of the limit too: at the small sizes fixed costs hide the growth.
     let tenth = Some(limit / 10).filter(|tenth| *tenth > 10 * usual);
@@ -254,37 +300,89 @@ async fn sweep(collection @ (_, field, usual, limit, _): Collection) -> Result<(
     Ok(())
 }
 
-/// From the create of a request with a collection until the controller has evicted its pod.
+/// Creates a pod, and returns a request for it.
+async fn request_for_new_pod(caller: &Caller, annotations: Value) -> Result<Value> {
+    let pod = json!({"metadata": {"generateName": "p-", "labels": {"app": "a"}, "annotations": annotations},
+        "spec": {"terminationGracePeriodSeconds": 0, "containers": [{"name": "c", "image": "example.com/c"}]}});
+    let pod = caller
+        .post("/api/v1/namespaces/default/pods", &pod)
+        .await?
+        .expect(201)?;
+    let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
+    Ok(eviction_request("default", text("name"), text("uid")))
+}
+
+/// The time from the create of a request until the controller has evicted its pod.
+async fn evict(caller: &Caller, request: &Value) -> Result<Duration> {
+    let requests = requests_of("default");
+    let name = request["metadata"]["name"].as_str().unwrap_or_default();
+    let selected = format!("{requests}?watch=true&fieldSelector=metadata.name%3D{name}");
+    let mut watch = caller.watch(&selected).await?;
+    let start = Instant::now();
+    caller.post(&requests, request).await?.expect(201)?;
+    while !is_true(&watch.event().await?["object"], "Evicted") {}
+    Ok(start.elapsed())
+}
+
+/// The time of an eviction whose request has the collection, or which follows the write of an object that has it.
+async fn evict_with(caller: &Caller, (kind, field, .., value): Collection, size: usize) -> Result<Duration> {
+    let mut request = request_for_new_pod(caller, json!({})).await?;
+    let (is_request, is_status) = (matches!(kind, Kind::Request), field.starts_with("status."));
+    if is_request && !is_status {
+        set(&mut request, field, value(size));
+        return evict(caller, &request).await;
+    }
+    let (collection, mut object) = plain(kind, size);
+    if is_request {
+        // An interceptor that never responds keeps the request unfinished.
+        let silent = json!({"evictionrequest.coordination.k8s.io/interceptors": "silent.example.com"});
+        object = request_for_new_pod(caller, silent).await?;
+    }
+    set(&mut object, field, value(size));
+    caller.post(&collection, &object).await?.expect(201)?;
+    if is_status {
+        let path = format!("{}/status", path_of(&collection, &object));
+        let patch = json!({"status": object["status"]});
+        caller.patch(&path, MERGE_PATCH, &patch).await?.expect(200)?;
+    }
+    evict(caller, &request).await
+}
+
+/// The CPU time of a process, once it has been idle for a second.
+async fn usage_when_idle(process: u32) -> Result<Usage> {
+    eventually("the controller to be idle", PATIENCE, async || {
+        let before = Usage::of(&[process])?;
+        sleep(Duration::from_secs(1)).await;
+        let after = Usage::of(&[process])?;
+        Ok((after.since(before) < Duration::from_millis(30)).then_some(after))
+    })
+    .await
+}
+
+/// For each collection, the time of an eviction and the controller's CPU time until it is idle again.
 async fn controller() -> Result<()> {
     let server = Server::start(&[]).await?;
-    let controller = server
-        .standalone
-        .start_controller_within(Duration::from_mins(1))
-        .await?;
-    let (caller, requests) = (&server.caller, requests_of("default"));
-    let pods = "/api/v1/namespaces/default/pods";
-    for (_, field, usual, limit, value) in COLLECTIONS {
-        let Some(name) = field.strip_prefix("metadata.") else {
-            continue;
-        };
-        print!("controller, {field}:");
+    let controller = server.standalone.start_controller_within(PATIENCE).await?;
+    let caller = &server.caller;
+    // Every selector of nodes matches it.
+    let node = json!({"metadata": {"name": "0", "labels": {"kubernetes.io/hostname": "n"}}});
+    caller.post("/api/v1/nodes", &node).await?.expect(201)?;
+    for row @ (kind, field, usual, limit, _) in COLLECTIONS {
+        print!("controller, {kind:?} {field}:");
         for size in [usual, limit / 10, limit] {
-            let pod = json!({"metadata": {"generateName": "p-"},
-                "spec": {"containers": [{"name": "c", "image": "example.com/c"}]}});
-            let pod = caller.post(pods, &pod).await?.expect(201)?;
-            let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
-            let mut request = eviction_request("default", text("name"), text("uid"));
-            request["metadata"][name] = value(size);
-            let selected = format!(
-                "{requests}?watch=true&fieldSelector=metadata.name%3D{}",
-                text("uid")
-            );
-            let mut watch = caller.watch(&selected).await?;
-            let (start, before) = (Instant::now(), Usage::of(&[controller])?);
-            caller.post(&requests, &request).await?.expect(201)?;
-            while !is_true(&watch.event().await?["object"], "Evicted") {}
-            let cpu = Usage::of(&[controller])?.since(before).as_millis();
-            print!("  {size} in {} ms (CPU {cpu})", start.elapsed().as_millis());
+            let before = Usage::of(&[controller])?;
+            let time = evict_with(caller, row, size).await?.as_millis();
+            let cpu = usage_when_idle(controller).await?.since(before).as_millis();
+            print!("  {size} in {time} ms (CPU {cpu})");
+            if !matches!(kind, Kind::Request) {
+                let (collection, object) = plain(kind, size);
+                let path = path_of(&collection, &object);
+                caller.delete(&path).await?;
+                eventually("the deletion", PATIENCE, async || {
+                    Ok((caller.get(&path).await?.status == 404).then_some(()))
+                })
+                .await?;
+            }
         }
         println!();
     }
@@ -392,7 +490,7 @@ async fn main() -> Result<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let wants = |row: &str| words.is_empty() || words.iter().any(|word| row.contains(word));
     for collection in COLLECTIONS {
-        if wants(collection.1) {
+        if wants(&format!("{:?} {}", collection.0, collection.1)) {
             sweep(collection).await?;
         }
     }
