@@ -3,7 +3,6 @@
 //! A selector that lists nodes by name (`matchFields` on `metadata.name` with `In`, and nothing else) requires the right for
 //! each of them. Every other selector can come to match any node, so it requires the right for all nodes. What the selector
 //! matches now does not matter, and nobody without rights learns it: neither a rejection nor a warning depends on it.
-//! Listed nodes are reviewed by name even for a user with the right for all, since an authorizer may deny single names.
 //!
 //! Labels, annotations and finalizers require no such right, nor does ending a maintenance that is being deleted: its
 //! deletion was reviewed, and the controller, which carries it out, has no right to maintain nodes. For the same reason, whoever may
@@ -96,25 +95,6 @@ fn listed(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
             .flat_map(|field| field.values.iter().map(String::as_str))
             .collect(),
     )
-}
-
-/// The nodes that the selector lists before and after the write, or why the right for all nodes is required.
-fn names_to_review(write: &WriteAttributes<'_>) -> Result<BTreeSet<String>, String> {
-    let mut names = BTreeSet::new();
-    for object in write.old.into_iter().chain(write.object) {
-        // A selector that cannot be read could be any.
-        let selector = selector(object).unwrap_or_default();
-        let listed = listed(&selector).ok_or(
-            "a selector other than matchFields of metadata.name with In requires the right for all nodes",
-        )?;
-        names.extend(listed.into_iter().map(str::to_owned));
-    }
-    if names.len() > MAX_REVIEWS {
-        return Err(format!(
-            "a selector of more than {MAX_REVIEWS} names requires the right for all nodes"
-        ));
-    }
-    Ok(names)
 }
 
 /// Whether the write changes the spec, or deletes the object.
@@ -223,17 +203,33 @@ impl NodeAccess {
 
     /// Requires the right for the nodes that `spec.nodeSelector` may match, before and after the write.
     pub(super) async fn check_nodes(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
-        let names = match names_to_review(write) {
-            Ok(names) => names,
-            Err(why) => {
-                let is_allowed = self.may_maintain(write, "").await?;
-                return if is_allowed {
-                    Ok(())
-                } else {
-                    Err(missing(write, &why))
-                };
-            }
-        };
+        if self.may_maintain(write, "").await? {
+            return Ok(());
+        }
+        // A selector that cannot be read could be any.
+        let selectors: Vec<NodeSelector> = write
+            .old
+            .into_iter()
+            .chain(write.object)
+            .map(|object| selector(object).unwrap_or_default())
+            .collect();
+        let mut names = BTreeSet::new();
+        for selector in &selectors {
+            let listed = listed(selector).ok_or_else(|| {
+                missing(
+                    write,
+                    "a selector other than matchFields of metadata.name with In requires the right for all nodes",
+                )
+            })?;
+            names.extend(listed);
+        }
+        if names.len() > MAX_REVIEWS {
+            return Err(missing(
+                write,
+                &format!("a selector of more than {MAX_REVIEWS} names requires the right for all nodes"),
+            ));
+        }
+        let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
         let denied: Vec<String> = stream::iter(names)
             .map(|name| async move {
                 let allowed = self.may_maintain(write, &name).await?;

@@ -22,9 +22,6 @@ use crate::request::{AuditLevel, AuditRecord, UserInfo, Warnings};
 #[derive(Default)]
 struct Cluster {
     allowed: Vec<&'static str>,
-    /// Names for which every verb is denied, whatever is allowed for all.
-    denied: Vec<&'static str>,
-    bulk_users: Vec<String>,
     is_down: bool,
     nodes: Vec<(&'static str, Vec<&'static str>)>,
     reviewed: Mutex<Vec<String>>,
@@ -67,9 +64,6 @@ impl Host for Cluster {
             self.reviewed.lock().unwrap().push(reviewed.clone());
             if self.is_down {
                 return Err(HostError::Timeout);
-            }
-            if self.denied.contains(&resource.name.as_str()) {
-                return Ok(AccessVerdict::Denied(String::new()));
             }
             let all = reviewed.strip_suffix(&resource.name).unwrap();
             Ok(
@@ -166,8 +160,7 @@ impl Write {
             resource: self.registration.kind().plural,
         };
         let metrics = Metrics::register(&mut Registry::default(), [served]);
-        let reviews = Reviews::new(Arc::clone(&host), ReviewTtls::default()).unwrap();
-        let reviews = Arc::new(reviews.with_bulk_users(cluster.bulk_users.clone()));
+        let reviews = Arc::new(Reviews::new(Arc::clone(&host), ReviewTtls::default()).unwrap());
         let authorizer = Arc::new(Authorizer::new(reviews, Vec::new(), metrics));
         let chain = Chain::new(host, authorizer, Some("own".to_owned()));
         let resource = Arc::new(self.registration.resource(&Arc::default()).unwrap());
@@ -474,28 +467,6 @@ async fn a_maintenance_of_nodes_by_name_requires_the_right_for_each() {
     let (outcome, reviewed) = write.outcome(nodes(&[])).await;
     assert_eq!(outcome.unwrap_err().0, 403);
     assert_eq!(reviewed.len(), 2);
-    assert_eq!(
-        write.outcome(nodes(&["maintain nodes//"])).await,
-        (Ok(Vec::new()), vec!["maintain nodes//".to_owned()])
-    );
-}
-
-#[tokio::test]
-async fn a_node_that_is_denied_by_name_is_denied_to_all_but_bulk_users() {
-    let write = Write::of(MAINTENANCE, Operation::Create, Some(of_nodes(&["a", "b"])), None);
-    let cluster = |bulk_user: &str| Cluster {
-        denied: vec!["b"],
-        bulk_users: vec![bulk_user.to_owned()],
-        ..nodes(&["maintain nodes//", "nodes//"])
-    };
-    let (outcome, mut reviewed) = write.outcome(cluster("another")).await;
-    assert_eq!(outcome, Err((403, format!("{NO_NODES}: nodes \"b\""))));
-    reviewed.sort();
-    assert_eq!(reviewed, ["maintain nodes//a", "maintain nodes//b", "nodes//b"]);
-    assert_eq!(
-        write.outcome(cluster("jane")).await,
-        (Ok(Vec::new()), vec!["maintain nodes//".to_owned()])
-    );
 }
 
 /// A name with any other requirement could come to match other nodes.

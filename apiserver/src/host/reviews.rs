@@ -33,15 +33,7 @@ const CAPACITY: usize = 8192;
 const UNCACHED_BYTES: usize = 10_000;
 /// The verbs on objects; `create` is one where an apply creates the object that it names. Others, such as `impersonate` and
 /// `unsafe-delete-ignore-read-errors`, are always reviewed by name.
-const VERBS: [&str; 7] = [
-    "create",
-    "get",
-    "update",
-    "patch",
-    "delete",
-    "coordinate",
-    "maintain",
-];
+const VERBS: [&str; 6] = ["create", "get", "update", "patch", "delete", "coordinate"];
 
 /// How long reviews are cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
