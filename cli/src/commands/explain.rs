@@ -228,13 +228,7 @@ pub(super) async fn explain_subject(
             }
         }
     };
-    let all = match session.all::<NodeMaintenance>(None).await {
-        Err(error) if error.is_forbidden() => {
-            note("maintenances are not shown: you may not list them");
-            None
-        }
-        result => Some(result?),
-    };
+    let all = readable_maintenances(session).await?;
     let vanished = nodes
         .iter()
         .filter_map(|node| vanished(session, node, all.as_ref()?))
@@ -282,6 +276,17 @@ pub(super) async fn explain_subject(
         explained.nothing = nothing;
     }
     Ok(explained)
+}
+
+/// All maintenances, or `None` for a user who may not list them.
+async fn readable_maintenances(session: &Session) -> Result<Option<Vec<NodeMaintenance>>, Error> {
+    match session.all(None).await {
+        Err(error) if error.is_forbidden() => {
+            note("maintenances are not shown: you may not list them");
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
 }
 
 /// What to say about a node that no pod has to leave.
