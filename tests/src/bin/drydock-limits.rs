@@ -342,8 +342,8 @@ async fn evict_with(caller: &Caller, (kind, field, .., value): Collection, size:
     caller.post(&collection, &object).await?.expect(201)?;
     if is_status {
         let path = format!("{}/status", path_of(&collection, &object));
-        let patch = json!({"status": object["status"]});
-        caller.patch(&path, MERGE_PATCH, &patch).await?.expect(200)?;
+        let status = json!({"status": object["status"]});
+        caller.patch(&path, MERGE_PATCH, &status).await?.expect(200)?;
     }
     evict(caller, &request).await
 }
