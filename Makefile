@@ -106,7 +106,9 @@ lint: tools ## Checks formatting, clippy, shell scripts, the chart and its manif
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	@.ci/cargo-deny.sh
 
-TEST := DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
+# More tests at a time than cores: most of them wait for a cluster.
+RUST_TEST_THREADS ?= $(shell expr $$(nproc) + 2)
+TEST := DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) RUST_TEST_THREADS=$(RUST_TEST_THREADS) \
 	$(CARGO) test --locked --workspace --no-fail-fast
 
 .PHONY: test-programs

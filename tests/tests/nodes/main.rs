@@ -5,14 +5,17 @@
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::own_binaries;
 use tokio::process::Command;
 use tokio::sync::{OnceCell, Semaphore};
 
-/// Clusters share the machine's limits, such as that of inotify instances, however many cores it has.
-static CLUSTERS: Semaphore = Semaphore::const_new(3);
+/// One cluster a core, and at most three: they share the machine's limits, such as that of inotify instances.
+static CLUSTERS: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| cores.get().min(3)))
+});
 static IMAGES: OnceCell<PathBuf> = OnceCell::const_new();
 
 fn script(path: &str) -> Command {
