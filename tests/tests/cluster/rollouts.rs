@@ -29,12 +29,7 @@ async fn overlapping_rollouts_survive_crashes_and_act_on_each_node_once() -> Res
     if shared().await?.is_none() {
         return Ok(());
     }
-    let options = Options {
-        // The test reads the whole history at its end.
-        server_flags: vec!["--history-window=1h".to_owned()],
-        ..Options::default()
-    };
-    let plane = ControlPlane::start(options).await?;
+    let plane = ControlPlane::start(Options::default()).await?;
     let drydock = Drydock::start(&plane).await?;
     let seed = number("DRYDOCK_FAULT_SEED", 1)?;
     Box::pin(crashes::run(&drydock, seed))

@@ -287,10 +287,12 @@ pub(super) async fn run(drydock: &Drydock<'_>, seed: u64) -> Result<()> {
         cordoned: None,
     };
     let since = run.prepare().await?;
-    run.finish_under_faults().await?;
-    run.clean_up().await?;
-
-    let starts = history::starts(&run.pool, &since, &BOTH).await?;
+    let observer = Pool::new(drydock.control_plane(), run.pool.name)?;
+    let work = async {
+        run.finish_under_faults().await?;
+        run.clean_up().await
+    };
+    let (starts, ()) = tokio::try_join!(history::starts(&observer, &since, &BOTH), work)?;
     for Limit { rollout, nodes, .. } in BOTH {
         for node in nodes {
             let expected = if *node == RETRIED { 2 } else { 1 };

@@ -1,12 +1,15 @@
-//! Replays every write of a test's rollouts, and checks each start against the limit at that revision.
+//! Follows every write of a test's rollouts, and checks each start against the limit at that revision.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use drydock_client::noderollout::NodeRolloutStatus;
+use drydock_tests::calls::Watch;
+use drydock_tests::clients::eventually;
+use serde_json::Value;
 
 use super::pool::{POOL, Pool, rollouts, status};
-use crate::stage::text;
+use crate::stage::{PATIENCE, text};
 
 /// The annotation by which a test enters its own cordons into the history: node names with commas.
 pub(super) const CORDONED: &str = "suite.example.com/cordoned";
@@ -18,24 +21,42 @@ pub(super) struct Limit<'a> {
     pub(super) max_unavailable: usize,
 }
 
-/// The nodes that each rollout started, in order. `since` is a revision before the first start; the rollouts are gone.
+/// The event after `revision`. A watch that ends, as when the server is killed, is resumed from there.
+async fn next_event(pool: &Pool, watch: &mut Option<Watch>, revision: &str) -> Result<Value> {
+    let path = format!(
+        "{}?watch=true&resourceVersion={revision}&labelSelector={POOL}%3D{}",
+        rollouts(),
+        pool.name
+    );
+    eventually("a write of a rollout", PATIENCE * 3, async || {
+        let mut open = match watch.take() {
+            Some(open) => open,
+            None => pool.host.watch(&path).await?,
+        };
+        let event = open.event().await?;
+        ensure!(event["type"] != "ERROR", "{event}");
+        *watch = Some(open);
+        Ok(Some(event))
+    })
+    .await
+}
+
+/// The nodes that each rollout started, in order, once the rollouts are gone. `since` is a revision before the first start.
+///
+/// Run it beside the rollouts: on a disk with little free space the server keeps only 75 s of history.
 pub(super) async fn starts(
     pool: &Pool,
     since: &str,
     limits: &[Limit<'_>],
 ) -> Result<BTreeMap<String, Vec<String>>> {
-    let query = format!(
-        "watch=true&resourceVersion={since}&labelSelector={POOL}%3D{}",
-        pool.name
-    );
-    let mut watch = pool.host.watch(&format!("{}?{query}", rollouts())).await?;
+    let (mut watch, mut revision) = (None, since.to_owned());
     let mut started = BTreeMap::<String, Vec<String>>::new();
     let mut latest = BTreeMap::<String, NodeRolloutStatus>::new();
     let mut deleted = 0;
     while deleted < limits.len() {
-        let event = watch.event().await?;
-        ensure!(event["type"] != "ERROR", "{event}");
+        let event = next_event(pool, &mut watch, &revision).await?;
         let metadata = &event["object"]["metadata"];
+        revision = text(&metadata["resourceVersion"])?;
         let name = text(&metadata["name"])?;
         if event["type"] == "DELETED" {
             latest.remove(&name);

@@ -87,20 +87,13 @@ async fn start_outside_the_window(pool: &Pool) -> Result<String> {
     text(&created["metadata"]["resourceVersion"])
 }
 
-pub(super) async fn run(stage: &Stage) -> Result<()> {
-    let pool = &Pool::new(stage.control_plane(), NAME)?;
-    for (node, zone) in NODES.into_iter().zip(ZONES) {
-        pool.add_node(node, &[("zone", zone)]).await?;
-    }
-    let backup = |value: Value| {
-        pool.patch(
-            "/api/v1/nodes/roll-1",
-            json!({"metadata": {"labels": {"backup": value}}}),
-        )
-    };
-    backup(json!("running")).await?;
-    let guarded = add_guarded_pod(stage, pool, "roll-4").await?;
-    let since = start_outside_the_window(pool).await?;
+async fn set_backup(pool: &Pool, value: Value) -> Result<()> {
+    let labels = json!({"metadata": {"labels": {"backup": value}}});
+    pool.patch("/api/v1/nodes/roll-1", labels).await.map(drop)
+}
+
+/// Opens the window and the gate, completes the actions, and deletes the rollout while a PDB blocks it.
+async fn operate(pool: &Pool, guarded: &str) -> Result<()> {
     active(pool, &[]).await?;
 
     // 45 % of six nodes is two. The gate passes over roll-1.
@@ -119,7 +112,7 @@ pub(super) async fn run(stage: &Stage) -> Result<()> {
         text(&condition(&waiting, "Blocked")?["message"])?.contains("backup"),
         "{waiting}"
     );
-    backup(Value::Null).await?;
+    set_backup(pool, Value::Null).await?;
     pool.complete(&active(pool, &[("roll-1", Phase::Acting)]).await?[0])
         .await?;
 
@@ -133,15 +126,25 @@ pub(super) async fn run(stage: &Stage) -> Result<()> {
     pool.complete(&active(pool, &[("roll-2", Phase::Acting)]).await?[0])
         .await?;
     pool.nothing_is_left(&[NAME]).await?;
-    let pod = pool.host.get(&guarded).await?.expect(200)?;
+    let pod = pool.host.get(guarded).await?.expect(200)?;
     ensure!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
+    Ok(())
+}
 
-    let limit = Limit {
+pub(super) async fn run(stage: &Stage) -> Result<()> {
+    let pool = &Pool::new(stage.control_plane(), NAME)?;
+    for (node, zone) in NODES.into_iter().zip(ZONES) {
+        pool.add_node(node, &[("zone", zone)]).await?;
+    }
+    set_backup(pool, json!("running")).await?;
+    let guarded = add_guarded_pod(stage, pool, "roll-4").await?;
+    let since = start_outside_the_window(pool).await?;
+    let limits = [Limit {
         rollout: NAME,
         nodes: &NODES,
         max_unavailable: 2,
-    };
-    let starts = history::starts(pool, &since, &[limit]).await?;
+    }];
+    let (starts, ()) = tokio::try_join!(history::starts(pool, &since, &limits), operate(pool, &guarded))?;
     let order = starts.get(NAME).context("starts")?;
     ensure!(
         *order == ["roll-3", "roll-5", "roll-6", "roll-1", "roll-2", "roll-4"],
