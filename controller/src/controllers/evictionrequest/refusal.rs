@@ -120,7 +120,7 @@ impl Refusal {
                 None => (
                     Reason::Budget,
                     format!(
-                        "PodDisruptionBudget {} blocks the eviction: currentHealthy is {}, desiredHealthy is {}.",
+                        "PodDisruptionBudget {} allows no disruption: {} healthy, {} required.",
                         budget.name, budget.healthy, budget.desired_healthy
                     ),
                 ),
@@ -222,7 +222,7 @@ mod tests {
                 &needs,
                 vec![budget("db")],
                 Reason::Budget,
-                "PodDisruptionBudget db blocks the eviction: currentHealthy is 2, desiredHealthy is 3.",
+                "PodDisruptionBudget db allows no disruption: 2 healthy, 3 required.",
             ),
             (
                 &needs,

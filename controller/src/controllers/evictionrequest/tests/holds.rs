@@ -83,7 +83,7 @@ async fn open_budget_lets_a_request_try_at_once() {
     assert_eq!(status["podEvictionStatus"]["failedAPIEvictionCounter"], 10);
     assert_eq!(
         status["conditions"][0]["message"],
-        "PodDisruptionBudget db blocks the eviction: currentHealthy is 1, desiredHealthy is 1."
+        "PodDisruptionBudget db allows no disruption: 1 healthy, 1 required."
     );
     assert_eq!(
         status["conditions"][0]["lastTransitionTime"],
