@@ -19,7 +19,7 @@ async fn a_rollout_is_validated_and_keeps_its_limit_zones_gate_and_window() -> R
     };
     admission::validation(&stage).await.context("validation")?;
     admission::permissions(&stage).await.context("permissions")?;
-    plain::run(&stage).await
+    Box::pin(plain::run(&stage)).await
 }
 
 /// `DRYDOCK_FAULT_SEED` chooses the faults and their moments.
