@@ -30,6 +30,11 @@ impl Fuse {
         loop {
             tokio::select! {
                 read = client.read(&mut up) => {
+                    // The controller may hang up first, when its watch has already shown the write.
+                    if is_last && !read.as_ref().is_ok_and(|count| *count > 0) {
+                        self.blown.notify_one();
+                        return Ok(());
+                    }
                     let bytes = &up[..read?];
                     ensure!(!bytes.is_empty());
                     let is_write = ["PATCH /api/v1", "PATCH /apis/coordination.k8s.io/v1alpha3", "POST /api/v1"]
