@@ -45,7 +45,8 @@ generate base/drydock.yaml chart render
 generate jobs/uninstall.yaml chart render --show-only templates/installer/uninstall.yaml --set uninstall.templateHooks=true
 plain storage.backend=rocksdb rbac/{apiserver,controller,people} apiserver/{service,statefulset} controller/deployment \
   certificates/cert-manager network/policy
-plain storage.backend=etcd etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}
+# The released quota: a larger database than the new one allows would stop taking writes.
+plain storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}
 plain bridge.enabled=true bridge/{cert-manager,rbac,service,webhook}
 
 ((stale == 0)) || { echo "manifests are out of date: edit their source, then run deploy/generate.sh" >&2; exit 1; }

@@ -83,7 +83,7 @@ spec:
         - --peer-trusted-ca-file=/etc/etcd/ca.crt
         - --peer-cert-file=/etc/etcd/tls.crt
         - --peer-key-file=/etc/etcd/tls.key
-        - --quota-backend-bytes=2147483648
+        - --quota-backend-bytes=8589934592
         # Members share their nodes with workloads, and during a drain both remaining ones are needed.
         - --heartbeat-interval=250
         - --election-timeout=2500
