@@ -188,6 +188,8 @@ mod tests {
             (Err(&down), none, false, None),
             (Ok(&draining), some, true, None),
             (Ok(&draining), none, false, Some(["kernel", "--return-nodes"])),
+            (Ok(&migrating), none, false, Some(["db/1", "--return-nodes"])),
+            (Ok(&idle), some, false, Some(["n9 and 2 more", "--return-nodes"])),
             (
                 Ok(&migrating),
                 none,
