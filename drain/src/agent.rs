@@ -10,6 +10,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::{pod_fields, pods};
 
+/// The annotation that binds a maintenance to one Node object: its UID. Such a maintenance selects no other Node, even
+/// of the same name, and the controller completes it when that Node is gone.
+pub const NODE_UID_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/node-uid";
+
 /// The interceptor of the static pods that an agent stops.
 pub const INTERCEPTOR: RuleSource<'static> = RuleSource {
     name: STATIC_POD_INTERCEPTOR,
