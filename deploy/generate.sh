@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Renders the plain manifests and the kustomization's resources from the chart. Needs helm, in $HELM or on the PATH.
+# Renders the plain manifests, the kustomization's resources and the table of values from the chart. Needs helm, in $HELM or on the PATH.
 #
 #   generate.sh [--check]    --check writes nothing, and fails if a file is out of date
 set -euo pipefail
@@ -11,8 +11,9 @@ stale=0
 
 # generate FILE SOURCE COMMAND...
 generate() {
-  local file=$deploy/$1 text
-  text="# Generated from deploy/$2 by deploy/generate.sh."$'\n'$("${@:3}")
+  local file=$deploy/$1 notice="Generated from deploy/$2 by deploy/generate.sh." text
+  if [[ $file == *.md ]]; then notice="<!-- $notice -->"; else notice="# $notice"; fi
+  text=$notice$'\n'$("${@:3}")
   if [[ $mode == --check ]]; then
     diff -u "$file" - <<<"$text" || stale=1
   else
@@ -41,6 +42,7 @@ plain() {
 for alerts in alerts{,-etcd,-backup}.yaml; do
   generate "chart/files/$alerts" "monitoring/$alerts" cat "$deploy/monitoring/$alerts"
 done
+generate chart/README.md chart/values.yaml awk -f "$deploy/values-table.awk" "$deploy/chart/values.yaml"
 generate base/drydock.yaml chart render
 generate jobs/uninstall.yaml chart render --show-only templates/installer/uninstall.yaml --set uninstall.templateHooks=true
 plain storage.backend=rocksdb rbac/{apiserver,controller,people} apiserver/{service,statefulset} controller/deployment \

@@ -1,10 +1,11 @@
-# values.schema.json rejects unknown keys. The guide is docs/install/helm.md.
+# values.schema.json rejects unknown keys. The comment above a value is its description in README.md.
 
 image:
   # Prefix of all images, such as registry.example.com/drydock. Empty: images that were loaded onto the nodes.
   registry: ""
   # Empty: the chart's appVersion.
   tag: ""
+  # For all containers.
   pullPolicy: IfNotPresent
   # Names of Secrets in the release namespace.
   pullSecrets: []
@@ -15,8 +16,9 @@ storage:
   backend: rocksdb
   # Class and access mode also apply to the chart's etcd. Empty: the default StorageClass.
   className: ""
-  # Or ReadWriteOncePod, which needs a CSI driver.
+  # ReadWriteOnce, or ReadWriteOncePod, which needs a CSI driver.
   accessMode: ReadWriteOnce
+  # The size of the single server's volume.
   size: 10Gi
 
 # With storage.backend=etcd.
@@ -27,10 +29,13 @@ etcd:
   members: 3
   # A full image reference. Empty: etcd:3.7.3 in image.registry.
   image: ""
+  # The size of each member's volume.
   size: 20Gi
   # Servers and controllers hold all objects in memory: keep their limits at three times this. See docs/reference/limits.md.
   quotaGiB: 2
+  # Replaces the top-level nodeSelector.
   nodeSelector: {}
+  # For each pod.
   resources:
     requests: {cpu: 200m, memory: 512Mi}
     limits: {memory: 4Gi}
@@ -38,20 +43,23 @@ etcd:
 certificates:
   # self-managed, cert-manager or existing: docs/install/certificates.md.
   mode: self-managed
-  # Of self-managed certificates and their CA, in h, m or s. Empty: 2160h and 87600h.
+  # The lifetime of self-managed certificates, in h, m or s. Empty: 2160h.
   lifetime: ""
+  # The same for their CA. Empty: 87600h.
   caLifetime: ""
 
 # Scheduled backups of the embedded store to a second volume: docs/operations/backup-restore.md.
 backup:
   enabled: false
-  # In h, m or s.
+  # The time between backups, in h, m or s.
   interval: 1h
+  # How many backups to keep.
   keep: 24
   # Empty: the chart creates the claim drydock-backups, and keeps it at uninstall.
   existingClaim: ""
   # Empty: storage.className. Prefer a class that survives the loss of a node.
   storageClass: ""
+  # The size of the claim that the chart creates.
   size: 10Gi
 
 # Replaces the store by a backup before the server starts.
@@ -81,7 +89,7 @@ rollouts:
 # whoever reaches the controller's port can have pods evicted: see docs/integrations/eviction-bridge.md.
 bridge:
   enabled: false
-  # Of the ValidatingWebhookConfiguration.
+  # Annotations of the ValidatingWebhookConfiguration.
   annotations: {}
 
 # ServiceMonitors and alerts for the Prometheus Operator.
@@ -93,13 +101,19 @@ monitoring:
   namespace: monitoring
   # Its ServiceAccount, to bind drydock-metrics-reader to. Empty: it may already get /metrics.
   serviceAccount: ""
+  # Where you host docs/operations/alerts.md, to which each alert links. Empty: alerts name its path in the repository.
+  runbookUrl: ""
 
+# Limits the traffic of Drydock's pods: docs/install/helm.md.
 networkPolicy:
   enabled: false
   # Where calls of kube-apiserver come from: set at least one of cidrs, konnectivity and cilium.
   controlPlane:
+    # The control plane's addresses, as pods see them.
     cidrs: []
+    # Allow the konnectivity agents in kube-system.
     konnectivity: false
+    # Add CiliumNetworkPolicies.
     cilium: false
     # The ports of the Service "kubernetes" and of its endpoints.
     ports: [443, 6443]
@@ -117,9 +131,11 @@ uninstall:
   # Also render the hooks under helm template. Only for tools that honour pre-delete hooks: kubectl would run them at once.
   templateHooks: false
 
-# For all pods. A component's own nodeSelector replaces this one.
+# For all pods but the node agent's. A component's own nodeSelector replaces this one.
 nodeSelector: {}
+# For all pods but the node agent's.
 tolerations: []
+# For all pods but the node agent's.
 priorityClassName: system-cluster-critical
 # How long pods without a volume stay on a node that is not ready or unreachable. Kubernetes' default is 300.
 nodeFailureTolerationSeconds: 30
@@ -127,32 +143,43 @@ nodeFailureTolerationSeconds: 30
 apiserver:
   # Default: 1 with rocksdb, 3 with etcd, each on its own node.
   replicas: null
-  # Each as --flag or --flag=value.
+  # Further flags, each as --flag or --flag=value: docs/reference/flags.md.
   extraArgs: []
+  # Further volumes of the pod.
   extraVolumes: []
+  # Where to mount them.
   extraVolumeMounts: []
-  # Such as a KMS plugin, as a sidecar with restartPolicy: Always.
+  # For example a KMS plugin, as a sidecar with restartPolicy: Always.
   extraInitContainers: []
+  # Replaces the top-level nodeSelector.
   nodeSelector: {}
+  # Keep the memory limit at four times --storage-object-bytes-limit: docs/reference/limits.md.
   resources:
     requests: {cpu: 200m, memory: 512Mi}
-    # Four times --storage-object-bytes-limit: docs/reference/limits.md.
     limits: {memory: 6Gi}
 
 controller:
+  # One of them leads.
   replicas: 2
+  # Further flags.
   extraArgs: []
+  # Further volumes of the pod.
   extraVolumes: []
+  # Where to mount them.
   extraVolumeMounts: []
+  # Replaces the top-level nodeSelector.
   nodeSelector: {}
+  # Keep the memory limit equal to the server's.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
-    # Four times the server's --storage-object-bytes-limit too.
     limits: {memory: 6Gi}
 
 installer:
+  # Further flags.
   extraArgs: []
+  # Replaces the top-level nodeSelector.
   nodeSelector: {}
+  # Also for the uninstall hooks.
   resources:
     requests: {cpu: 10m, memory: 32Mi}
     limits: {memory: 512Mi}
@@ -162,6 +189,7 @@ nodeAgent:
   enabled: false
   # It must allow the Pod Security level privileged, and contain image.pullSecrets.
   namespace: drydock-node-agent
+  # Create that namespace, and delete it at uninstall.
   createNamespace: true
   # Stops static pods during a drain.
   staticPods:
@@ -181,15 +209,21 @@ nodeAgent:
   # Labels the node while this file exists.
   sentinel:
     enabled: false
+    # The file on the host.
     path: /var/run/reboot-required
   # The system bus, for shutdown and reboot.
   dbusSocket: /run/dbus/system_bus_socket
+  # For the agent's pods.
   priorityClassName: system-node-critical
+  # Further flags.
   extraArgs: []
+  # Further volumes of the pod.
   extraVolumes: []
+  # Where to mount them.
   extraVolumeMounts: []
   # The agent ignores the top-level nodeSelector, and tolerates every taint.
   nodeSelector: {}
+  # For each pod.
   resources:
     requests: {cpu: 5m, memory: 20Mi}
     limits: {memory: 128Mi}

@@ -9,5 +9,6 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockbackupoverdue
       summary: '{{ $labels.instance }} has missed two scheduled backups'
       description: The server's log names the cause. Check the free space of the backup volume.

@@ -1,4 +1,4 @@
-# Prometheus rules for servers that store their objects in etcd, in addition to alerts.yaml. docs/operations/etcd.md says what to do.
+# Prometheus rules for servers that store their objects in etcd, in addition to alerts.yaml.
 groups:
 - name: drydock-etcd
   rules:
@@ -7,6 +7,7 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydocketcdunreachable
       summary: No etcd member is available to {{ $labels.instance }}
       description: It is not ready, and writes fail with 503. Its log has the reason for each member, and so has /readyz/etcd.
   - alert: DrydockEtcdMemberGone
@@ -14,12 +15,14 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydocketcdmembergone
       summary: The etcd member {{ $labels.endpoint }} is unavailable to every drydock-apiserver
       description: The other members continue. The loss of one more member of three stops reads and writes.
   - alert: DrydockEtcdFull
     expr: max by (endpoint) (drydock_storage_etcd_no_space{job="drydock-apiserver"}) > 0
     labels: {severity: critical}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydocketcdfull
       summary: The etcd member {{ $labels.endpoint }} raised the NOSPACE alarm
       description: Creates and updates fail with 503, deletes still work. Compact, defragment, and disarm the alarm.
   - alert: DrydockEtcdSlow
@@ -29,11 +32,13 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydocketcdslow
       summary: 'The p99 latency of {{ $labels.operation }} requests to etcd is {{ $value | humanizeDuration }}'
       description: etcd has slow disks or load from other clients. The server's log names the slow members.
   - alert: DrydockEtcdUnknownOutcomes
     expr: sum by (instance) (increase(drydock_storage_unknown_outcomes_total{job="drydock-apiserver"}[10m])) > 20
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydocketcdunknownoutcomes
       summary: '{{ $labels.instance }} does not know the outcome of {{ $value }} writes in 10 minutes'
       description: Their clients got 504. etcd is losing its leader, or does not respond within 10 s.

@@ -1,5 +1,5 @@
 # Generated from deploy/monitoring/alerts.yaml by deploy/generate.sh.
-# Prometheus rules for Drydock. The jobs are named in scrape.yaml; docs/operations/troubleshooting.md and docs/operations/storage.md say what to do.
+# Prometheus rules for Drydock. The jobs are named in scrape.yaml. Prefix each runbook_url with the address of your copy of the manual.
 groups:
 - name: drydock-server
   rules:
@@ -8,15 +8,15 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockserverdown
       summary: No drydock-apiserver can be scraped
-      description: >-
-        Requests for its kinds fail with 503 and every namespace deletion of the cluster waits. Start the server, or delete its
-        APIServices if it is not coming back.
+      description: Requests for its kinds fail with 503, and drains pause. `kubectl drydock doctor` names the cause.
   - alert: DrydockStorageUnhealthy
     expr: max by (instance) (drydock_storage_health{job="drydock-apiserver"}) > 0
     for: 1m
     labels: {severity: critical}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockstorageunhealthy
       summary: The store of {{ $labels.instance }} is read-only or has failed
       description: Health is {{ $value }} (1 read-only, 2 failed). The server's log names the cause.
   - alert: DrydockStorageDamaged
@@ -26,6 +26,7 @@ groups:
       or drydock_storage_cache_damaged{job="drydock-apiserver"} > 0
     labels: {severity: critical}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockstoragedamaged
       summary: '{{ $labels.instance }} cannot read some of its data'
       description: The log names the keys. Restore a backup, write the objects again, or replace the disk.
   - alert: DrydockDiskNearlyFull
@@ -33,6 +34,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockdisknearlyfull
       summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left'
       description: Below 1 GiB it rejects writes that grow objects.
   - alert: DrydockObjectsNearLimit
@@ -42,6 +44,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockobjectsnearlimit
       summary: 'The objects of {{ $labels.instance }} use {{ $value | humanize1024 }}B, over 80 % of their limit'
       description: At the limit, creates fail with 503. Look for users or controllers that leave requests behind.
   - alert: DrydockHistoryTooShort
@@ -49,6 +52,7 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockhistorytooshort
       summary: 'Watches at {{ $labels.instance }} can resume over {{ $value | humanizeDuration }} only'
       description: Clients that are disconnected for longer must relist. The disk is nearly full, or the write rate is too high.
   - alert: DrydockServerErrors
@@ -58,6 +62,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockservererrors
       summary: '{{ $labels.instance }} responds to more than 5 % of its requests with 5xx'
       description: Failed SubjectAccessReviews at kube-apiserver are the usual cause; apiserver_delegated_authz_request_total has their codes.
   - alert: DrydockServingCertificateExpires
@@ -66,6 +71,7 @@ groups:
       < 7 * 24 * 3600
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockservingcertificateexpires
       summary: The serving certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
       description: With an expired certificate kube-apiserver cannot reach the server.
 - name: drydock-controller
@@ -75,6 +81,7 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockcontrollerhasnoleader
       summary: No drydock-controller is the leader
       description: Drains and eviction requests make no progress. Check the pods and the Lease.
   - alert: DrydockControllerLags
@@ -84,12 +91,14 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockcontrollerlags
       summary: Items in the work queue {{ $labels.name }} wait {{ $value | humanizeDuration }} for a worker
       description: kube-apiserver or drydock-apiserver responds slowly to the controller.
   - alert: DrydockControllerWatchFails
     expr: max by (instance, resource) (drydock_controller_watch_failing_seconds{job="drydock-controller"}) > 60
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockcontrollerwatchfails
       summary: The controller has not been able to watch {{ $labels.resource }} for {{ $value | humanizeDuration }}
       description: >-
         Its log has the error; most often an RBAC permission is missing. If the watch of PDBs fails, evictions continue, and those that
@@ -98,6 +107,7 @@ groups:
     expr: max by (instance, name) (workqueue_longest_running_processor_seconds{job="drydock-controller"}) > 300
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockcontrollerstuck
       summary: A worker of {{ $labels.name }} has been busy for {{ $value | humanizeDuration }}
       description: Every call has a deadline of seconds; restart the controller and report it.
   - alert: DrydockNodesHeldByVanishedMaintenance
@@ -105,6 +115,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydocknodesheldbyvanishedmaintenance
       summary: '{{ $value }} nodes stay cordoned for maintenances that vanished'
       description: Create the maintenance again, or release the node with `kubectl drydock release NODE`.
   - alert: DrydockRolloutFailed
@@ -112,6 +123,7 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockrolloutfailed
       summary: '{{ $value }} rollouts have stopped because nodes failed'
       description: '`kubectl drydock rollout status` names the nodes and the cause. Repair them, then retry or skip them.'
   - alert: DrydockRolloutBlocked
@@ -119,6 +131,7 @@ groups:
     for: 30m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockrolloutblocked
       summary: '{{ $value }} rollouts have been blocked for 30 minutes by {{ $labels.reason }}'
       description: '`kubectl drydock rollout status` says what they wait for.'
   - alert: DrydockEvictionsFail
@@ -128,6 +141,7 @@ groups:
     for: 30m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockevictionsfail
       summary: '{{ $value }} evictions ended with {{ $labels.result }} in 30 minutes'
       description: '`kubectl drydock status` and the conditions `Blocked` of the requests say why.'
   - alert: DrydockClockSkew
@@ -135,5 +149,6 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
+      runbook_url: docs/operations/alerts.md#drydockclockskew
       summary: The clocks of {{ $labels.instance }} and of drydock-apiserver differ by {{ $value | humanizeDuration }}
       description: Deadlines follow the server's clock. Set the clocks by NTP.

@@ -6,6 +6,7 @@
 {{- else if .Values.backup.enabled }}
 {{- $groups = concat $groups (.Files.Get "files/alerts-backup.yaml" | fromYaml).groups }}
 {{- end }}
+{{- $runbook := "docs/operations/alerts.md" }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -13,7 +14,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- toYaml $labels | nindent 4 }}
 spec:
-  groups: {{- toYaml $groups | nindent 2 }}
+  groups: {{- toYaml $groups | replace $runbook (.Values.monitoring.runbookUrl | default $runbook) | nindent 2 }}
 {{- range list "drydock-apiserver" "drydock-controller" }}
 ---
 # The job label, which the alerts select, is the name of the Service.
