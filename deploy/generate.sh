@@ -45,7 +45,7 @@ done
 generate chart/README.md chart/values.yaml awk -f "$deploy/values-table.awk" "$deploy/chart/values.yaml"
 generate base/drydock.yaml chart render
 generate jobs/uninstall.yaml chart render --show-only templates/installer/uninstall.yaml --set uninstall.templateHooks=true
-plain storage.backend=rocksdb rbac/{apiserver,controller,people} apiserver/{service,statefulset} controller/deployment \
+plain storage.backend=rocksdb rbac/{apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
   certificates/cert-manager network/policy
 # The released quota: a larger database than the new one allows would stop taking writes.
 plain storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}

@@ -27,6 +27,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
       - name: drydock-apiserver
         image: "drydock-apiserver:0.1.1"

@@ -1,4 +1,17 @@
 # Generated from deploy/chart by deploy/generate.sh.
+# GKE admits a pod of a system priority class only if a quota covers it. This one is a permission, not a limit.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: drydock-priority-class
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/part-of: drydock}
+spec:
+  hard: {pods: 1M}
+  scopeSelector:
+    matchExpressions:
+    - {scopeName: PriorityClass, operator: In, values: ["system-cluster-critical"]}
+---
 # The installer has its own account, so that neither server nor controller may read Secrets or write APIServices. It creates
 # objects by server-side apply, where resourceNames also restrict "create".
 apiVersion: v1
@@ -726,6 +739,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
       tolerations:
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
@@ -822,6 +837,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
       tolerations:
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
@@ -887,6 +904,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
       - name: drydock-apiserver
         image: "drydock-apiserver:0.1.1"

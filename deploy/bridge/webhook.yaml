@@ -5,7 +5,9 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: drydock-eviction-bridge
   labels: {app.kubernetes.io/part-of: drydock}
+  # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
   annotations:
+    admissions.enforcer/disabled: "true"
     cert-manager.io/inject-ca-from: drydock-system/drydock-controller
 webhooks:
 - name: eviction-bridge.drydock.local

@@ -9,6 +9,8 @@ image:
   pullPolicy: IfNotPresent
   # Names of Secrets in the release namespace.
   pullSecrets: []
+  # Such as amd64 or arm64, if the images are built for one architecture and the cluster has others. Empty: any node.
+  architecture: ""
 
 # Choose these before installing: a claim template is immutable, and changing the backend moves no data.
 storage:
@@ -66,8 +68,10 @@ backup:
 restore:
   # A name of your choice; each restores once. Empty: no restore.
   id: ""
-  # The number of the backup. 0: the newest.
+  # The number of the scheduled backup. 0: the newest.
   backup: 0
+  # The path of an on-demand backup, to restore instead of a scheduled one.
+  from: ""
 
 # ValidatingAdmissionPolicies that warn about faulty interceptor annotations, and about uncordoning a node under maintenance.
 admissionPolicies:
@@ -131,18 +135,26 @@ uninstall:
   # Also render the hooks under helm template. Only for tools that honour pre-delete hooks: kubectl would run them at once.
   templateHooks: false
 
-# For all pods but the node agent's. A component's own nodeSelector replaces this one.
+# For all pods but the node agent's. A component's own nodeSelector replaces this one. Linux is always selected.
 nodeSelector: {}
 # For all pods but the node agent's.
 tolerations: []
 # For all pods but the node agent's.
 priorityClassName: system-cluster-critical
+# Create the ResourceQuotas without which GKE admits no pod of a system priority class.
+priorityClassQuota: true
 # How long pods without a volume stay on a node that is not ready or unreachable. Kubernetes' default is 300.
 nodeFailureTolerationSeconds: 30
 
 apiserver:
   # Default: 1 with rocksdb, 3 with etcd, each on its own node.
   replicas: null
+  # The control plane must reach it: docs/install/managed-clusters.md.
+  port: 8443
+  # Listen on the node's address, for a control plane that cannot reach pods.
+  hostNetwork: false
+  # Of the single server's StatefulSet, and immutable. Empty: Parallel in a new Helm release: docs/install/upgrade.md.
+  podManagementPolicy: ""
   # Further flags, each as --flag or --flag=value: docs/reference/flags.md.
   extraArgs: []
   # Further volumes of the pod.
@@ -161,6 +173,10 @@ apiserver:
 controller:
   # One of them leads.
   replicas: 2
+  # For metrics and the bridge.
+  port: 10258
+  # As for the server; only the bridge needs it. Each replica then needs a node of its own.
+  hostNetwork: false
   # Further flags.
   extraArgs: []
   # Further volumes of the pod.

@@ -35,6 +35,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
       tolerations:
       - {key: node.kubernetes.io/unschedulable, operator: Exists, effect: NoSchedule}
       - {key: nodemaintenance.coordination.k8s.io/drain, operator: Exists, effect: NoSchedule}

@@ -15,6 +15,17 @@
 {app.kubernetes.io/name: {{ last . }}, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: {{ quote $version }}}
 {{- end }}
 
+{{/* Keeps a pod on nodes that can run the images. Takes (list ROOT NODE-SELECTOR). */}}
+{{- define "drydock.nodeSelector" -}}
+{{- $platform := dict "kubernetes.io/os" "linux" }}
+{{- with (first .).Values.image.architecture }}{{ $_ := set $platform "kubernetes.io/arch" . }}{{ end -}}
+nodeSelector: {{- toYaml (merge (dict) (last .) $platform) | nindent 2 }}
+{{- end }}
+
+{{/* The defaults of newer values are repeated here, since helm upgrade --reuse-values leaves them out. */}}
+{{- define "drydock.serverPort" }}{{ .Values.apiserver.port | default 8443 | int }}{{ end }}
+{{- define "drydock.controllerPort" }}{{ .Values.controller.port | default 10258 | int }}{{ end }}
+
 {{/* What all pod specs share. Takes a dict: root, component (its values), and the options stateless and onDrainedNodes. */}}
 {{- define "drydock.pod" -}}
 {{- $values := .root.Values -}}
@@ -33,9 +44,11 @@ imagePullSecrets:
 - name: {{ quote . }}
 {{- end }}
 {{- end }}
-{{- with .component.nodeSelector | default $values.nodeSelector }}
-nodeSelector: {{- toYaml . | nindent 2 }}
+{{- if .component.hostNetwork }}
+hostNetwork: true
+dnsPolicy: ClusterFirstWithHostNet
 {{- end }}
+{{ include "drydock.nodeSelector" (list .root (.component.nodeSelector | default $values.nodeSelector)) }}
 {{- if or $values.tolerations .stateless .onDrainedNodes }}
 tolerations:
 {{- with $values.tolerations }}{{ toYaml . | nindent 0 }}{{ end }}

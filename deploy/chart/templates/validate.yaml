@@ -3,6 +3,9 @@
   {{- if .Values.backup.enabled }}
     {{- fail "backup.enabled needs storage.backend=rocksdb: back up etcd with etcdctl" }}
   {{- end }}
+  {{- if .Values.restore.id }}
+    {{- fail "restore.id needs storage.backend=rocksdb: restore etcd with etcdutl" }}
+  {{- end }}
 {{- else if .Values.etcd.endpoints }}
   {{- fail "etcd.endpoints needs storage.backend=etcd" }}
 {{- else if gt (int .Values.apiserver.replicas) 1 }}
@@ -13,13 +16,27 @@
     {{- fail "set cidrs, konnectivity or cilium in networkPolicy.controlPlane: otherwise kube-apiserver cannot reach Drydock" }}
   {{- end }}
 {{- end }}
+{{- if and .Values.networkPolicy.enabled (or .Values.apiserver.hostNetwork .Values.controller.hostNetwork) }}
+  {{- fail "networkPolicy.enabled excludes hostNetwork: a NetworkPolicy can neither select nor admit a pod in the host's network" }}
+{{- end }}
+{{- if and .Values.apiserver.hostNetwork .Values.controller.hostNetwork (eq (include "drydock.serverPort" .) (include "drydock.controllerPort" .)) }}
+  {{- fail "with hostNetwork, apiserver.port and controller.port must differ" }}
+{{- end }}
+{{- range $name, $component := pick .Values.AsMap "apiserver" "controller" }}
+  {{- if and $component.hostNetwork (eq (int $component.port) 10250) }}
+    {{- fail (printf "with hostNetwork, %s.port cannot be 10250: the kubelet listens there" $name) }}
+  {{- end }}
+{{- end }}
 {{- with .Values.certificates }}
   {{- if and (or .lifetime .caLifetime) (ne .mode "self-managed") }}
     {{- fail "certificates.lifetime and certificates.caLifetime need certificates.mode=self-managed" }}
   {{- end }}
 {{- end }}
-{{- if and .Values.restore.id (not .Values.backup.enabled) }}
-  {{- fail "restore.id needs backup.enabled, which mounts the volume with the backups" }}
+{{- if and .Values.restore.id (not (or .Values.backup.enabled .Values.restore.from)) }}
+  {{- fail "restore.id needs backup.enabled, which mounts the volume with the scheduled backups, or restore.from" }}
+{{- end }}
+{{- if and .Values.restore.from .Values.restore.backup }}
+  {{- fail "restore.from and restore.backup each choose a backup: set only one" }}
 {{- end }}
 {{- with .Values.nodeAgent }}
   {{- if and .enabled (not (or .staticPods.enabled .shutdown.enabled .reboot.enabled .sentinel.enabled)) }}

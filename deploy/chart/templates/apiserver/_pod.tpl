@@ -27,7 +27,7 @@ spec:
     - storage
     - restore
     - --data-dir=/var/lib/drydock/data
-    - --from=/var/backups/drydock/store
+    - --from={{ .Values.restore.from | default "/var/backups/drydock/store" }}
     - --replace-once={{ if kindIs "string" .Values.restore.id }}{{ .Values.restore.id }}{{ else }}{{ int64 .Values.restore.id }}{{ end }}
     {{- with .Values.restore.backup }}
     - --backup={{ int64 . }}
@@ -40,7 +40,9 @@ spec:
     {{- include "drydock.container" (list . .Values.apiserver) | nindent 4 }}
     volumeMounts:
     - {name: data, mountPath: /var/lib/drydock}
+    {{- if .Values.backup.enabled }}
     - {name: backups, mountPath: /var/backups/drydock}
+    {{- end }}
     {{- with .Values.apiserver.extraVolumeMounts }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- end }}
   containers:
@@ -49,7 +51,7 @@ spec:
     args:
     - serve
     - --bind-address=0.0.0.0
-    - --secure-port=8443
+    - --secure-port={{ include "drydock.serverPort" . }}
     - --tls-cert-file=/etc/drydock/serving/tls.crt
     - --tls-private-key-file=/etc/drydock/serving/tls.key
     {{- if $etcd }}
@@ -77,7 +79,7 @@ spec:
     - name: NODE_NAME
       valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
     ports:
-    - {name: https, containerPort: 8443}
+    - {name: https, containerPort: {{ include "drydock.serverPort" . }}}
     # Opening a large store replays its log, so it may take minutes until the first successful probe. An outage of a key
     # service is no reason to restart: the server would read nothing then (docs/operations/encryption.md).
     startupProbe:

@@ -1,4 +1,10 @@
 {{- if and .Values.backup.enabled (not .Values.backup.existingClaim) }}
+{{- $class := .Values.backup.storageClass | default .Values.storage.className }}
+{{- /* Kubernetes would reject the claim only after Helm has restarted the server. */}}
+{{- $current := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "drydock-backups" | dig "spec" "storageClassName" "" }}
+{{- if and $class $current (ne $class $current) }}
+{{- fail (printf "the claim drydock-backups has the class %s, which cannot change to %s: delete the claim if it has no backups that you need, or set backup.existingClaim" $current $class) }}
+{{- end }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -9,7 +15,7 @@ metadata:
   annotations: {helm.sh/resource-policy: keep}
 spec:
   accessModes: [ReadWriteOnce]
-  {{- with .Values.backup.storageClass | default .Values.storage.className }}
+  {{- with $class }}
   storageClassName: {{ quote . }}
   {{- end }}
   resources:

@@ -5,9 +5,8 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: drydock-eviction-bridge
   labels: {app.kubernetes.io/part-of: drydock}
-  {{- with .Values.bridge.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
+  annotations: {{- toYaml (merge (dict) .Values.bridge.annotations (dict "admissions.enforcer/disabled" "true")) | nindent 4 }}
 webhooks:
 - name: eviction-bridge.drydock.local
   clientConfig:

@@ -34,6 +34,11 @@ metadata:
   annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
 spec:
   replicas: {{ .Values.controller.replicas }}
+  {{- if .Values.controller.hostNetwork }}
+  strategy:
+    # An additional pod would need a further node on which the port is free.
+    rollingUpdate: {maxUnavailable: 1, maxSurge: 0}
+  {{- end }}
   selector:
     matchLabels: {app.kubernetes.io/name: drydock-controller}
   template:
@@ -59,7 +64,7 @@ spec:
         - --leader-elect-resource-namespace={{ .Release.Namespace }}
         - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
         - --bind-address=0.0.0.0
-        - --secure-port=10258
+        - --secure-port={{ include "drydock.controllerPort" . }}
         {{- /* Without the value, as after helm upgrade --reuse-values, the flag's default applies. */}}
         {{- $surge := dig "surge" "mode" "annotated" .Values.AsMap | default "off" }}
         {{- if ne $surge "annotated" }}
@@ -72,7 +77,7 @@ spec:
         {{- end }}
         {{- with .Values.controller.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
         ports:
-        - {name: https, containerPort: 10258}
+        - {name: https, containerPort: {{ include "drydock.controllerPort" . }}}
         livenessProbe:
           httpGet: {path: /livez, port: https, scheme: HTTPS}
           periodSeconds: 10

@@ -1,4 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
+{{- $server := include "drydock.serverPort" . }}
+{{- $controller := include "drydock.controllerPort" . }}
 # Optional: who may reach Drydock's pods, and what they may reach. Needs a network plugin that enforces policies.
 #
 # Any ipBlock below must be the addresses of your control plane as pods see them: see "NetworkPolicy" in docs/install/helm.md.
@@ -14,19 +16,19 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   policyTypes: [Ingress, Egress]
   ingress:
-  {{- include "drydock.fromControlPlane" (list . 8443) }}
+  {{- include "drydock.fromControlPlane" (list . $server) }}
   # The controller.
   - from:
     - podSelector:
         matchLabels: {app.kubernetes.io/name: drydock-controller}
     ports:
-    - {protocol: TCP, port: 8443}
+    - {protocol: TCP, port: {{ $server }}}
   # Metrics.
   - from:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: {{ .Values.monitoring.namespace | quote }}}
     ports:
-    - {protocol: TCP, port: 8443}
+    - {protocol: TCP, port: {{ $server }}}
   egress:
   # The host's API, before or after the translation of the Service's address. Add the audit webhook, the collector of spans and
   # an etcd that is no pod, if you have them: their addresses and ports, such as 4317 and 2379.
@@ -58,13 +60,13 @@ spec:
     matchLabels: {app.kubernetes.io/name: drydock-controller}
   policyTypes: [Ingress, Egress]
   ingress:
-  {{- include "drydock.fromControlPlane" (list . 10258) }}
+  {{- include "drydock.fromControlPlane" (list . $controller) }}
   # Metrics.
   - from:
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: {{ .Values.monitoring.namespace | quote }}}
     ports:
-    - {protocol: TCP, port: 10258}
+    - {protocol: TCP, port: {{ $controller }}}
   egress:
   # The host's API, before or after the translation of the Service's address.
   - ports:
@@ -76,12 +78,12 @@ spec:
     - podSelector:
         matchLabels: {app.kubernetes.io/name: drydock-apiserver}
     ports:
-    - {protocol: TCP, port: 8443}
+    - {protocol: TCP, port: {{ $server }}}
   - ports:
     - {protocol: UDP, port: 53}
     - {protocol: TCP, port: 53}
 {{- if .Values.networkPolicy.controlPlane.cilium }}
-{{- range $name, $port := dict "drydock-apiserver" "8443" "drydock-controller" "10258" }}
+{{- range $name, $port := dict "drydock-apiserver" $server "drydock-controller" $controller }}
 ---
 # Cilium matches no ipBlock against nodes. A tunnelled call of kube-apiserver has the identity of its node.
 apiVersion: cilium.io/v2

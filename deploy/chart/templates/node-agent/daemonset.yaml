@@ -28,7 +28,7 @@ spec:
       serviceAccountName: drydock-node-agent
       priorityClassName: {{ quote $agent.priorityClassName }}
       enableServiceLinks: false
-      nodeSelector: {{- toYaml (merge (dict) $agent.nodeSelector (dict "kubernetes.io/os" "linux")) | nindent 8 }}
+      {{- include "drydock.nodeSelector" (list . $agent.nodeSelector) | nindent 6 }}
       # A drain leaves the pod of a DaemonSet alone if it tolerates the drain taint.
       tolerations:
       - operator: Exists
