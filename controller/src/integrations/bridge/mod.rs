@@ -18,6 +18,7 @@ pub mod register;
 pub mod retries;
 pub mod review;
 pub mod shares;
+mod siblings;
 pub mod stall;
 
 use std::net::IpAddr;
@@ -442,9 +443,24 @@ impl Bridge {
         }
         let ended = request.filter(|request| request.is_finished());
         let target = Target::of(pod, &self.context.labels);
-        let write = PARTY.request(&self.clients.drydock, &target, &asked, request);
+        let mut sibling = None;
+        let write = async {
+            // The descheduler counts an eviction that is in progress, and does not ask again.
+            if request.is_none_or(EvictionRequest::is_finished) && !review.is_by_descheduler {
+                sibling = siblings::in_progress(&self.context, &self.clients.drydock, pod).await?;
+            }
+            match sibling {
+                Some(_) => Ok(()),
+                None => {
+                    PARTY
+                        .request(&self.clients.drydock, &target, &asked, request)
+                        .await
+                }
+            }
+        };
         let written = if is_stalled {
-            // So long the write that began the stall was waited for.
+            drop(write);
+            // The write that began the stall was waited for this long.
             Err(Error::Timeout(WRITE_DEADLINE))
         } else {
             self.write_until(deadline, write).await
@@ -452,6 +468,12 @@ impl Bridge {
         if let Err(error) = self.note(written, pod.uid(), now)? {
             let message = format!("the eviction of pod {name} cannot be requested at the moment: {error}");
             return Ok(Some(("refused", later(message))));
+        }
+        if let Some(sibling) = sibling {
+            let message = format!(
+                "pod {name} must wait for the eviction of {sibling}: unless their node is cordoned, the pods of a workload go one at a time"
+            );
+            return Ok(Some(("throttled", later(message))));
         }
         let write = match (request, ended) {
             (None, _) => "created",

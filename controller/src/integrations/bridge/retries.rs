@@ -23,7 +23,7 @@ const WINDOW: SignedDuration = SignedDuration::from_secs(60);
 const MAX_USERS: usize = 8;
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 /// The cluster autoscaler's cordon. Its value is the time, in seconds.
-const AUTOSCALER_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
+pub(super) const AUTOSCALER_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// Whether the user is among those that a request records.
 #[must_use]

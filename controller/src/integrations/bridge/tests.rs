@@ -663,3 +663,76 @@ fn a_second_caller_is_recorded_and_does_not_shorten_the_lifetime() {
     assert_eq!(asked.by_name, ["admin", "other"]);
     assert_eq!(asked.until.as_second(), 7200);
 }
+
+/// The outcome of an eviction of `web` on this node, while the server has a request of the bridge for its sibling.
+async fn beside_a_sibling(node: Value, is_cached: bool, patch: &Value, caller: &Value) -> &'static str {
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "set", "controller": true});
+    let mut member = intercepted();
+    merge(
+        &mut member,
+        &json!({"metadata": {"ownerReferences": [owner], "labels": {"app": "web"}}}),
+    );
+    let mut stores = stores(&member, None);
+    merge(
+        &mut member,
+        &json!({"metadata": {"name": "web-2", "uid": "uid-2"}}),
+    );
+    stores.pods.put(pod(&member));
+    stores.nodes = Store::synced_with(vec![typed(json!({"metadata": {"name": "one"}, "spec": node}))]);
+    let mut other = request(&asked_until(900));
+    let target = json!({"pod": {"name": "web-2", "uid": "uid-2"}});
+    merge(
+        &mut other,
+        &json!({"metadata": {"name": "uid-2"}, "spec": {"target": target}}),
+    );
+    merge(&mut other, patch);
+    if is_cached {
+        stores.requests.put(typed(other.clone()));
+    }
+    let (bridge, received, _) = bridge(stores, move |request| match request.last_segment() {
+        "evictionrequests" => (200, json!({"metadata": {}, "items": [other]})),
+        _ => answers(request),
+    });
+    let (outcome, answer) = bridge.answer(&review(caller)).await.unwrap();
+    let Answer::Later { message } = answer else {
+        panic!("{answer:?}")
+    };
+    let is_requested = calls(&received).contains(&"PATCH uid-1".to_owned());
+    assert_eq!(is_requested, outcome == "waiting");
+    assert_eq!(message.contains("web-2"), !is_requested, "{message}");
+    outcome
+}
+
+#[tokio::test]
+async fn one_pod_of_a_workload_is_requested_at_a_time_also_when_the_cache_lags() {
+    let none = json!({});
+    for is_cached in [true, false] {
+        assert_eq!(
+            beside_a_sibling(json!({}), is_cached, &none, &none).await,
+            "throttled"
+        );
+        let canceled = finished("Canceled");
+        assert_eq!(
+            beside_a_sibling(json!({}), is_cached, &canceled, &none).await,
+            "waiting"
+        );
+    }
+}
+
+#[tokio::test]
+async fn drains_and_the_descheduler_request_all_pods_of_a_workload_at_once() {
+    let none = json!({});
+    let tainted = |key: &str| json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
+    for node in [
+        json!({"unschedulable": true}),
+        tainted("ToBeDeletedByClusterAutoscaler"),
+        tainted("karpenter.sh/disrupted"),
+    ] {
+        assert_eq!(beside_a_sibling(node, true, &none, &none).await, "waiting");
+    }
+    let descheduler = json!({"request": {"object": {"metadata": {"annotations": {"requested-by": "sigs.k8s.io/descheduler"}}}}});
+    assert_eq!(
+        beside_a_sibling(json!({}), true, &none, &descheduler).await,
+        "waiting"
+    );
+}
