@@ -33,6 +33,7 @@ plain() {
   for name in "${@:2}"; do
     generate "$name.yaml" chart render --show-only "templates/$name.yaml" --set "$1" \
       --set storage.accessMode=ReadWriteOncePod,certificates.mode=cert-manager,networkPolicy.enabled=true,surge.mode=annotated \
+      --set surge.unreadyDelaySeconds=0 \
       --set 'networkPolicy.controlPlane.cidrs={192.0.2.0/24},networkPolicy.controlPlane.konnectivity=true' \
       --set 'bridge.annotations.cert-manager\.io/inject-ca-from=drydock-system/drydock-controller'
   done

@@ -84,6 +84,8 @@ admissionPolicies:
 # Which Deployments get a replacement pod before an eviction: all, annotated or off.
 surge:
   mode: all
+  # How long a surged pod without a preStop hook is out of its Services before its eviction, up to 5. 0: it is evicted at once.
+  unreadyDelaySeconds: 2
 
 rollouts:
   # Existing namespaces in which the controller may create the Jobs of rollouts.

@@ -157,7 +157,7 @@ impl RequestWriter {
         let result = if ignores_budgets {
             self.delete_pod(pod, grace_period).await
         } else {
-            self.post_eviction(pod, grace_period).await
+            self.post_eviction(pod, grace_period, false).await
         };
         let error = match result {
             Ok(()) => {
@@ -182,7 +182,18 @@ impl RequestWriter {
         if self.is_pod_gone(pod, &error).await {
             return EvictionOutcome::PodGone;
         }
-        let refusal = Refusal::from_error(&error, budgets);
+        self.refused(request, pod, Refusal::from_error(&error, budgets))
+    }
+
+    /// Why an eviction of the pod would fail now. A pod that is gone is left to the real one.
+    pub async fn dry_run_eviction(&self, pod: &Pod, budgets: Known<'_>) -> Option<Refusal> {
+        let error = self.post_eviction(pod, None, true).await.err()?;
+        (!self.is_pod_gone(pod, &error).await).then(|| Refusal::from_error(&error, budgets))
+    }
+
+    /// Counts and publishes a refusal.
+    #[must_use]
+    pub fn refused(&self, request: &EvictionRequest, pod: &Pod, refusal: Refusal) -> EvictionOutcome {
         self.context
             .metrics
             .of::<RequestMetrics>()
@@ -223,7 +234,12 @@ impl RequestWriter {
         call(pods.delete(pod.name(), &params)).await.map(drop)
     }
 
-    async fn post_eviction(&self, pod: &Pod, grace_period_seconds: Option<i64>) -> Result<(), Error> {
+    async fn post_eviction(
+        &self,
+        pod: &Pod,
+        grace_period_seconds: Option<i64>,
+        is_dry_run: bool,
+    ) -> Result<(), Error> {
         let eviction = Eviction {
             metadata: ObjectMeta {
                 name: pod.metadata.name.clone(),
@@ -231,6 +247,7 @@ impl RequestWriter {
                 ..ObjectMeta::default()
             },
             delete_options: Some(DeleteOptions {
+                dry_run: is_dry_run.then(|| vec!["All".to_owned()]),
                 grace_period_seconds,
                 preconditions: Some(Preconditions {
                     uid: pod.metadata.uid.clone(),

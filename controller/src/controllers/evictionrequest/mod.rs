@@ -24,6 +24,7 @@ pub mod snapshot;
 pub mod status;
 mod suspension;
 pub mod undelivered_writes;
+pub mod unready;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -55,6 +56,7 @@ use interceptors::Orders;
 use observe::{ObservedRequest, Observer, budget_of, selector_of, selects};
 use snapshot::{Attempt, Snapshot, Target};
 use undelivered_writes::UndeliveredWrites;
+use unready::{Clearance, Marker};
 
 /// How many steps one reconciliation takes at most. A request without declared interceptors needs four.
 const MAX_STEPS: usize = 8;
@@ -74,6 +76,8 @@ pub struct Options {
     pub orders: Arc<Orders>,
     /// The disruption modes of pod groups.
     pub groups: Arc<PodGroups>,
+    /// Whether surged pods are marked unready before their eviction.
+    pub unready: Option<unready::Settings>,
 }
 
 /// The evictionrequest controller.
@@ -82,6 +86,7 @@ pub struct Controller {
     context: Arc<Context>,
     observer: Observer,
     writer: RequestWriter,
+    marker: Marker,
     default_ttl: Duration,
     queue: Arc<WorkQueue<ObjectKey>>,
     broker: Arc<Broker>,
@@ -112,6 +117,7 @@ impl Controller {
     ) -> Self {
         Self {
             default_ttl: options.default_ttl,
+            marker: Marker::new(Arc::clone(&context), options.unready.clone()),
             observer: Observer::new(Arc::clone(&context), rules, options, gone_pods),
             writer: RequestWriter::new(Arc::clone(&context)),
             context,
@@ -212,6 +218,7 @@ impl Controller {
     /// Waits for a change, a deadline, or the budget that the decision names.
     fn wait(&self, key: &ObjectKey, observed: &ObservedRequest, decision: &Decision) -> Outcome {
         let now = self.context.clock.now();
+        self.marker.forget(key);
         if let Some(budget) = decision.budget.as_ref().map(|name| (key.0.clone(), name.clone())) {
             // A request that does not use a place it was granted has found that the budget refuses it.
             self.wake(self.broker.settle(key, Settlement::Refused));
@@ -260,7 +267,9 @@ impl Controller {
         let (Some(pod), Target::Present(target)) = (observed.pod.as_deref(), &observed.target) else {
             return Ok(Taken::End(self.after_conflict()));
         };
-        if let Step::Evict { budget: Some(name) } = step {
+        if let Step::Evict { budget: Some(name) } = step
+            && !self.marker.has_marked(key)
+        {
             let budget = (key.0.clone(), name.clone());
             let known = target.budgets.iter().find(|budget| budget.name == *name);
             let places = known.map_or(0, budget::Budget::places);
@@ -272,6 +281,18 @@ impl Controller {
             }
         }
         let settle = |settlement| self.wake(self.broker.settle(key, settlement));
+        let clearance = if observed.request.ignores_budgets(self.context.clock.now()) {
+            Clearance::Now
+        } else {
+            let cleared = self.marker.clear(key, pod, target.known_budgets(), &self.writer);
+            Box::pin(cleared)
+                .await
+                .inspect_err(|_| settle(Settlement::Unused))?
+        };
+        if let Clearance::NotBefore(at) = clearance {
+            settle(Settlement::Used);
+            return Ok(Taken::End(Outcome::Wait(Some(at))));
+        }
         let written = match self.writer.write(request, Some(pod), step).await {
             Ok(Some(written)) => written,
             Ok(None) => {
@@ -285,7 +306,11 @@ impl Controller {
         };
         self.remember(key, request, &written);
         let ignored_budgets = observed.request.ignores_budgets(self.context.clock.now());
-        let outcome = self.writer.evict(&written, pod, target.known_budgets()).await;
+        let outcome = match clearance {
+            Clearance::Refused(refusal) => self.writer.refused(&written, pod, refusal),
+            _ => self.writer.evict(&written, pod, target.known_budgets()).await,
+        };
+        self.marker.forget(key);
         let mut attempt = Attempt {
             budgets: target.budgets.clone(),
             unwritten: None,
@@ -332,6 +357,7 @@ impl Controller {
     fn forget(&self, key: &ObjectKey) {
         lock(&self.attempts).remove(key);
         self.writes.forget(key);
+        self.marker.forget(key);
         self.observer.forget(key);
         self.wake(self.broker.forget(key));
     }

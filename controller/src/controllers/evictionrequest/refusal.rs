@@ -5,7 +5,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::MAX_MESSAGE_BYTES;
 use drydock_client::reason::Reason;
 
-use super::budget::Known;
+use super::budget::{Budget, Known};
 use crate::controllers::rejection;
 use crate::runtime::api::Error;
 
@@ -64,6 +64,16 @@ impl Refusal {
             401 | 503 | 504 => Self::of_text(Reason::EvictionFailed, &text, "failed", retry_after),
             _ => Self::of_text(Reason::EvictionFailed, &text, "refused", retry_after),
         }
+    }
+
+    /// The refusal that the eviction API would give for a ready pod of this PDB.
+    #[must_use]
+    pub fn by_budget(budget: &Budget) -> Self {
+        let known = Known {
+            budgets: std::slice::from_ref(budget),
+            unwatched: None,
+        };
+        Self::by_budgets(known, false, "", None)
     }
 
     fn of_text(reason: Reason, text: &str, result: &'static str, retry_after: Option<Duration>) -> Self {
@@ -166,7 +176,6 @@ pub(super) fn cut(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controllers::evictionrequest::budget::Budget;
     use serde_json::{Value, json};
 
     fn refusal(status: Value, budgets: &[Budget]) -> Refusal {

@@ -1,11 +1,12 @@
 //! The flags, watches and workers of the evictionrequest controller.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::metrics::{RequestMetrics, counts};
-use super::{Controller, Options, add_handlers};
+use super::{Controller, Options, add_handlers, unready};
 use crate::cache::pod_groups::PodGroups;
-use crate::registry::{GoDuration, Register, Registry};
+use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 use crate::runtime::work_queue;
 
 /// How many eviction requests are reconciled at a time. Each waits for a server most of the time.
@@ -13,6 +14,9 @@ const WORKERS: usize = 96;
 
 /// How many pod groups are read at a time.
 const GROUP_READERS: usize = 4;
+
+/// The kubelet resets the condition Ready about every ten seconds, so a longer delay would rarely pass uninterrupted.
+const MAX_UNREADY_DELAY: Duration = Duration::from_secs(5);
 
 /// The flags.
 #[derive(Debug, clap::Args)]
@@ -26,6 +30,15 @@ pub struct Flags {
         value_name = "DURATION"
     )]
     default_ttl_after_finished: GoDuration,
+    /// How long a surged pod without a preStop hook is out of its Services before it is evicted; 0 evicts it at once. At most 5s.
+    /// It needs permission to list and watch Services, and to patch pods/status.
+    #[arg(
+        long,
+        env = "DRYDOCK_SURGE_UNREADY_DELAY",
+        default_value = "0s",
+        value_name = "DURATION"
+    )]
+    surge_unready_delay: GoDuration,
 }
 
 /// Keeps the shared [`PodGroups`] current in every replica, since each serves the eviction bridge.
@@ -51,6 +64,14 @@ fn read_pod_groups(registry: &mut Registry) -> Arc<PodGroups> {
 }
 
 impl Register for Flags {
+    fn validate(&self) -> Result<(), InvalidFlag> {
+        if self.surge_unready_delay.0 > MAX_UNREADY_DELAY {
+            let message = "must be at most 5s, since the kubelet resets the condition; use a preStop hook for a longer delay";
+            return Err(InvalidFlag::new("surge-unready-delay", message));
+        }
+        Ok(())
+    }
+
     fn register(self, registry: &mut Registry) {
         let context = Arc::clone(&registry.context);
         context.metrics.of::<RequestMetrics>();
@@ -67,7 +88,12 @@ impl Register for Flags {
             &gone_pods,
             &writes,
         );
+        let delay = self.surge_unready_delay.0;
         let options = Options {
+            unready: (!delay.is_zero()).then(|| unready::Settings {
+                delay,
+                services: registry.watch().store(),
+            }),
             allowed: registry.allowed_names.clone(),
             default_ttl: self.default_ttl_after_finished.0,
             orders: registry.shared(),

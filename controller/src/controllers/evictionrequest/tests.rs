@@ -14,6 +14,7 @@ mod faults;
 mod herd;
 mod holds;
 mod requesters;
+mod unready;
 
 /// A controller with one request and its pod, and an API that stores the request as the server does.
 struct Scenario {

@@ -70,6 +70,9 @@ spec:
         {{- if ne $surge "annotated" }}
         - --surge={{ $surge }}
         {{- end }}
+        {{- with (.Values.surge).unreadyDelaySeconds }}
+        - --surge-unready-delay={{ . }}s
+        {{- end }}
         {{- if .Values.bridge.enabled }}
         - --eviction-bridge
         - --tls-cert-file=/etc/drydock/serving/tls.crt

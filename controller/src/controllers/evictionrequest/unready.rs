@@ -1,0 +1,309 @@
+//! Takes a surged pod out of its Services before its eviction.
+//!
+//! An application without a preStop hook stops listening at SIGTERM, while kube-proxy still sends it connections. So the
+//! pod's condition Ready is set to False first, and the eviction follows after a delay. The kubelet resets the condition
+//! within about ten seconds, which also undoes the mark after a cancellation or a crash.
+//!
+//! The eviction API does not charge an unready pod to its PDB. The PDB is therefore checked here, by consistent reads, before the
+//! mark and again before the eviction.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_drain::budgets::{self, Verdict};
+use drydock_drain::surge::Release;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{self as core, Service, ServiceSpec};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::Api;
+use kube::api::{ListParams, Patch, PatchParams};
+use serde_json::json;
+
+use super::act::RequestWriter;
+use super::budget::{Budget, Known};
+use super::refusal::Refusal;
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::cache::stores::Cached;
+use crate::runtime::api::{Error, call};
+use crate::runtime::informer::{ObjectKey, Store};
+use crate::runtime::sync::lock;
+
+/// The reason of the condition Ready on a marked pod.
+const REASON: &str = "EvictionPending";
+/// How often one pod is marked, if its kubelet keeps resetting the condition.
+const MAX_MARKS: u8 = 3;
+
+impl Cached for Service {
+    fn trim(&mut self) {
+        self.metadata = ObjectMeta {
+            name: self.metadata.name.take(),
+            namespace: self.metadata.namespace.take(),
+            resource_version: self.metadata.resource_version.take(),
+            uid: self.metadata.uid.take(),
+            ..ObjectMeta::default()
+        };
+        self.status = None;
+        self.spec = self.spec.take().map(|spec| ServiceSpec {
+            selector: spec.selector,
+            publish_not_ready_addresses: spec.publish_not_ready_addresses,
+            ..ServiceSpec::default()
+        });
+    }
+}
+
+/// Turns the marking on.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The time between the mark and the eviction.
+    pub delay: Duration,
+    /// The Services of the cluster.
+    pub services: Store<Service>,
+}
+
+/// What becomes of an eviction that is due.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Clearance {
+    /// It may be posted now.
+    Now,
+    /// The pod is marked, and keeps running until then.
+    NotBefore(Timestamp),
+    /// It would fail, or violate the PDB.
+    Refused(Refusal),
+}
+
+/// A pod that this process has marked, or is about to mark.
+#[derive(Debug, Clone, Copy, Default)]
+struct Mark {
+    /// Pods with a lower number count as gone when the PDB is checked for this one.
+    order: u64,
+    count: u8,
+    /// The end of the delay, once the pod is marked.
+    until: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Readiness {
+    Ready,
+    Marked,
+    /// The kubelet says so, or the pod is terminating.
+    Unready,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Next {
+    /// The eviction API judges the pod correctly by itself.
+    Evict,
+    Mark,
+    Wait(Timestamp),
+    EvictWithinBudget,
+}
+
+/// Marks pods, and remembers the marks by the key of their requests. After a restart the delay begins again.
+#[derive(Debug)]
+pub(super) struct Marker {
+    context: Arc<Context>,
+    settings: Option<Settings>,
+    marks: Mutex<BTreeMap<ObjectKey, Mark>>,
+    next_order: AtomicU64,
+}
+
+impl Marker {
+    pub(super) fn new(context: Arc<Context>, settings: Option<Settings>) -> Self {
+        Self {
+            context,
+            settings,
+            marks: Mutex::default(),
+            next_order: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn has_marked(&self, key: &ObjectKey) -> bool {
+        lock(&self.marks)
+            .get(key)
+            .is_some_and(|mark| mark.until.is_some())
+    }
+
+    /// The eviction was posted, or is not due any more.
+    pub(super) fn forget(&self, key: &ObjectKey) {
+        lock(&self.marks).remove(key);
+    }
+
+    /// Takes the next step towards an eviction that is due. A pod that needs no mark costs no call, unless it is surged and
+    /// behind a Service.
+    pub(super) async fn clear(
+        &self,
+        key: &ObjectKey,
+        pod: &Pod,
+        budgets: Known<'_>,
+        writer: &RequestWriter,
+    ) -> Result<Clearance, Error> {
+        let Some(Settings { delay, services }) = &self.settings else {
+            return Ok(Clearance::Now);
+        };
+        let mark = lock(&self.marks).get(key).copied();
+        let is_served = || {
+            let services = services.in_namespace(pod.namespace());
+            services.iter().any(|service| drops_when_unready(service, pod))
+        };
+        if mark.is_none() && !(Release::of(&pod.metadata).is_some() && is_served()) {
+            return Ok(Clearance::Now);
+        }
+        let pods: Api<core::Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
+        let live = call(pods.get_opt(pod.name())).await?;
+        let Some(live) = live.filter(|live| live.metadata.uid == pod.metadata.uid && !has_pre_stop(live))
+        else {
+            return Ok(Clearance::Now);
+        };
+        let now = self.context.clock.now();
+        match next(readiness(&live), mark.unwrap_or_default(), now) {
+            Next::Evict => Ok(Clearance::Now),
+            Next::Wait(until) => Ok(Clearance::NotBefore(until)),
+            Next::EvictWithinBudget => {
+                let refusal = self.check_budgets(key, &live).await?;
+                Ok(refusal.map_or(Clearance::Now, Clearance::Refused))
+            }
+            Next::Mark => {
+                if let Some(refusal) = writer.dry_run_eviction(pod, budgets).await {
+                    return Ok(Clearance::Refused(refusal));
+                }
+                if let Some(refusal) = self.check_budgets(key, &live).await? {
+                    return Ok(Clearance::Refused(refusal));
+                }
+                Ok(self.mark(key, &pods, pod, *delay).await)
+            }
+        }
+    }
+
+    async fn mark(&self, key: &ObjectKey, pods: &Api<core::Pod>, pod: &Pod, delay: Duration) -> Clearance {
+        let patch = json!({
+            "metadata": {"uid": pod.uid()},
+            "status": {"conditions": [{
+                "type": "Ready", "status": "False", "reason": REASON,
+                "message": "Drydock takes the pod out of its Services before evicting it.",
+                "lastTransitionTime": Time(self.context.clock.now()),
+            }]},
+        });
+        let patch = Patch::Strategic(patch);
+        if let Err(error) = call(pods.patch_status(pod.name(), &PatchParams::default(), &patch)).await {
+            // A plain eviction is no worse than kubectl drain, and a missing permission must not stop the drain.
+            tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot mark the pod unready; evicting it at once");
+            return Clearance::Now;
+        }
+        let now = self.context.clock.now();
+        let until = now.checked_add(delay).unwrap_or(now);
+        if let Some(mark) = lock(&self.marks).get_mut(key) {
+            mark.count += 1;
+            mark.until = Some(until);
+        }
+        Clearance::NotBefore(until)
+    }
+
+    /// Enters the pod among those that are about to go, and returns the refusal if one of its PDBs cannot spare it.
+    async fn check_budgets(&self, key: &ObjectKey, pod: &core::Pod) -> Result<Option<Refusal>, Error> {
+        // This comes before the reads, so a pod that is evicted meanwhile is either in this set or terminating in the list.
+        let leaving = self.leaving_up_to(key);
+        let host = &self.context.clients.host;
+        let all: Api<PodDisruptionBudget> = Api::namespaced(host.clone(), &key.0);
+        let all = call(all.list(&ListParams::default())).await?.items;
+        for budget in budgets::of_pod(pod, &all) {
+            let selector = budgets::selector_of(budget).map(|selector| selector.to_string());
+            let selected = ListParams::default().labels(&selector.unwrap_or_default());
+            let pods: Api<Pod> = Api::namespaced(host.clone(), &key.0);
+            if let Some(short) = shortfall(budget, &call(pods.list(&selected)).await?.items, &leaving) {
+                return Ok(Some(Refusal::by_budget(&short)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The UIDs of this pod, and of those in its namespace that were entered before it.
+    fn leaving_up_to(&self, key: &ObjectKey) -> HashSet<String> {
+        let mut marks = lock(&self.marks);
+        let own = marks.entry(key.clone()).or_insert_with(|| Mark {
+            order: self.next_order.fetch_add(1, Ordering::Relaxed),
+            ..Mark::default()
+        });
+        let order = own.order;
+        marks
+            .range((key.0.clone(), String::new())..)
+            .take_while(|(other, _)| other.0 == key.0)
+            .filter(|(_, mark)| mark.order <= order)
+            .map(|(other, _)| other.1.clone())
+            .collect()
+    }
+}
+
+fn next(readiness: Readiness, mark: Mark, now: Timestamp) -> Next {
+    match (readiness, mark.until) {
+        (Readiness::Unready, _) => Next::Evict,
+        (Readiness::Ready, _) if mark.count >= MAX_MARKS => Next::Evict,
+        (Readiness::Marked, Some(until)) if until > now => Next::Wait(until),
+        (Readiness::Marked, Some(_)) => Next::EvictWithinBudget,
+        (Readiness::Ready, _) | (Readiness::Marked, None) => Next::Mark,
+    }
+}
+
+fn readiness(pod: &core::Pod) -> Readiness {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    match conditions.find(|condition| condition.type_ == "Ready") {
+        _ if pod.metadata.deletion_timestamp.is_some() => Readiness::Unready,
+        Some(ready) if ready.status == "True" => Readiness::Ready,
+        Some(ready) if ready.reason.as_deref() == Some(REASON) => Readiness::Marked,
+        _ => Readiness::Unready,
+    }
+}
+
+/// Whether every container has a preStop hook. That of a sidecar alone does not keep the application listening.
+fn has_pre_stop(pod: &core::Pod) -> bool {
+    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    containers.all(|container| (container.lifecycle.as_ref()).is_some_and(|hooks| hooks.pre_stop.is_some()))
+}
+
+fn drops_when_unready(service: &Service, pod: &Pod) -> bool {
+    service.spec.as_ref().is_some_and(|spec| {
+        let selects = |selector: &BTreeMap<String, String>| {
+            !selector.is_empty()
+                && selector
+                    .iter()
+                    .all(|(key, value)| pod.labels().get(key) == Some(value))
+        };
+        spec.publish_not_ready_addresses != Some(true) && spec.selector.as_ref().is_some_and(selects)
+    })
+}
+
+/// The PDB's numbers, if it cannot be met by the selected pods that are not `leaving`.
+fn shortfall(budget: &PodDisruptionBudget, selected: &[Pod], leaving: &HashSet<String>) -> Option<Budget> {
+    let status = budget.status.clone().unwrap_or_default();
+    // The eviction API has admitted the evictions of these, which may not be terminating yet.
+    let disrupted = status.disrupted_pods.unwrap_or_default();
+    let staying = selected.iter().filter(|pod| {
+        pod.is_ready()
+            && !pod.is_terminating()
+            && !leaving.contains(pod.uid())
+            && !disrupted.contains_key(pod.name())
+    });
+    let staying = i32::try_from(staying.count()).unwrap_or(i32::MAX);
+    let desired_healthy = status.desired_healthy.unwrap_or_default();
+    let verdict = budgets::verdict(budget);
+    let is_observed = verdict != Verdict::NotObserved;
+    let sync_failure = match verdict {
+        Verdict::NotComputable(cause) => Some(cause),
+        _ => None,
+    };
+    (!is_observed || sync_failure.is_some() || staying < desired_healthy).then(|| Budget {
+        name: budgets::name(budget).to_owned(),
+        // As in the PDB's own status, the pod that is to go still counts.
+        healthy: staying.saturating_add(1),
+        desired_healthy,
+        is_observed,
+        sync_failure,
+        ..Budget::default()
+    })
+}
