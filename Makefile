@@ -17,7 +17,7 @@ help: ## Lists the targets
 tools: ## Installs the Debian packages that a build needs
 	@.ci/tools.sh
 
-# A profile of Cargo.toml. Demos use dev, which builds soonest; images use dist, which runs fastest.
+# A profile of Cargo.toml. Demos use dev, which builds soonest. Releases use dist, which runs fastest.
 PROFILE := release
 PROGRAMS := drydock-apiserver drydock-controller drydock-installer drydock-node-agent kubectl-drydock
 IMAGES := dist/images
@@ -32,7 +32,7 @@ build: tools ## Builds the programs into bin/
 
 .PHONY: run
 run: PROFILE := dev
-run demo: PROGRAMS += backup-interceptor
+run demo: PROGRAMS := drydock-apiserver drydock-controller kubectl-drydock backup-interceptor
 run: tools ## Runs server and controller without a cluster, with demo objects; Ctrl-C stops it
 	$(build_programs)
 	@deploy/demo/run.sh run
@@ -56,8 +56,7 @@ image-tools:
 	@.ci/tools.sh binutils ca-certificates skopeo umoci
 
 .PHONY: images
-images: PROFILE := dist
-images: tools image-tools ## Writes the container images to dist/images, and the programs to bin/
+images: tools image-tools ## Writes the container images to dist/images, and the programs to bin/; PROFILE=dist for a release
 	$(build_programs)
 	@deploy/images/build.sh bin $(IMAGES)
 
@@ -90,7 +89,7 @@ peer-binaries: ## Builds the aggregated server in Go for the benchmarks, once pe
 
 .PHONY: cluster
 cluster: tools cluster-binaries ## Starts a real control plane on loopback with Drydock; ETCD=1: three servers over its etcd
-	@$(CARGO) build --locked -p drydock-server -p drydock-controller -p drydock-cli -p drydock-installer -p drydock-node-agent -p drydock-tests
+	@$(BUILD_TESTS) --bins --test architecture >/dev/null # With any test, the build has the features of make test, and shares its files.
 	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" "$(CARGO_TARGET_DIR)"/debug/drydock-cluster up --kubernetes-version $(KUBERNETES_VERSION) $(if $(ETCD),--etcd-servers 3)
 
 .PHONY: cluster-down
@@ -108,31 +107,43 @@ lint: tools ## Checks formatting, clippy, shell scripts, the chart and its manif
 
 # More tests at a time than cores: most of them wait for a cluster.
 RUST_TEST_THREADS ?= $(shell expr $$(nproc) + 2)
-TEST := DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) RUST_TEST_THREADS=$(RUST_TEST_THREADS) \
-	$(CARGO) test --locked --workspace --no-fail-fast
+# Always --workspace: with -p, dependencies get other features and are compiled again.
+CARGO_TEST := $(CARGO) test --locked --workspace
+BUILD_TESTS := $(CARGO) build --locked --workspace --message-format=json-render-diagnostics
+RUN_TESTS := DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) RUST_TEST_THREADS=$(RUST_TEST_THREADS) \
+	tests/run.py
 
-.PHONY: test-programs
-test-programs: tools
-	@if [ "$${DRYDOCK_TEST_CLUSTER:-}" != skip ]; then $(MAKE) --no-print-directory cluster-binaries; tests/cluster/build.sh helm >/dev/null; fi
-	@$(CARGO) build --locked --workspace --lib --bins --tests
+.PHONY: unit
+unit: tools ## Runs the unit tests, or those whose name contains T
+	@$(CARGO_TEST) --lib --no-run --message-format=json-render-diagnostics | $(RUN_TESTS) $(T)
 
-.PHONY: test
-test: test-programs ## Runs the unit, property, crash, standalone, cluster and real-node suites
-	@CGO_ENABLED=0 go -C clients/go test -trimpath ./interceptor
-	@$(TEST)
-
-.PHONY: docs
-docs: test-programs ## Regenerates the reference pages from the code
-	@UPDATE_GOLDEN=1 $(TEST) --test architecture manual
+.PHONY: test-cluster
+test-cluster: tools cluster-binaries ## Runs the cluster suite with its slow tests, or the tests whose name contains T
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored $(T)
 
 .PHONY: test-nodes
-test-nodes: test-programs ## Runs only the real-node suite, or its tests that match ONLY
-	@$(TEST) --test nodes -- --include-ignored $(ONLY)
+test-nodes: root tools cluster-binaries ## Runs the real-node scenarios, or those whose name contains T; needs root
+	@$(BUILD_TESTS) --bins --test nodes | $(RUN_TESTS) --include-ignored $(T) $(ONLY)
+
+.PHONY: golden
+golden: export UPDATE_GOLDEN := 1
+golden: unit docs ## Rewrites the golden files and the reference pages; needs no cluster
+
+.PHONY: docs
+docs: tools ## Regenerates the reference pages from the code; needs no cluster
+	@$(BUILD_TESTS) --bins --test architecture | UPDATE_GOLDEN=1 $(RUN_TESTS) manual
+
+.PHONY: test
+test: tools cluster-binaries ## Runs the unit, property, crash, standalone, cluster and real-node suites, without their slow tests
+	@CGO_ENABLED=0 go -C clients/go test -trimpath ./interceptor
+	@$(BUILD_TESTS) --lib --bins --tests >/dev/null
+	@$(CARGO_TEST) --doc --quiet
+	@$(BUILD_TESTS) --lib --bins --tests | $(RUN_TESTS)
 
 .PHONY: test-integrations
-test-integrations: test-programs neighbour-binaries ## Runs the slowest tests, and those that need third-party programs or an earlier release
+test-integrations: tools cluster-binaries neighbour-binaries ## Runs the slow tests, and those that need third-party programs or an earlier release
 	@tests/clients/gitops/build.sh >/dev/null
-	@$(TEST) --test cluster --test nodes -- --ignored
+	@$(BUILD_TESTS) --lib --bins --tests | $(RUN_TESTS) --ignored
 	@tests/plugin-install.sh
 	@cargo package --locked --allow-dirty -p drydock-client
 
@@ -141,58 +152,52 @@ test-all: test test-integrations ## Runs test and test-integrations
 
 .PHONY: crash
 crash: tools ## Runs 1000 rounds of kill -9 against the storage engine
-	@DRYDOCK_CRASH_ROUNDS=1000 $(CARGO) test --locked --release -p drydock-tests --test crash -- --nocapture
+	@DRYDOCK_CRASH_ROUNDS=1000 $(CARGO_TEST) --release --test crash -- --nocapture
 
 .PHONY: soak
 soak: build ## Runs 8 h of load with every event checked; options in tests/src/bin/drydock-soak.rs
-	@$(CARGO) build --locked --release -p drydock-tests --bin drydock-soak
+	@$(CARGO) build --locked --release --workspace --bin drydock-soak
 	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" "$(CARGO_TARGET_DIR)"/release/drydock-soak
 
 .PHONY: histories
 histories: export DRYDOCK_HISTORY_OPERATIONS ?= 1000000
 histories: tools ## Runs a million concurrent operations with engine failures and checks every result
-	@$(CARGO) test --locked --release -p drydock-storage --test histories -- --nocapture
+	@$(CARGO_TEST) --release --test histories -- --nocapture
 
 .PHONY: faults
 faults: export DRYDOCK_FAULT_ROUNDS ?= 100
 faults: export DRYDOCK_FAULT_SEED ?= $(shell date +%s)
 faults: export DRYDOCK_FAULT_STRICT ?= 1
 faults: build ## Runs 100 rounds of faults of three servers and three members of etcd under a load that is judged
-	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO) test --locked --release -p drydock-tests --test standalone -- \
-		etcd::faults --nocapture
+	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO_TEST) --release --test standalone -- \
+		--include-ignored etcd::faults --nocapture
 
 .PHONY: drains
 drains: export DRYDOCK_DRAIN_ROUNDS ?= 20
 drains: tools cluster-binaries ## Runs 20 drains while their parts are killed and stopped, and cancels 5000 requests in one
-	@$(CARGO) build --locked --workspace --lib --bins --tests
-	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
-		$(CARGO) test --locked -p drydock-tests --test cluster -- faults --nocapture
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored faults --nocapture
 
 .PHONY: moving
 moving: export DRYDOCK_MOVED_OBJECTS ?= 150000
 moving: tools ## Moves 150,000 objects from RocksDB to etcd and back, within two minutes each
-	@$(CARGO) test --locked --release -p drydock-storage --test etcd -- many_objects_move --nocapture
+	@$(CARGO_TEST) --release --test etcd -- many_objects_move --nocapture
 
 .PHONY: abuse
 abuse: build ## Runs 10 min of abuse by 20 users beside an honest client; options in tests/src/bin/drydock-abuse.rs
-	@$(CARGO) build --locked --release -p drydock-tests --bin drydock-abuse
+	@$(CARGO) build --locked --release --workspace --bin drydock-abuse
 	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" "$(CARGO_TARGET_DIR)"/release/drydock-abuse
 
 .PHONY: oracle
 oracle: export DRYDOCK_ORACLE_STEPS ?= 10000
 oracle: export DRYDOCK_ORACLE_SEED ?= $(shell date +%s)
 oracle: tools cluster-binaries ## Compares 10,000 random writes with those of a custom resource of the same schema
-	@$(CARGO) build --locked --workspace --lib --bins --tests
-	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
-		$(CARGO) test --locked -p drydock-tests --test cluster -- oracle::sequences --nocapture
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored oracle::sequences --nocapture
 
 .PHONY: refusals
 refusals: export DRYDOCK_REFUSALS ?= 100000
 refusals: export DRYDOCK_ANONYMOUS_CLIENTS ?= 450
 refusals: tools cluster-binaries ## Sends 100,000 rejected requests, and those of 450 anonymous clients, while another user works
-	@$(CARGO) build --locked --workspace --lib --bins --tests
-	@DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) \
-		$(CARGO) test --locked -p drydock-tests --test cluster -- abuse::refusals abuse::strangers --nocapture
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored abuse::refusals abuse::strangers --nocapture
 
 NIGHTLY := test-all crash histories moving faults drains oracle refusals soak abuse fuzz
 

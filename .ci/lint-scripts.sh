@@ -14,7 +14,7 @@ for module in clients/go examples/go tests/cluster/coredns; do
 done
 
 python=$(tests/clients/python/build.sh)
-"$python" -m ruff check --quiet --no-cache examples tests/nodes
-"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null examples/python tests/nodes/logind.py
+"$python" -m ruff check --quiet --no-cache examples tests/nodes tests/run.py
+"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null tests/run.py examples/python tests/nodes/logind.py
 
 cli/ui/run.sh lint

@@ -6,7 +6,7 @@
 #   build.sh sample-apiserver       only an aggregated server in Go, for benchmarks
 #   build.sh etcd                   only etcd, etcdctl and etcdutl, for tests of the storage
 #   build.sh kubectl VERSION        only kubectl of a Kubernetes release
-#   build.sh helm                   only Helm
+#   build.sh helm                   only Helm; conda-forge's build, if there is micromamba
 #   build.sh coredns                only CoreDNS, for real nodes
 #   build.sh descheduler            only the descheduler
 #   build.sh krew                   only krew
@@ -33,6 +33,10 @@ descheduler_version=0.36.0
 prometheus_version=3.16.0
 say() { printf 'cluster: %s\n' "$*" >&2; }
 fail() { say "$*"; exit 1; }
+
+if [ "$only" = helm ] && "$here/../../.ci/prebuilt.sh" kubernetes-helm 4.2.0; then
+  exit 0
+fi
 
 command -v go >/dev/null || fail "Go is missing: the test cluster is built from Go modules; install Go 1.26 or newer (https://go.dev/dl)"
 [ -d "$here/kubernetes/v$version" ] || [ "$only" = "$version" ] || fail "no Go module for Kubernetes $version: there are $(cd "$here/kubernetes" && echo v*/ | tr -d /); write one with tests/cluster/kubernetes/add-version.sh $version"

@@ -1,0 +1,113 @@
+#!/usr/bin/env python3
+"""Runs the test executables that Cargo has built, then prints the time of each suite and the slowest tests.
+
+    cargo build --tests --message-format=json-render-diagnostics | tests/run.py [ARGUMENT...]
+
+The arguments go to every executable. The cluster suite mostly waits, so it runs concurrently with the other suites. The real-node
+suite comes last and alone, because it counts failed requests and needs a quiet CPU. A filter that matches no test is an error.
+"""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+TEST_LINE = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. (ok|FAILED) <([\d.]+)s>", re.MULTILINE)
+RESULT_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Suite:
+    name: str
+    executable: str
+    directory: Path
+
+
+@dataclass(frozen=True)
+class Result:
+    suite: Suite
+    seconds: float
+    succeeded: bool
+    output: str
+
+    def count(self) -> int:
+        return sum(int(passed) + int(failed) for passed, failed in RESULT_LINE.findall(self.output)[-1:])
+
+
+def built_suites() -> list[Suite]:
+    messages = [json.loads(line) for line in sys.stdin]
+    if not any(message["reason"] == "build-finished" and message["success"] for message in messages):
+        sys.exit("tests: the build failed")
+    suites = []
+    for message in messages:
+        if message["reason"] == "compiler-artifact" and message["profile"]["test"]:
+            directory = Path(message["manifest_path"]).parent
+            target = message["target"]
+            name = f"{directory.name}/{'unit' if target['kind'] == ['lib'] else target['name']}"
+            suites.append(Suite(name, message["executable"], directory))
+    return sorted(suites, key=lambda suite: suite.name)
+
+
+def run(suite: Suite, is_alone: bool) -> Result:
+    # The test harness reports the time of each test only as an unstable option.
+    command = [suite.executable, "-Zunstable-options", "--report-time", *sys.argv[1:]]
+    environment = {**os.environ, "RUSTC_BOOTSTRAP": "1"}
+    started, lines = time.monotonic(), []
+    with subprocess.Popen(
+        command, cwd=suite.directory, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
+    ) as process:
+        for line in process.stdout or ():
+            lines.append(line)
+            if is_alone:
+                print(line, end="", flush=True)
+    result = Result(suite, time.monotonic() - started, process.returncode == 0, "".join(lines))
+    if not is_alone and (result.count() or not result.succeeded):
+        shown = (line for line in lines if line.strip() and " ... ok <" not in line and " ... ignored" not in line)
+        print(f"== {suite.name}\n{''.join(shown)}", flush=True)
+    return result
+
+
+def run_lane(suites: list[Suite], is_alone: bool) -> list[Result]:
+    return [run(suite, is_alone) for suite in suites]
+
+
+def report(results: list[Result], seconds: float) -> None:
+    print(f"Suites, {seconds:.0f} s in all:")
+    for result in sorted(results, key=lambda result: -result.seconds):
+        if result.count():
+            print(f"{result.seconds:7.1f} s  {result.suite.name}, {result.count()} tests")
+    tests = [
+        (float(took), outcome, f"{result.suite.name} {name}") for result in results for name, outcome, took in TEST_LINE.findall(result.output)
+    ]
+    print("Slowest tests:")
+    for took, _, name in sorted(tests, reverse=True)[:10]:
+        print(f"{took:7.1f} s  {name}")
+    for _, outcome, name in tests:
+        if outcome == "FAILED":
+            print(f"FAILED: {name}")
+
+
+def main() -> None:
+    suites = built_suites()
+    started = time.monotonic()
+    nodes = [suite for suite in suites if suite.name == "tests/nodes"]
+    cluster = [suite for suite in suites if suite.name == "tests/cluster"]
+    others = [suite for suite in suites if suite not in nodes + cluster]
+    with ThreadPoolExecutor() as pool:
+        lanes = [pool.submit(run_lane, lane, len(suites) == 1) for lane in (cluster, others)]
+        results = [result for lane in lanes for result in lane.result()]
+    results += run_lane(nodes, True)
+    report(results, time.monotonic() - started)
+    if failed := [result.suite.name for result in results if not result.succeeded]:
+        sys.exit(f"tests: failed suites: {', '.join(failed)}")
+    if not any(result.count() for result in results):
+        sys.exit(f"tests: no test matches {' '.join(sys.argv[1:])}")
+
+
+if __name__ == "__main__":
+    main()
