@@ -37,7 +37,7 @@ pub enum Error {
     Oidc(String),
     /// A certificate cannot be used.
     #[error(transparent)]
-    Certificate(#[from] crate::tls::Rejected),
+    Certificate(#[from] crate::certificate::Rejected),
     /// TLS cannot be set up.
     #[error("cannot set up TLS: {0}")]
     Tls(rustls::Error),

@@ -5,6 +5,7 @@
 //! [`tls`] verifies certificates, for our servers too.
 
 mod authorization;
+mod certificate;
 mod credentials;
 mod dial;
 mod error;

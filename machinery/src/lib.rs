@@ -24,6 +24,7 @@
 pub mod apply;
 pub mod clock;
 pub mod codec;
+mod decode_error;
 pub mod duration;
 pub mod excerpt;
 pub mod expression;

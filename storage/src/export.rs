@@ -384,15 +384,6 @@ fn read_frame<M: Message + Default>(input: &mut impl Read) -> io::Result<M> {
     Err(invalid("the length of a frame is malformed"))
 }
 
-/// A digest as hexadecimal text.
-pub(crate) fn hex(digest: &[u8]) -> String {
-    let digit = |nibble: u8| char::from_digit(u32::from(nibble), 16).unwrap_or_default();
-    let digits = digest
-        .iter()
-        .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]);
-    digits.collect()
-}
-
 /// Hashes and counts the bytes that pass through.
 struct Hashing<T> {
     inner: T,

@@ -9,6 +9,7 @@ pub mod conformance;
 mod error;
 pub mod etcd;
 pub mod export;
+mod hex;
 mod key;
 pub mod memory;
 pub mod metrics;

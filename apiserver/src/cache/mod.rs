@@ -1,44 +1,6 @@
 //! The watch cache: gets, lists and watches are served from memory, by one [`WatchCache`] per resource.
 //!
-//! Start at [`watch_cache`]. Each module below imports only those before it:
-//!
-//! ```text
-//! bookmark →
-//! continue_token →
-//! labels →
-//! lock →
-//! packer →
-//! tree →
-//! object → labels, tree
-//! index → object, tree
-//! repairs → lock
-//! termination → lock
-//! encode_once → object
-//! selection → object
-//! error → encode_once
-//! history → encode_once, object, selection
-//! metrics → encode_once
-//! root → error, index, object, selection, tree
-//! class → encode_once, history, object, selection
-//! config → metrics, object
-//! past → root
-//! progress → encode_once, error, history, metrics
-//! replays → error, lock
-//! event_logs → class, history, lock, selection
-//! live → class, encode_once, error, history, metrics, packer, progress
-//! open_watches → class, history, lock
-//! snapshot → error, index, lock, object, past, root, selection, tree
-//! source → config, object, root, tree
-//! published → lock, past, root, snapshot
-//! parts → config, error, event_logs, metrics, open_watches, published, repairs, replays, source, termination
-//! consistency → metrics, parts, root, source
-//! direct → error, object, parts, snapshot
-//! reads → error, parts, root, snapshot
-//! replay → encode_once, error, history, packer, parts, progress, selection
-//! feed → class, consistency, history, parts, root
-//! watcher → bookmark, class, encode_once, error, history, live, open_watches, packer, parts, progress, reads, replay, selection, snapshot
-//! watch_cache → config, direct, error, feed, object, parts, reads, snapshot, watcher
-//! ```
+//! Start at [`watch_cache`].
 //!
 //! Invariants:
 //! - readers hold no lock while they read, and the feeder waits for no reader;

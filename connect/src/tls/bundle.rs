@@ -7,25 +7,11 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 use x509_parser::prelude::{ExtendedKeyUsage, ParsedExtension, X509Certificate, X509Version};
 
-use super::{PROVIDER, parse, signature};
+use super::{PROVIDER, signature};
+use crate::certificate::{parse, unusual_form};
 
 /// Whether an extended key usage lists the purpose at hand.
 pub(super) type Purpose = fn(&ExtendedKeyUsage<'_>) -> bool;
-
-/// What makes a leaf unacceptable to webpki, though not to Go.
-pub(super) fn unusual_form(leaf: &X509Certificate<'_>) -> Option<&'static str> {
-    if leaf.version() == X509Version::V1 {
-        Some("X.509 v1")
-    } else if leaf.is_ca() {
-        Some("CA:TRUE")
-    } else {
-        leaf.extended_key_usage()
-            .ok()??
-            .value
-            .any
-            .then_some("anyExtendedKeyUsage")
-    }
-}
 
 /// Reconsiders a leaf that webpki rejected with `error`.
 pub(super) fn reconsider(

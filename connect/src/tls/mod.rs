@@ -2,23 +2,22 @@
 
 mod bundle;
 mod client;
-mod rejected;
 mod server;
 pub mod signature;
 
 use std::sync::{Arc, LazyLock};
 
+use rustls::InconsistentKeys;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, InconsistentKeys};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 pub use self::client::ClientVerifier;
-pub use self::rejected::{Rejected, handshake_error};
 pub use self::server::ServerVerifier;
 use crate::Error;
+use crate::certificate::parse;
+pub use crate::certificate::{Rejected, handshake_error};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
@@ -42,13 +41,6 @@ pub fn identity(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, Error> {
         return Err(rejected(InconsistentKeys::KeyMismatch.into()).into());
     }
     Ok(Arc::new(CertifiedKey::new(chain, key)))
-}
-
-fn parse(der: &[u8]) -> Result<X509Certificate<'_>, rustls::Error> {
-    match X509Certificate::from_der(der) {
-        Ok(([], certificate)) => Ok(certificate),
-        _ => Err(CertificateError::BadEncoding.into()),
-    }
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use serde_json::{Map, Number, Value, map::Entry};
 use serde_saphyr::options::DuplicateKeyPolicy;
 use serde_saphyr::{Options, Spanned};
 
-use super::strict::MAX_KEY_BYTES;
 use super::{DecodeError, Decoded, StrictError};
+use crate::decode_error::strict::MAX_KEY_BYTES;
 use crate::excerpt;
 use crate::field_error::MAX_ERRORS;
 

@@ -4,7 +4,9 @@ use serde_json::{Map, Value};
 
 use super::structural::{Field, List, ObjectShape, Omit, Shape, Structural, Width};
 use super::time;
-use crate::codec::{DecodeError, Location, Segment, StrictError, json_type};
+use crate::decode_error::location::{Location, Segment};
+use crate::decode_error::strict::StrictError;
+use crate::decode_error::{DecodeError, json_type};
 use crate::field_error::MAX_ERRORS;
 
 impl Structural {

@@ -1,6 +1,6 @@
 //! Normalization of times: RFC 3339 to whole seconds in UTC. Parses as Go's `time.Parse(time.RFC3339, …)`.
 
-use crate::codec::DecodeError;
+use crate::decode_error::DecodeError;
 
 /// Go's zero time, which is treated as absent.
 pub(super) const ZERO: &str = "0001-01-01T00:00:00Z";

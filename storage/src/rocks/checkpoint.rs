@@ -20,7 +20,7 @@ use super::handle::RocksStore;
 use super::progress::{ContentHash, MaintenanceError, Progress, REPORT_EVERY, at};
 use super::recover::{self, Position};
 use crate::Key;
-use crate::export::hex;
+use crate::hex::hex;
 use crate::record::{Records, StoredState};
 use crate::seal::Seal;
 

@@ -7,7 +7,8 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::error::{EngineError, OpenError};
-use crate::export::{ExportError, hex};
+use crate::export::ExportError;
+use crate::hex::hex;
 use crate::record::{RecordError, Records, StoredState};
 use crate::{Key, StoreError, Value};
 

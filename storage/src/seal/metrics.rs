@@ -10,7 +10,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use sha2::{Digest as _, Sha256};
 
-use crate::export::hex;
+use crate::hex::hex;
 
 /// Labels of transformations.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

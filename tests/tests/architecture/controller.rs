@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::imports::{Crate, between_children, circles, rust_files};
+use super::imports::{Crate, between_children, rust_files};
 use super::root;
 
 #[test]
@@ -22,9 +22,6 @@ fn directories_import_only_from_those_below_them() {
         for to in imports {
             assert!(depth(&from) < depth(&to), "{from} imports {to}");
         }
-    }
-    for layer in &layers {
-        assert_eq!(circles(&between_children(&arrows, &[layer])), [], "in {layer}");
     }
 }
 

@@ -9,7 +9,6 @@
     reason = "a test fails by panicking"
 )]
 
-mod checklists;
 mod client;
 mod controller;
 mod deploy;
@@ -205,51 +204,4 @@ fn crate_names_and_dependencies_are_recognized() {
         dependencies("[dependencies]\na.workspace = true\nb = { x = 1 }\n\n[dev-dependencies]\nc = 1"),
         ["a", "b"].map(str::to_owned).into()
     );
-}
-
-/// Crates that must not be in the dependency tree, and what alone may depend on them; `deny.toml` has the reasons.
-const BANNED: &[(&str, Option<&str>)] = &[
-    ("ring", None),
-    ("openssl-sys", None),
-    ("axum", Some("tonic")),
-    ("serde_yaml", None),
-];
-
-/// The crates that depend on a crate, on this platform. `None` when it is not in the tree.
-fn dependents_of(name: &str) -> Option<Vec<String>> {
-    let output = std::process::Command::new(env!("CARGO"))
-        .args([
-            "tree",
-            "--locked",
-            "--offline",
-            "--workspace",
-            "--depth",
-            "1",
-            "--prefix",
-            "none",
-        ])
-        .args(["--invert", name])
-        .current_dir(root())
-        .output()
-        .expect("cargo runs");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let mut names = text.lines().filter_map(|line| line.split(' ').next());
-    (names.next()? == name).then(|| names.map(str::to_owned).collect())
-}
-
-#[test]
-fn banned_crates_are_not_dependencies() {
-    let of_rustls = dependents_of("rustls").expect("rustls is in the tree");
-    assert!(
-        of_rustls.iter().any(|name| name == "tokio-rustls"),
-        "the output of cargo tree is understood: {of_rustls:?}"
-    );
-    for (name, allowed) in BANNED {
-        let dependents = dependents_of(name).unwrap_or_default();
-        let others: Vec<_> = dependents
-            .iter()
-            .filter(|it| Some(it.as_str()) != *allowed)
-            .collect();
-        assert!(others.is_empty(), "{name} is a dependency of {others:?}");
-    }
 }

@@ -1,11 +1,13 @@
 //! Strict decoding errors (unknown and duplicate fields), and the `fieldValidation` modes that report them.
 
+mod position;
+
 use std::fmt::Display;
 
 use crate::field_error::MAX_ERRORS;
 
 /// How much of a key messages print, in bytes.
-pub(super) const MAX_KEY_BYTES: usize = 1024;
+pub(crate) const MAX_KEY_BYTES: usize = 1024;
 
 /// The `fieldValidation` of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -101,7 +103,7 @@ pub fn strict_errors_in(
     unknown: Vec<StrictError>,
 ) -> Vec<StrictError> {
     reported(duplicates, unknown, |errors| {
-        super::json::in_order_of_position(body, errors)
+        position::in_order_of_position(body, errors)
     })
 }
 

@@ -1,15 +1,12 @@
-//! Names a rejected certificate and the fix.
+//! Reads a certificate, and says why it is rejected and how to fix that.
 
 use std::io;
 use std::sync::Arc;
 
 use rustls::{CertificateError as Problem, Error, OtherError};
 use tower::BoxError;
-use x509_parser::prelude::X509Certificate;
+use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 use x509_parser::public_key::PublicKey;
-
-use super::bundle::unusual_form;
-use super::parse;
 
 const MIN_RSA_BYTES: usize = 2048 / 8;
 
@@ -23,7 +20,7 @@ pub struct Rejected {
 }
 
 impl Rejected {
-    pub(super) fn new(der: &[u8], cause: Error) -> Self {
+    pub(crate) fn new(der: &[u8], cause: Error) -> Self {
         let message = match parse(der) {
             Ok(leaf) => {
                 // The peer chose these names, and they are logged.
@@ -64,6 +61,28 @@ pub fn handshake_error(error: io::Error) -> BoxError {
     match Rejected::of(&error) {
         Some(rejected) => rejected.clone().into(),
         None => error.into(),
+    }
+}
+
+pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
+    match X509Certificate::from_der(der) {
+        Ok(([], certificate)) => Ok(certificate),
+        _ => Err(Problem::BadEncoding.into()),
+    }
+}
+
+/// What makes a leaf unacceptable to webpki, though not to Go.
+pub(crate) fn unusual_form(leaf: &X509Certificate<'_>) -> Option<&'static str> {
+    if leaf.version() == X509Version::V1 {
+        Some("X.509 v1")
+    } else if leaf.is_ca() {
+        Some("CA:TRUE")
+    } else {
+        leaf.extended_key_usage()
+            .ok()??
+            .value
+            .any
+            .then_some("anyExtendedKeyUsage")
     }
 }
 
