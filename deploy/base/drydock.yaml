@@ -462,6 +462,20 @@ rules:
   resourceNames: [drydock-controller]
   verbs: [get]
 ---
+# Lets the controller take a surged pod out of its Services before the eviction.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-unready
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [""]
+  resources: [services]
+  verbs: [list, watch]
+- apiGroups: [""]
+  resources: [pods/status]
+  verbs: [patch]
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
@@ -571,6 +585,20 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: drydock-controller-rollouts
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-unready
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-unready
 subjects:
 - kind: ServiceAccount
   name: drydock-controller
@@ -774,6 +802,7 @@ spec:
         - --bind-address=0.0.0.0
         - --secure-port=10258
         - --surge=all
+        - --surge-unready-delay=2s
         ports:
         - {name: https, containerPort: 10258}
         livenessProbe:
@@ -1091,6 +1120,36 @@ spec:
       'node ' + object.metadata.name + ' is under maintenance, and uncordoning does not end that. Run: kubectl drydock ' +
       (variables.record.contains('"vanished":') ? 'release ' : 'complete ') + object.metadata.name
 ---
+# RBAC cannot limit a permission to a part of the status, such as leaving out the pod's IP. Independent of admissionPolicies.enabled.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: drydock-controller-unready
+  labels: {app.kubernetes.io/part-of: drydock}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+    - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], scope: Namespaced, resources: [pods/status]}
+  matchConditions:
+  - name: controller
+    expression: request.userInfo.username == 'system:serviceaccount:drydock-system:drydock-controller'
+  variables:
+  # As maps, so that fields of later Kubernetes versions are compared too.
+  - {name: metadata, expression: '[dyn(oldObject.metadata), dyn(object.metadata)]'}
+  - {name: status, expression: '[dyn(oldObject.status), dyn(object.status)]'}
+  validations:
+  - expression: >-
+      variables.metadata.all(side, side.all(field, field == 'managedFields' || variables.metadata[0][?field] == variables.metadata[1][?field])) &&
+      variables.status.all(side, side.all(field, field == 'conditions' || variables.status[0][?field] == variables.status[1][?field])) &&
+      object.status.?conditions.orValue([]).filter(one, one.type != 'Ready' || one.status != 'False') ==
+        oldObject.status.?conditions.orValue([]).filter(one, one.type != 'Ready')
+    reason: Forbidden
+    message: drydock-controller may only set a pod's condition Ready to False
+---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
@@ -1108,3 +1167,12 @@ metadata:
 spec:
   policyName: drydock-uncordon
   validationActions: [Warn]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: drydock-controller-unready
+  labels: {app.kubernetes.io/part-of: drydock}
+spec:
+  policyName: drydock-controller-unready
+  validationActions: [Deny]
