@@ -13,5 +13,6 @@ pub use marks::Marks;
 pub use own_nodes::OwnNodes;
 pub use pool::{Member, Pool, is_control_plane};
 pub use state::{
-    Selection, condition, entries, holds_slot, is_complete, is_finished, is_retried, subject, until,
+    Selection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,
+    is_retried, subject, until,
 };

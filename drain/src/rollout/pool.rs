@@ -42,6 +42,23 @@ pub struct Member<'a> {
     pub entry: Option<&'a RolloutNode>,
 }
 
+/// Orders zones. Each field that is true puts a zone later, and the first field weighs most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ZoneRank {
+    has_no_active_node: bool,
+    has_not_begun: bool,
+    has_waiting_server: bool,
+}
+
+/// Orders the waiting members of a zone in the same way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MemberRank<'a> {
+    is_first_attempt: bool,
+    is_server: bool,
+    is_worker: bool,
+    name: &'a str,
+}
+
 /// Whether the node has the role of the control plane.
 #[must_use]
 pub fn is_control_plane(node: &Node) -> bool {
@@ -136,22 +153,28 @@ impl<'a> Pool<'a> {
     /// control plane, which may not be older than its nodes, and Drydock's servers last.
     #[must_use]
     pub fn order(&self, own: &OwnNodes) -> Vec<&Member<'a>> {
-        // By zone: whether it is idle, has not begun, and has a server, each of which puts it later; and who waits in it.
-        let mut zones: BTreeMap<&str, ((bool, bool, bool), Vec<_>)> = BTreeMap::new();
+        let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
+        let untouched = ZoneRank {
+            has_no_active_node: true,
+            has_not_begun: true,
+            has_waiting_server: false,
+        };
         for member in &self.members {
             let Some(node) = member.node else { continue };
-            let zone = zones.entry(self.zone(member));
-            let (rank, waiting) = zone.or_insert(((true, true, false), Vec::new()));
-            rank.0 &= !member.is_active();
-            rank.1 &= matches!(member.phase, Phase::Pending | Phase::Skipped);
+            let (zone, waiting) = zones.entry(self.zone(member)).or_insert((untouched, Vec::new()));
+            zone.has_no_active_node &= !member.is_active();
+            zone.has_not_begun &= matches!(member.phase, Phase::Pending | Phase::Skipped);
             if self.is_waiting(member) {
-                let (is_pending, is_server) = (member.entry.is_none(), own.servers.contains(member.name));
-                rank.2 |= is_server;
-                let is_worker = !is_control_plane(node);
-                waiting.push((
-                    (is_pending, is_pending && is_server, is_worker, member.name),
-                    member,
-                ));
+                let (is_first_attempt, is_server) =
+                    (member.entry.is_none(), own.servers.contains(member.name));
+                zone.has_waiting_server |= is_server;
+                let rank = MemberRank {
+                    is_first_attempt,
+                    is_server: is_first_attempt && is_server,
+                    is_worker: !is_control_plane(node),
+                    name: member.name,
+                };
+                waiting.push((rank, member));
             }
         }
         let mut zones: Vec<_> = zones.into_values().collect();
@@ -164,9 +187,9 @@ impl<'a> Pool<'a> {
         order
     }
 
-    /// The names of the nodes that count no more: those that are skipped or retired.
+    /// The names of the nodes that do not count against the limit: those that are skipped or retired.
     #[must_use]
-    pub fn excused(&self) -> HashSet<&'a str> {
+    pub fn exempt(&self) -> HashSet<&'a str> {
         let is_retiring = until(self.rollout) == Some(Until::Drained);
         let members = self.members.iter();
         let retired = members.filter(|member| is_retiring && member.phase == Phase::Done);
@@ -197,8 +220,8 @@ impl<'a> Pool<'a> {
                 all.entry(subject(entry)).or_insert(slot);
             }
         }
-        let excused = self.excused();
-        all.retain(|name, cause| matches!(cause, Unavailable::Active(_)) || !excused.contains(name));
+        let exempt = self.exempt();
+        all.retain(|name, cause| matches!(cause, Unavailable::Active(_)) || !exempt.contains(name));
         all
     }
 }

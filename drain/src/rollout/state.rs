@@ -1,6 +1,6 @@
 //! What a stored rollout says, without looking at other objects.
 
-use drydock_client::nodemaintenance::{HELD_LABEL, NodeSelector};
+use drydock_client::nodemaintenance::{HELD_LABEL, NodeSelector, RESTORED_ANNOTATION};
 use drydock_client::noderollout::{
     CLEANING_UP, COMPLETE, NodeReason, NodeRollout, Phase, RolloutNode, Until,
 };
@@ -51,6 +51,19 @@ pub fn is_complete(rollout: &NodeRollout) -> bool {
 #[must_use]
 pub fn is_finished(rollout: &NodeRollout) -> bool {
     condition(rollout, COMPLETE).is_some_and(|one| one.status == "True" || one.reason == CLEANING_UP)
+}
+
+/// Whether the rollout comes from a backup and is not confirmed.
+#[must_use]
+pub fn is_restored(rollout: &NodeRollout) -> bool {
+    let mut annotations = rollout.metadata.annotations.iter();
+    annotations.any(|all| all.contains_key(RESTORED_ANNOTATION))
+}
+
+/// Whether the rollout is being deleted.
+#[must_use]
+pub const fn is_deleting(rollout: &NodeRollout) -> bool {
+    rollout.metadata.deletion_timestamp.is_some()
 }
 
 /// The nodes that are active or have failed.

@@ -1,5 +1,8 @@
 //! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
 //!
+//! For each rollout, `advance` moves the started nodes on, `admit` starts waiting ones, `effects` derives the writes from the
+//! new status, and `report` sets the conditions. Then `marks` computes the taints and annotations of all nodes.
+//!
 //! # Invariants
 //!
 //! - A node holds its slot from the status write that starts it until the one that removes it. Children, Jobs and reboots
@@ -11,10 +14,11 @@ mod admit;
 mod advance;
 mod attempt;
 mod effects;
+mod index;
 mod limits;
 mod marks;
+mod pass;
 mod report;
-mod scene;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -22,14 +26,17 @@ mod verify;
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, NodeRollout, NodeRolloutStatus, Phase};
-use drydock_drain::rollout::{Marks, Pool, entries, is_complete, is_finished, subject};
+use drydock_drain::rollout::{
+    Marks, Pool, entries, is_complete, is_deleting, is_finished, is_restored, subject,
+};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
+use self::index::Index;
 use self::limits::Limits;
+use self::pass::Pass;
 use self::report::Report;
-use self::scene::{Indexed, Scene, is_deleting, is_restored};
 use super::children::{template_hash, uid_of};
 use super::model::{Cluster, Live, Plan, RolloutPlan, Write};
 use crate::runtime::conditions::whole_seconds;
@@ -39,38 +46,38 @@ const RESYNC: i32 = 60;
 
 /// Plans one round.
 #[derive(Debug)]
-pub struct Planner<'a>(Indexed<'a>);
+pub struct Planner<'a>(Index<'a>);
 
 impl<'a> Planner<'a> {
     /// Indexes the caches.
     #[must_use]
     pub fn new(cluster: &'a Cluster<'a>) -> Self {
-        Self(Indexed::of(cluster))
+        Self(Index::of(cluster))
     }
 
     /// Plans with the reads so far. If the plan asks for more, read them and plan again.
     #[must_use]
     pub fn plan<'b>(&'b self, live: &'b Live) -> Plan<'b> {
-        let indexed: &Indexed<'b> = &self.0;
-        let scene = Scene::new(indexed, live);
-        // They take a pass over all nodes, and most rounds start none.
+        let index: &Index<'b> = &self.0;
+        let pass = Pass::new(index, live);
+        // The limits are computed on first use: that visits every node, and most rounds start none.
         let mut limits = None;
         let mut plan = Plan::default();
         let mut verified = HashMap::new();
-        for pool in indexed.pools.iter().filter(|pool| !marks::is_over(pool)) {
-            scene.poll(RESYNC);
-            plan.rollouts.push(run(&scene, &mut limits, pool, &mut verified));
+        for pool in index.pools.iter().filter(|pool| !marks::is_over(pool)) {
+            pass.poll(RESYNC);
+            plan.rollouts.push(run(&pass, &mut limits, pool, &mut verified));
         }
-        if scene.reads.borrow().is_empty() {
-            plan.nodes = marks::patches(indexed, &verified);
-            let over = indexed.pools.iter().filter(|pool| marks::is_over(pool));
+        if pass.requested.borrow().is_empty() {
+            plan.nodes = marks::patches(index, &verified);
+            let over = index.pools.iter().filter(|pool| marks::is_over(pool));
             plan.rollouts
-                .extend(over.map(|pool| clean_up(&scene, pool, &plan.nodes)));
-            let complete = indexed.cluster.rollouts.iter().filter(|one| is_complete(one));
+                .extend(over.map(|pool| clean_up(&pass, pool, &plan.nodes)));
+            let complete = index.cluster.rollouts.iter().filter(|one| is_complete(one));
             plan.rollouts.extend(complete.map(|one| release(one)));
         }
-        plan.next = scene.next.get();
-        plan.reads = scene.reads.into_inner();
+        plan.next = pass.next.get();
+        plan.reads = pass.requested.into_inner();
         plan
     }
 }
@@ -105,7 +112,7 @@ fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
 
 /// Plans a rollout that has nodes to take or to finish.
 fn run<'a>(
-    scene: &Scene<'a>,
+    pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
     pool: &'a Pool<'a>,
     verified: &mut HashMap<String, &'a str>,
@@ -122,7 +129,7 @@ fn run<'a>(
     let mut taken: HashSet<String> = names.map(str::to_owned).collect();
     let mut steps = Vec::new();
     for entry in entries(rollout) {
-        let step = advance::advance(scene, pool, entry, &taken);
+        let step = advance::advance(pass, pool, entry, &taken);
         let phase = &step.entry.phase;
         taken.insert(subject(&step.entry).to_owned());
         if step.is_verified {
@@ -141,11 +148,11 @@ fn run<'a>(
 
     let is_running = !is_deleting(rollout) && !is_restored(rollout);
     if is_running && rollout.spec.action.job.is_some() && status.job_template_hash.is_empty() {
-        let template = scene.template(rollout).and_then(Result::ok);
+        let template = pass.template(rollout).ok().and_then(Result::ok);
         status.job_template_hash = template.map(template_hash).unwrap_or_default();
     }
     let admission = is_running
-        .then(|| admit::admit(scene, limits, pool, &status.nodes))
+        .then(|| admit::admit(pass, limits, pool, &status.nodes).ok())
         .flatten();
     let starts = admission.as_ref().map_or(&[][..], |one| &one.starts);
     status
@@ -154,47 +161,47 @@ fn run<'a>(
     status.nodes.extend(starts.iter().cloned());
     plan.events.extend(starts.iter().filter_map(report::event));
     status.counts = report::counts(pool, &steps, starts, &status.nodes);
-    let opening = admit::next_window(rollout, scene.now).ok().flatten();
-    scene.wake(opening);
+    let opening = admit::next_window(rollout, pass.now).ok().flatten();
+    pass.wake(opening);
     status.next_window = opening.map(whole_seconds);
 
     if is_running || is_deleting(rollout) {
         for entry in &status.nodes {
-            plan.writes.extend(effects::for_entry(scene, pool, entry));
+            plan.writes.extend(effects::for_entry(pass, pool, entry));
         }
-        effects::sweep(scene, rollout, &status.nodes, &mut plan.writes);
+        effects::sweep(pass, rollout, &status.nodes, &mut plan.writes);
     }
     Report {
         rollout,
         status: &mut status,
         events: &mut plan.events,
-        now: scene.now,
+        now: pass.now,
     }
     .running(
         admission.as_ref(),
-        scene.blindness().or_else(|| scene.live.failure.clone()),
+        pass.index.cache_failure().or_else(|| pass.live.failure.clone()),
     );
     plan.status = Some(status).filter(|status| rollout.status.as_ref() != Some(status));
     plan
 }
 
 /// Completes a rollout, or lets it be deleted, once nothing of it is left.
-fn clean_up<'a>(scene: &Scene<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
+fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
     let rollout = pool.rollout;
     let mut plan = unchanged(rollout);
     let is_marked = |node: &Node| {
         Marks::is_done(node, uid_of(rollout)) || (Marks::of(node).is_pending && pool.selection.contains(node))
     };
-    let is_swept = effects::sweep(scene, rollout, &[], &mut plan.writes);
+    let is_swept = effects::sweep(pass, rollout, &[], &mut plan.writes);
     if !is_swept || patches.iter().any(|(node, _)| is_marked(node)) {
-        scene.poll(1);
+        pass.poll(1);
     } else if is_finished(rollout) {
         let mut status = stored_status(rollout);
         Report {
             rollout,
             status: &mut status,
             events: &mut plan.events,
-            now: scene.now,
+            now: pass.now,
         }
         .complete();
         plan.status = Some(status);

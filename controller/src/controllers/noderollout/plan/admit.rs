@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::limits::{Limits, Obstacle};
-use super::scene::Scene;
+use super::pass::{NeedsRead, Pass, Unmet};
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::plan::first_names;
@@ -50,7 +50,7 @@ pub(super) fn is_stopped(rollout: &NodeRollout, failed: usize) -> bool {
     failed > usize::try_from(rollout.spec.max_failed.unwrap_or_default()).unwrap_or_default()
 }
 
-/// The failed nodes, for people.
+/// The message about the failed nodes.
 pub(super) fn describe_failures(failed: &[&RolloutNode]) -> String {
     if let [one] = failed {
         return format!("Node {} has failed; retry or skip it. {}", one.name, one.message);
@@ -65,16 +65,16 @@ pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Optio
     Ok(windows.next_opening(now))
 }
 
-/// Starts as many members as there is room for. `entries` is what has become of the started ones. `None` until all is read.
+/// Starts as many members as there is room for. `entries` is what has become of the started ones.
 pub(super) fn admit<'a>(
-    scene: &Scene<'a>,
+    pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
     pool: &'a Pool<'a>,
     entries: &[RolloutNode],
-) -> Option<Admission> {
+) -> Result<Admission, NeedsRead> {
     let rollout = pool.rollout;
     let blocked = |obstacle| {
-        Some(Admission {
+        Ok(Admission {
             starts: Vec::new(),
             obstacle,
         })
@@ -87,18 +87,18 @@ pub(super) fn admit<'a>(
         let failure = (!failed.is_empty()).then(|| (BlockedReason::NodeFailed, describe_failures(&failed)));
         return blocked(failure);
     }
-    if let Err(obstacle) = check_schedule(rollout, scene.now) {
+    if let Err(obstacle) = check_schedule(rollout, pass.now) {
         return blocked(Some(obstacle));
     }
     let active: Vec<_> = pool.members.iter().filter(|member| member.is_active()).collect();
     if active.len() >= pool.limit() {
         return blocked(None);
     }
-    if scene.blindness().is_some() {
-        scene.poll(POLL);
-        return None;
+    if pass.index.cache_failure().is_some() {
+        pass.poll(POLL);
+        return Err(NeedsRead);
     }
-    let mut waiting = pool.order(&scene.indexed.own);
+    let mut waiting = pool.order(&pass.index.own);
     waiting.retain(|member| may_start(member));
     // The zone of a deleted node is not known.
     let known = active.iter().find(|member| member.node.is_some());
@@ -107,12 +107,12 @@ pub(super) fn admit<'a>(
     }
     let zone = known.or(waiting.first()).map(|member| pool.zone(member));
     waiting.retain(|member| Some(pool.zone(member)) == zone);
-    let limits = limits.get_or_insert_with(|| Limits::of(scene));
-    let mut admission = choose(scene, limits, pool, entries, &waiting, active.len())?;
+    let limits = limits.get_or_insert_with(|| Limits::of(pass));
+    let mut admission = choose(pass, limits, pool, entries, &waiting, active.len())?;
     if !active.is_empty() {
         admission.obstacle = None;
     }
-    Some(admission)
+    Ok(admission)
 }
 
 fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle> {
@@ -126,17 +126,17 @@ fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle>
     }
 }
 
-/// Goes through the waiting members of a zone, and passes over those that cannot start.
+/// Goes through the waiting members of a zone, and skips those that cannot start.
 fn choose<'a>(
-    scene: &Scene<'a>,
+    pass: &Pass<'a>,
     limits: &mut Limits<'a>,
     pool: &'a Pool<'a>,
     entries: &[RolloutNode],
     waiting: &[&Member<'a>],
     mut active: usize,
-) -> Option<Admission> {
+) -> Result<Admission, NeedsRead> {
     let is_server =
-        |member: &Member<'_>| member.entry.is_none() && scene.indexed.own.servers.contains(member.name);
+        |member: &Member<'_>| member.entry.is_none() && pass.index.own.servers.contains(member.name);
     let has_others = waiting.iter().any(|member| !is_server(member));
     let mut bytes: usize = entries
         .iter()
@@ -165,19 +165,20 @@ fn choose<'a>(
         if admission.obstacle.is_some() && limits.is_full(pool, node) {
             continue;
         }
-        match check(scene, limits, pool, member, node) {
-            None => (is_known, unread) = (false, unread + 1),
-            Some(Err(obstacle @ (BlockedReason::JobTemplate, _))) => {
-                admission.obstacle = Some(obstacle);
+        match check(pass, limits, pool, member, node) {
+            Err(Unmet::NeedsRead) => (is_known, unread) = (false, unread + 1),
+            // The template is the same for all members.
+            Err(Unmet::Because(reason @ BlockedReason::JobTemplate, message)) => {
+                admission.obstacle = Some((reason, message));
                 break;
             }
-            Some(Err(obstacle)) => drop(admission.obstacle.get_or_insert(obstacle)),
-            Some(Ok(())) => {
+            Err(Unmet::Because(reason, message)) => drop(admission.obstacle.get_or_insert((reason, message))),
+            Ok(()) => {
                 // The slot is taken also while the reads are missing, so that those of all starts are asked for at once.
-                let start = start(scene, limits, pool, member, node);
+                let start = start(pass, limits, pool, member, node);
                 limits.take(pool, node);
                 active += 1;
-                is_known &= start.is_some();
+                is_known &= start.is_ok();
                 bytes += start
                     .iter()
                     .flat_map(|one| &one.workloads)
@@ -188,9 +189,10 @@ fn choose<'a>(
         }
     }
     if !is_known {
-        scene.poll(1);
+        pass.poll(1);
+        return Err(NeedsRead);
     }
-    is_known.then_some(admission)
+    Ok(admission)
 }
 
 fn size_of_workload(workload: &Workload) -> usize {
@@ -201,47 +203,47 @@ fn size_of_workload(workload: &Workload) -> usize {
 
 /// Whether the member may start.
 fn check(
-    scene: &Scene<'_>,
+    pass: &Pass<'_>,
     limits: &Limits<'_>,
     pool: &Pool<'_>,
     member: &Member<'_>,
     node: &Node,
-) -> Option<Result<(), Obstacle>> {
+) -> Result<(), Unmet<BlockedReason>> {
     let (rollout, name) = (pool.rollout, member.name);
-    let obstacle = |reason, message| Some(Err((reason, message)));
+    let obstacle = |reason, message| Err(Unmet::Because(reason, message));
     if let Some(other) = other_maintenance(limits, rollout, member, node) {
         return obstacle(
             BlockedReason::OtherMaintenance,
             format!("Node {name} is {other}."),
         );
     }
-    if let Err(full) = limits.check(pool, node) {
-        return Some(Err(full));
+    if let Err((reason, message)) = limits.check(pool, node) {
+        return obstacle(reason, message);
     }
     if matches!(until(rollout), Some(Until::Deleted | Until::Drained))
-        && let Some(cause) = scene.pinned(name)
+        && let Some(cause) = pass.index.pinned(name)
     {
         let message = format!("Node {name} stays: {cause}. Move the store, or skip the node.");
         return obstacle(BlockedReason::OwnStore, message);
     }
-    if rollout.spec.action.reboot.is_some() && !can_reboot(scene, node) {
-        scene.poll(POLL);
+    if rollout.spec.action.reboot.is_some() && !can_reboot(pass, node) {
+        pass.poll(POLL);
         let message =
             format!("Node {name} has no ready node agent that reboots. Set nodeAgent.reboot.enabled.");
         return obstacle(BlockedReason::NoAgent, message);
     }
-    if let Err(gate) = scene.gates(rollout, node, GateTime::Before)? {
-        return obstacle(BlockedReason::Gate, format!("On node {name}, {gate}."));
+    if let Some(message) = pass.closed_gate(rollout, node, GateTime::Before)? {
+        return obstacle(BlockedReason::Gate, message);
     }
     if rollout.spec.action.job.is_some()
-        && let Err(cause) = scene.template(rollout)?
+        && let Err(cause) = pass.template(rollout)?
     {
         return obstacle(BlockedReason::JobTemplate, cause);
     }
-    Some(Ok(()))
+    Ok(())
 }
 
-/// Who else has the node, for people.
+/// Describes the other maintenance or rollout that has the node.
 fn other_maintenance(
     limits: &Limits<'_>,
     rollout: &NodeRollout,
@@ -262,26 +264,26 @@ fn other_maintenance(
     (!record.maintenances.is_empty()).then(|| format!("under maintenance {}", record.names()))
 }
 
-fn can_reboot(scene: &Scene<'_>, node: &Node) -> bool {
+fn can_reboot(pass: &Pass<'_>, node: &Node) -> bool {
     let agent = Agent::of(node, |namespace, name| {
         let is_agent = |pod: &Pod| (pod.namespace(), pod.name()) == (namespace, name) && pod.is_ready();
-        scene.pods_on(name_of(node)).iter().any(|pod| is_agent(pod))
+        pass.index.pods_on(name_of(node)).iter().any(|pod| is_agent(pod))
     });
     let duties = node.annotations().get(DUTIES_ANNOTATION);
     agent.is_some() && duties.is_some_and(|duties| Duty::Reboot.is_in(duties))
 }
 
-/// The entry of a member that starts. `None` until live reads have confirmed what the caches say.
+/// The entry of a member that starts, once live reads have confirmed what the caches say.
 fn start(
-    scene: &Scene<'_>,
+    pass: &Pass<'_>,
     limits: &Limits<'_>,
     pool: &Pool<'_>,
     member: &Member<'_>,
     cached: &Node,
-) -> Option<RolloutNode> {
+) -> Result<RolloutNode, NeedsRead> {
     let rollout = pool.rollout;
-    let (cordoned, node) = (scene.cordoned(), scene.node(member.name));
-    let node = cordoned.and(node)?.as_ref()?;
+    let (cordoned, node) = (pass.cordoned(), pass.node(member.name));
+    let node = cordoned.and(node)?.ok_or(NeedsRead)?;
     let is_same = uid_of(node) == uid_of(cached)
         && node.labels() == cached.labels()
         && !Marks::is_done(node, uid_of(rollout))
@@ -291,19 +293,19 @@ fn start(
     let earliest = member
         .entry
         .and_then(|entry| after(entry.start_time.as_ref()?.0, Some(1)));
-    if !is_same || earliest.is_some_and(|at| at > scene.now) {
-        return None;
+    if !is_same || earliest.is_some_and(|at| at > pass.now) {
+        return Err(NeedsRead);
     }
     let mut workloads = member
         .entry
         .map(|entry| entry.workloads.clone())
         .unwrap_or_default();
     let drains_daemon_sets = rollout.spec.template.daemon_set_pods == Some(DaemonSetPods::Drain);
-    for new in scene
-        .indexed
+    for new in pass
+        .index
         .cluster
         .workloads
-        .record(&scene.pods_on(member.name))
+        .record(&pass.index.pods_on(member.name))
     {
         let is_new =
             |old: &Workload| (&old.namespace, &old.kind, &old.name) != (&new.namespace, &new.kind, &new.name);
@@ -315,9 +317,9 @@ fn start(
         name: member.name.to_owned(),
         uid: uid_of(node).to_owned(),
         phase: Phase::Draining,
-        start_time: Some(whole_seconds(scene.now)),
-        phase_time: Some(whole_seconds(scene.now)),
-        boot_id: scene.details(node)?.boot_id.clone(),
+        start_time: Some(whole_seconds(pass.now)),
+        phase_time: Some(whole_seconds(pass.now)),
+        boot_id: pass.details(node)?.boot_id.clone(),
         workloads,
         ..RolloutNode::default()
     };
@@ -325,5 +327,5 @@ fn start(
     if rollout.spec.action.job.is_some() {
         entry.job.clone_from(&entry.maintenance);
     }
-    Some(entry)
+    Ok(entry)
 }

@@ -6,13 +6,13 @@ use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
     FAILED_ANNOTATION, JobAction, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
 };
-use drydock_drain::rollout::{Marks, Pool, holds_slot, is_retried, until};
+use drydock_drain::rollout::{Marks, Pool, holds_slot, is_deleting, is_restored, is_retried, until};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::attempt::{Attempt, Step};
-use super::scene::{Scene, is_deleting, is_restored};
+use super::pass::{NeedsRead, Pass};
 use super::verify::{replacement, verifying};
 use crate::controllers::noderollout::children::{
     drained_since, ended_since, is_released, job_condition, name_of, rollout_of, uid_of,
@@ -28,25 +28,30 @@ const SHUTDOWN_GRACE: i32 = 120;
 ///
 /// The caches propose a step, and live reads have to confirm one that cannot be taken back.
 pub(super) fn advance(
-    scene: &Scene<'_>,
+    pass: &Pass<'_>,
     pool: &Pool<'_>,
     entry: &RolloutNode,
     taken: &HashSet<String>,
 ) -> Step {
     let confirmed = || {
-        let proposed = step(&Attempt::cached(scene, pool, entry), taken)?;
+        let proposed = step(&Attempt::cached(pass, pool, entry), taken)?;
         if !is_decisive(entry, &proposed) {
-            return Some(proposed);
+            return Ok(proposed);
         }
-        let live = step(&Attempt::live(scene, pool, entry)?, taken)?;
-        (live.entry.phase == proposed.entry.phase).then_some(live)
+        let live = step(&Attempt::live(pass, pool, entry)?, taken)?;
+        if live.entry.phase == proposed.entry.phase {
+            Ok(live)
+        } else {
+            Err(NeedsRead)
+        }
     };
-    confirmed().unwrap_or_else(|| {
-        scene.poll(1);
+    confirmed().unwrap_or_else(|NeedsRead| {
+        pass.poll(1);
         Step::of(entry.clone())
     })
 }
 
+/// Whether the step cannot be taken back.
 fn is_decisive(old: &RolloutNode, step: &Step) -> bool {
     let new = &step.entry;
     step.is_verified
@@ -55,10 +60,10 @@ fn is_decisive(old: &RolloutNode, step: &Step) -> bool {
         || (old.reason != new.reason && new.reason == NodeReason::Canceled.as_str())
 }
 
-fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Option<Step> {
+fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     if is_restored(rollout) && !is_deleting(rollout) {
-        return Some(attempt.stay());
+        return Ok(attempt.stay());
     }
     // Only after a restore can a node be done in another phase than Verifying.
     let is_done = attempt
@@ -66,25 +71,25 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Option<Step> {
         .is_some_and(|node| Marks::is_done(node, uid_of(rollout)));
     match (&attempt.entry.phase, attempt.node) {
         (Phase::Verifying, _) => verifying(attempt, taken),
-        _ if is_done => Some(attempt.enter(Phase::Verifying)),
-        (Phase::Failed, _) => Some(failed(attempt, taken)),
+        _ if is_done => Ok(attempt.enter(Phase::Verifying)),
+        (Phase::Failed, _) => Ok(failed(attempt, taken)),
         (Phase::Draining, Some(node)) => draining(attempt, node),
         // What the status of a backup says about an action may be long past.
-        (Phase::Acting, Some(_)) if is_restored(rollout) => Some(attempt.enter(Phase::Pending)),
+        (Phase::Acting, Some(_)) if is_restored(rollout) => Ok(attempt.enter(Phase::Pending)),
         (Phase::Acting, Some(node)) => acting(attempt, node),
-        (Phase::Draining | Phase::Acting, None) => Some(attempt.enter(Phase::Verifying)),
-        _ => Some(attempt.stay()),
+        (Phase::Draining | Phase::Acting, None) => Ok(attempt.enter(Phase::Verifying)),
+        _ => Ok(attempt.stay()),
     }
 }
 
-fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
+fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     let is_drained = attempt.child.and_then(drained_since).is_some();
     // An external action may have begun as soon as the node was drained.
     let may_be_acting = is_drained && until(rollout).is_some();
     let is_canceled = attempt.entry.reason == NodeReason::Canceled.as_str();
     if is_deleting(rollout) && (is_canceled || !may_be_acting) {
-        return Some(
+        return Ok(
             if attempt.earlier_child().is_some() && attempt.child.is_none_or(is_released) {
                 attempt.abort(&NodeReason::Canceled, "The rollout is deleted.")
             } else if attempt.is_released() {
@@ -95,7 +100,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
         );
     }
     if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
-        return Some(ended_early(attempt));
+        return Ok(ended_early(attempt));
     }
     let mut step = if is_drained {
         begin_action(attempt, node)?
@@ -106,7 +111,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
         // A reboot before the end of the drain is not the action.
         step.entry
             .boot_id
-            .clone_from(&attempt.scene.details(node)?.boot_id);
+            .clone_from(&attempt.pass.details(node)?.boot_id);
     }
     let seconds = rollout
         .spec
@@ -115,14 +120,14 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
         .unwrap_or(Timeouts::DRAIN_SECONDS);
     if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
         let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
-        return Some(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
+        return Ok(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
     }
-    Some(step)
+    Ok(step)
 }
 
 /// What the drain waits for.
 fn blocker(attempt: &Attempt<'_>) -> Step {
-    let rejection = attempt.scene.live.rejections.get(&attempt.entry.maintenance);
+    let rejection = attempt.pass.live.rejections.get(&attempt.entry.maintenance);
     if let (None, Some(cause)) = (attempt.child, rejection) {
         let message = format!("The maintenance cannot be created: {cause}");
         return attempt.wait(&NodeReason::MaintenanceRejected, &message);
@@ -139,42 +144,40 @@ fn blocker(attempt: &Attempt<'_>) -> Step {
     }
 }
 
-fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
-    let (scene, rollout) = (attempt.scene, attempt.rollout);
+fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+    let (pass, rollout) = (attempt.pass, attempt.rollout);
     let until = until(rollout);
     if matches!(until, Some(Until::Deleted | Until::Drained))
-        && let Some(cause) = scene.pinned(name_of(node))
+        && let Some(cause) = pass.index.pinned(name_of(node))
     {
-        return Some(attempt.wait(&NodeReason::OwnStore, &format!("{cause}.")));
+        return Ok(attempt.wait(&NodeReason::OwnStore, &format!("{cause}.")));
     }
     if rollout.spec.action.job.is_some() {
-        if let Err(cause) = scene.template(rollout)? {
-            return Some(attempt.wait(&NodeReason::JobTemplate, &cause));
+        if let Err(cause) = pass.template(rollout)? {
+            return Ok(attempt.wait(&NodeReason::JobTemplate, &cause));
         }
-        let pods = scene.pods_on(name_of(node));
+        let pods = pass.index.pods_on(name_of(node));
         let mut earlier = pods
             .iter()
             .filter(|pod| rollout_of(&***pod) == Some(uid_of(rollout)));
         if earlier.any(|pod| !pod.is_terminal()) {
-            return Some(
-                attempt
-                    .stay()
-                    .because("", "A pod of the last attempt's Job still runs."),
-            );
+            return Ok(attempt
+                .stay()
+                .because("", "A pod of the last attempt's Job still runs."));
         }
     }
     if until == Some(Until::Drained) {
-        return Some(attempt.enter(Phase::Verifying));
+        return Ok(attempt.enter(Phase::Verifying));
     }
     let mut step = attempt.enter(Phase::Acting);
     if until.is_some() {
         // The other program does not wait for this write, so the boot ID is that of the drain.
         let since = attempt.child.and_then(drained_since);
-        step.entry.phase_time = since.map(|since| whole_seconds(since.min(scene.now)));
+        step.entry.phase_time = since.map(|since| whole_seconds(since.min(pass.now)));
     } else {
-        step.entry.boot_id.clone_from(&scene.details(node)?.boot_id);
+        step.entry.boot_id.clone_from(&pass.details(node)?.boot_id);
     }
-    Some(step.because(NodeReason::Action.as_str(), &awaited(attempt)))
+    Ok(step.because(NodeReason::Action.as_str(), &awaited(attempt)))
 }
 
 /// What ends the action, for people.
@@ -193,14 +196,14 @@ fn awaited(attempt: &Attempt<'_>) -> String {
     }
 }
 
-fn acting(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
+fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     if let Some(message) = attempt
         .child
         .and_then(|child| child.annotations().get(FAILED_ANNOTATION))
     {
         let message = format!("The action failed: {message}");
-        return Some(attempt.fail(&NodeReason::ActionFailed, &message));
+        return Ok(attempt.fail(&NodeReason::ActionFailed, &message));
     }
     let step = match (until(rollout), &rollout.spec.action.job) {
         (None, Some(action)) => run_job(attempt, node, action)?,
@@ -220,9 +223,9 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
             "The action took more than {seconds} s.{state} {}",
             step.entry.message
         );
-        return Some(attempt.fail(&NodeReason::ActionTimeout, &message));
+        return Ok(attempt.fail(&NodeReason::ActionTimeout, &message));
     }
-    Some(step)
+    Ok(step)
 }
 
 fn action_seconds(attempt: &Attempt<'_>) -> i32 {
@@ -237,7 +240,7 @@ fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
     if is_external && is_deleting(attempt.rollout) {
         return attempt.enter(Phase::Verifying);
     }
-    let is_unasked = !is_external
+    let was_never_requested = !is_external
         && attempt
             .child
             .is_some_and(|child| !child.annotations().contains_key(REBOOT_ANNOTATION));
@@ -245,8 +248,8 @@ fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
         || attempt
             .child
             .and_then(ended_since)
-            .is_some_and(|since| attempt.scene.has_passed(Some(since), SHUTDOWN_GRACE));
-    if is_unasked || (is_late && is_node_ready(node)) {
+            .is_some_and(|since| attempt.pass.has_passed(Some(since), SHUTDOWN_GRACE));
+    if was_never_requested || (is_late && is_node_ready(node)) {
         ended_early(attempt)
     } else {
         attempt.wait(
@@ -263,21 +266,21 @@ fn ended_early(attempt: &Attempt<'_>) -> Step {
 }
 
 /// Whether the node has another boot ID, and has reported since the action began that it is ready.
-fn has_rebooted(attempt: &Attempt<'_>, node: &Node) -> Option<bool> {
-    let details = attempt.scene.details(node)?;
+fn has_rebooted(attempt: &Attempt<'_>, node: &Node) -> Result<bool, NeedsRead> {
+    let details = attempt.pass.details(node)?;
     let begun = attempt.entry.phase_time.as_ref().map(|time| time.0);
     let is_new_boot = !details.boot_id.is_empty() && details.boot_id != attempt.entry.boot_id;
-    Some(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
+    Ok(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
 }
 
-fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Option<Step> {
-    let (scene, entry) = (attempt.scene, &attempt.entry);
-    scene.poll(JOB_POLL);
+fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Step, NeedsRead> {
+    let (pass, entry) = (attempt.pass, &attempt.entry);
+    pass.poll(JOB_POLL);
     let name = format!("{}/{}", action.namespace, entry.job);
     let expects_reboot = action.expect_reboot == Some(true);
-    let job = match scene.jobs(attempt.rollout)? {
+    let job = match pass.jobs(attempt.rollout)? {
         Ok(jobs) => jobs.iter().find(|job| name_of(*job) == entry.job),
-        Err(cause) => return Some(attempt.wait(&NodeReason::JobTemplate, cause)),
+        Err(cause) => return Ok(attempt.wait(&NodeReason::JobTemplate, cause)),
     };
     if job.is_none() && entry.job_uid.is_empty() {
         return before_job(attempt, node);
@@ -299,7 +302,7 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Option<Ste
             );
             let since = failure.last_transition_time.as_ref();
             // The shutdown kills the pod.
-            if expects_reboot && !(is_node_ready(node) && scene.has_passed(since, SHUTDOWN_GRACE)) {
+            if expects_reboot && !(is_node_ready(node) && pass.has_passed(since, SHUTDOWN_GRACE)) {
                 attempt.wait(&NodeReason::Action, &format!("Waiting for the reboot. {message}"))
             } else {
                 attempt.fail(&NodeReason::JobFailed, &message)
@@ -310,30 +313,30 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Option<Ste
     if let Some(job) = job {
         uid_of(job).clone_into(&mut step.entry.job_uid);
     }
-    Some(step)
+    Ok(step)
 }
 
-fn before_job(attempt: &Attempt<'_>, node: &Node) -> Option<Step> {
-    let scene = attempt.scene;
+fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+    let pass = attempt.pass;
     if attempt.is_child_ended() {
-        return Some(ended_early(attempt));
+        return Ok(ended_early(attempt));
     }
-    let rejection = scene.live.rejections.get(&attempt.entry.job);
+    let rejection = pass.live.rejections.get(&attempt.entry.job);
     let rejection = rejection.map(|cause| format!("The Job cannot be created: {cause}"));
-    let mut step = match scene.template(attempt.rollout)?.err().or(rejection) {
+    let mut step = match pass.template(attempt.rollout)?.err().or(rejection) {
         Some(cause) => attempt.wait(&NodeReason::JobTemplate, &cause),
         None => attempt.wait(&NodeReason::Action, &awaited(attempt)),
     };
     // A reboot before the Job is not the Job's.
-    step.entry.boot_id.clone_from(&scene.details(node)?.boot_id);
-    Some(step)
+    step.entry.boot_id.clone_from(&pass.details(node)?.boot_id);
+    Ok(step)
 }
 
 fn failed(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Step {
-    let (scene, rollout, entry) = (attempt.scene, attempt.rollout, &attempt.entry);
+    let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     let is_kept = holds_slot(entry) && attempt.node.is_some() && !entry.maintenance.is_empty();
     let is_settled = if is_kept {
-        !entry.maintenance_uid.is_empty() || scene.live.rejections.contains_key(&entry.maintenance)
+        !entry.maintenance_uid.is_empty() || pass.live.rejections.contains_key(&entry.maintenance)
     } else {
         attempt.is_released()
     };

@@ -6,7 +6,7 @@ use drydock_drain::rollout::{Pool, subject};
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::Node;
 
-use super::scene::Scene;
+use super::pass::{NeedsRead, Pass};
 use crate::controllers::noderollout::children::{
     child_name, is_ended, is_released, name_of, rollout_of, uid_of,
 };
@@ -46,10 +46,10 @@ impl Step {
 
 /// A started node, from the caches or from live reads.
 pub(super) struct Attempt<'a> {
-    pub(super) scene: &'a Scene<'a>,
+    pub(super) pass: &'a Pass<'a>,
     pub(super) pool: &'a Pool<'a>,
     pub(super) rollout: &'a NodeRollout,
-    /// With the UID of the child, if that exists.
+    /// The entry of the status, completed by the UID of the maintenance once that exists.
     pub(super) entry: RolloutNode,
     /// The node, or its replacement once it has one. `None` if it is deleted.
     pub(super) node: Option<&'a Node>,
@@ -58,32 +58,32 @@ pub(super) struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    pub(super) fn cached(scene: &'a Scene<'a>, pool: &'a Pool<'a>, entry: &RolloutNode) -> Self {
+    /// The node and its maintenance as the caches show them.
+    pub(super) fn cached(pass: &'a Pass<'a>, pool: &'a Pool<'a>, entry: &RolloutNode) -> Self {
         let nodes = [entry.name.as_str(), subject(entry)];
         let mut children = nodes
             .into_iter()
-            .flat_map(|node| scene.children(pool.rollout, node));
-        let child = children.find(|child| name_of(**child) == entry.maintenance);
-        Self::new(
-            scene,
-            pool,
-            entry,
-            scene.cached_node(subject(entry)),
-            child.copied(),
-        )
+            .flat_map(|node| pass.index.children(pool.rollout, node));
+        let child = children.find(|child| name_of(*child) == entry.maintenance);
+        Self::new(pass, pool, entry, pass.index.node(subject(entry)), child)
     }
 
-    pub(super) fn live(scene: &'a Scene<'a>, pool: &'a Pool<'a>, entry: &RolloutNode) -> Option<Self> {
-        let node = scene.node(subject(entry));
+    /// The node and its maintenance as the API has them now.
+    pub(super) fn live(
+        pass: &'a Pass<'a>,
+        pool: &'a Pool<'a>,
+        entry: &RolloutNode,
+    ) -> Result<Self, NeedsRead> {
+        let node = pass.node(subject(entry));
         let child = match entry.maintenance.as_str() {
             "" => None,
-            name => scene.maintenance(name)?.as_ref(),
+            name => pass.maintenance(name)?,
         };
-        Some(Self::new(scene, pool, entry, node?.as_ref(), child))
+        Ok(Self::new(pass, pool, entry, node?, child))
     }
 
     fn new(
-        scene: &'a Scene<'a>,
+        pass: &'a Pass<'a>,
         pool: &'a Pool<'a>,
         entry: &RolloutNode,
         node: Option<&'a Node>,
@@ -97,7 +97,7 @@ impl<'a> Attempt<'a> {
             uid_of(child).clone_into(&mut entry.maintenance_uid);
         }
         Self {
-            scene,
+            pass,
             pool,
             rollout: pool.rollout,
             node: node.filter(|node| entry.replacement.is_empty() == (uid_of(*node) == entry.uid)),
@@ -117,13 +117,13 @@ impl<'a> Attempt<'a> {
         let nodes = [self.entry.name.as_str(), subject(&self.entry)];
         let others = nodes
             .into_iter()
-            .flat_map(|node| self.scene.children(self.rollout, node));
-        others.copied().chain(self.child).all(is_released)
+            .flat_map(|node| self.pass.index.children(self.rollout, node));
+        others.chain(self.child).all(is_released)
     }
 
     /// Whether the timeout of the phase has passed.
     pub(super) fn is_overdue(&self, seconds: i32) -> bool {
-        self.scene.has_passed(self.entry.phase_time.as_ref(), seconds)
+        self.pass.has_passed(self.entry.phase_time.as_ref(), seconds)
     }
 
     pub(super) fn stay(&self) -> Step {
@@ -137,7 +137,7 @@ impl<'a> Attempt<'a> {
     pub(super) fn enter(&self, phase: Phase) -> Step {
         let entry = RolloutNode {
             phase,
-            phase_time: Some(whole_seconds(self.scene.now)),
+            phase_time: Some(whole_seconds(self.pass.now)),
             ready_time: None,
             ..self.entry.clone()
         };
@@ -147,10 +147,10 @@ impl<'a> Attempt<'a> {
     /// During a retry's drain, the maintenance that the failed attempt has left.
     pub(super) fn earlier_child(&self) -> Option<&'a NodeMaintenance> {
         let mut children = self
-            .scene
+            .pass
+            .index
             .children(self.rollout, &self.entry.name)
-            .iter()
-            .copied();
+            .into_iter();
         let earlier = children.find(|child| name_of(*child) != self.entry.maintenance && !is_ended(child));
         earlier.filter(|_| self.entry.phase == Phase::Draining)
     }

@@ -4,18 +4,18 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
-use drydock_drain::rollout::{Pool, holds_slot, subject, until};
+use drydock_drain::rollout::{Pool, holds_slot, is_restored, subject, until};
 use kube::ResourceExt;
 use serde_json::json;
 
 use super::attempt::Attempt;
-use super::scene::{Scene, is_restored};
+use super::pass::{NeedsRead, Pass};
 use crate::controllers::noderollout::children::{self, drained_since, is_ended, is_holding, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
 
 /// The writes for a started node.
-pub(super) fn for_entry(scene: &Scene<'_>, pool: &Pool<'_>, entry: &RolloutNode) -> Vec<Write> {
-    let attempt = Attempt::cached(scene, pool, entry);
+pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -> Vec<Write> {
+    let attempt = Attempt::cached(pass, pool, entry);
     let rollout = pool.rollout;
     let is_wanted = match entry.phase {
         Phase::Draining => entry.reason != NodeReason::Canceled.as_str(),
@@ -31,13 +31,13 @@ pub(super) fn for_entry(scene: &Scene<'_>, pool: &Pool<'_>, entry: &RolloutNode)
             rollout, entry,
         ))));
     }
-    // That of a failed attempt stays until the retry has drained the node, which it may never do.
+    // The maintenance of a failed attempt stays until the retry has drained the node, which it may never do.
     let is_handed_over =
         entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(is_holding));
     let replacement = Some(subject(entry)).filter(|name| *name != entry.name);
     for node in [entry.name.as_str()].into_iter().chain(replacement) {
-        for child in scene.children(rollout, node) {
-            let is_current = name_of(*child) == entry.maintenance;
+        for child in pass.index.children(rollout, node) {
+            let is_current = name_of(child) == entry.maintenance;
             let is_over = if is_current {
                 !is_wanted && !is_ended(child)
             } else {
@@ -50,36 +50,41 @@ pub(super) fn for_entry(scene: &Scene<'_>, pool: &Pool<'_>, entry: &RolloutNode)
         .child
         .filter(|child| !is_ended(child) && drained_since(child).is_some());
     if entry.phase == Phase::Acting && !is_restored(rollout) {
-        writes.extend(drained.and_then(|child| action(scene, rollout, entry, child)));
+        writes.extend(drained.and_then(|child| action(pass, rollout, entry, child).ok().flatten()));
     }
     writes
 }
 
+/// The write that starts the action on a drained node; `None` if it has started, or is not the controller's to start.
 fn action(
-    scene: &Scene<'_>,
+    pass: &Pass<'_>,
     rollout: &NodeRollout,
     entry: &RolloutNode,
     child: &NodeMaintenance,
-) -> Option<Write> {
+) -> Result<Option<Write>, NeedsRead> {
     if let Some(action) = &rollout.spec.action.job {
-        let jobs = scene.jobs(rollout)?.as_ref().ok()?;
+        let Ok(jobs) = pass.jobs(rollout)? else {
+            return Ok(None);
+        };
         if !entry.job_uid.is_empty() || jobs.iter().any(|job| name_of(job) == entry.job) {
-            return None;
+            return Ok(None);
         }
-        // The Job names its node, and another one may have that name by now.
-        scene
+        // The Job names its node, and another node may have that name by now.
+        if pass
             .node(&entry.name)?
-            .as_ref()
-            .filter(|node| uid_of(*node) == entry.uid)?;
-        let template = scene.template(rollout)?.ok()?;
-        let job = children::job(rollout, action, template, &entry.job, &entry.name);
-        return Some(Write::CreateJob(Box::new(job)));
+            .is_none_or(|node| uid_of(node) != entry.uid)
+        {
+            return Ok(None);
+        }
+        let template = pass.template(rollout)?.ok();
+        let job = template.map(|template| children::job(rollout, action, template, &entry.job, &entry.name));
+        return Ok(job.map(|job| Write::CreateJob(Box::new(job))));
     }
     let is_asked = child.annotations().get(REBOOT_ANNOTATION) == Some(&entry.boot_id);
-    (rollout.spec.action.reboot.is_some() && !is_asked).then(|| Write::Reboot {
+    Ok((rollout.spec.action.reboot.is_some() && !is_asked).then(|| Write::Reboot {
         name: entry.maintenance.clone(),
         patch: json!({"metadata": {"uid": uid_of(child), "annotations": {REBOOT_ANNOTATION: entry.boot_id}}}),
-    })
+    }))
 }
 
 fn delete(child: &NodeMaintenance) -> Option<Write> {
@@ -97,7 +102,7 @@ fn delete(child: &NodeMaintenance) -> Option<Write> {
 ///
 /// A maintenance that is not completed stays: its node is retired, or has failed and was skipped.
 pub(super) fn sweep(
-    scene: &Scene<'_>,
+    pass: &Pass<'_>,
     rollout: &NodeRollout,
     entries: &[RolloutNode],
     writes: &mut Vec<Write>,
@@ -106,15 +111,12 @@ pub(super) fn sweep(
         .iter()
         .flat_map(|one| [one.name.as_str(), subject(one)])
         .collect();
-    let children = scene.indexed.children.get(uid_of(rollout)).into_iter().flatten();
-    let children = children
-        .filter(|(node, _)| !listed.contains(**node))
-        .flat_map(|(_, all)| all);
-    let ended: Vec<_> = children.filter(|child| is_ended(child)).collect();
+    let mut ended = pass.index.children_where(rollout, |node| !listed.contains(node));
+    ended.retain(|child| is_ended(child));
     writes.extend(ended.iter().filter_map(|child| delete(child)));
     let mut is_clean = ended.is_empty();
     if let Some(action) = &rollout.spec.action.job {
-        let Some(jobs) = scene.jobs(rollout) else {
+        let Ok(jobs) = pass.jobs(rollout) else {
             return false;
         };
         let current: HashSet<&str> = entries.iter().map(|one| one.job.as_str()).collect();

@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::BlockedReason;
-use drydock_drain::rollout::{Activity, Marks, Pool, Unavailable, is_control_plane, is_finished};
+use drydock_drain::rollout::{
+    Activity, Marks, Pool, Unavailable, is_control_plane, is_deleting, is_finished,
+};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
-use super::scene::{Scene, is_deleting};
+use super::pass::Pass;
 use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
 /// Why no node starts.
 pub(super) type Obstacle = (BlockedReason, String);
 
-/// The stored slots, and those taken in this pass. One that is freed counts until that is stored.
+/// The slots in stored statuses, and those taken in this pass. A slot that this pass frees still counts, because the write
+/// that frees it may fail.
 pub(super) struct Limits<'a> {
     pub(super) activity: Activity<'a>,
     pools: Vec<Slots<'a>>,
@@ -35,10 +38,10 @@ impl Slots<'_> {
 }
 
 impl<'a> Limits<'a> {
-    pub(super) fn of(scene: &Scene<'a>) -> Self {
-        let mut activity = scene.indexed.activity.clone();
-        activity.add_cordoned(scene.live.cordoned.iter().flatten().map(String::as_str));
-        let pools = scene.indexed.pools.iter();
+    pub(super) fn of(pass: &Pass<'a>) -> Self {
+        let mut activity = pass.index.activity.clone();
+        activity.add_cordoned(pass.live.cordoned.iter().flatten().map(String::as_str));
+        let pools = pass.index.pools.iter();
         let pools = pools.filter(|pool| !is_finished(pool.rollout) && !is_deleting(pool.rollout));
         let pools = pools.map(|pool| {
             let unavailable = pool.unavailable(&activity);
@@ -54,13 +57,13 @@ impl<'a> Limits<'a> {
         Self {
             pools: pools.collect(),
             activity,
-            nodes: &scene.indexed.cluster.nodes,
+            nodes: &pass.index.cluster.nodes,
         }
     }
 
     /// The first pool that has no room for the node.
     ///
-    /// One that is unavailable already takes no further slot. Even so, no more nodes than the limit are worked on at a time: a
+    /// A node that is unavailable already takes no further slot. Even so, no more nodes than the limit are worked on at a time: a
     /// cordoned node still runs its pods.
     fn full_pool(&self, pool: &Pool<'_>, node: &Node) -> Option<&Slots<'a>> {
         self.pools.iter().find(|slots| {
@@ -111,13 +114,13 @@ impl<'a> Limits<'a> {
         if !is_control_plane(node) {
             return Ok(());
         }
-        let excused = pool.excused();
+        let exempt = pool.exempt();
         let others = self.nodes.iter().copied();
         for other in others.filter(|other| is_control_plane(other) && name_of(*other) != name_of(node)) {
             let name = name_of(other);
             let cause = match self.activity.unavailable(other) {
                 None | Some(Unavailable::Cordoned) => continue,
-                Some(Unavailable::Maintenance) if excused.contains(name) && is_node_ready(other) => continue,
+                Some(Unavailable::Maintenance) if exempt.contains(name) && is_node_ready(other) => continue,
                 Some(cause) => cause,
             };
             let message = format!("One control-plane node goes at a time. Unavailable: {name} ({cause}).");

@@ -3,12 +3,12 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, Phase};
-use drydock_drain::rollout::{Marks, Pool, entries, is_finished, subject};
+use drydock_drain::rollout::{Marks, Pool, entries, is_deleting, is_finished, is_restored, subject};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::scene::{Indexed, UNMATCHED, is_deleting, is_restored};
+use super::index::{Index, UNMATCHED};
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
 /// Whether the rollout only has to remove its marks.
@@ -18,10 +18,10 @@ pub(super) fn is_over(pool: &Pool<'_>) -> bool {
 
 /// The patches of nodes. `verified` has the UIDs of rollouts, by the node that they are done with; those patches come first.
 pub(super) fn patches<'a>(
-    indexed: &'a Indexed<'a>,
+    index: &'a Index<'a>,
     verified: &HashMap<String, &'a str>,
 ) -> Vec<(&'a Node, Value)> {
-    let pools = indexed.pools.iter().filter(|pool| !is_over(pool));
+    let pools = index.pools.iter().filter(|pool| !is_over(pool));
     let pools: HashMap<&str, &Pool<'_>> = pools.map(|pool| (uid_of(pool.rollout), pool)).collect();
     let running = pools.values().filter(|pool| {
         let rollout = pool.rollout;
@@ -34,19 +34,20 @@ pub(super) fn patches<'a>(
         .flat_map(|pool| &pool.members)
         .filter(|member| matches!(member.phase, Phase::Pending | Phase::Draining | Phase::Acting));
     let pending: HashSet<&str> = pending.map(|member| member.name).collect();
+    let continuous: Vec<_> = pools
+        .values()
+        .filter_map(|pool| Some((*pool, index.unmatched_mark(pool.rollout)?)))
+        .collect();
     let mut patches = Vec::new();
-    for node in indexed.cluster.nodes.iter().copied() {
+    for node in index.cluster.nodes.iter().copied() {
         let name = name_of(node);
         let mut marks = Marks::of(node);
         marks.is_pending = pending.contains(name);
         marks
             .finished
             .retain(|id| pools.contains_key(id.strip_suffix(UNMATCHED).unwrap_or(id)));
-        for (pool, unmatched) in &indexed.continuous {
-            let pool = indexed.pools.get(*pool).filter(|pool| !is_over(pool));
-            if let Some(pool) = pool {
-                rearm(pool, unmatched, node, &mut marks);
-            }
+        for (pool, unmatched) in &continuous {
+            rearm(pool, unmatched, node, &mut marks);
         }
         marks.finished.extend(verified.get(name).copied());
         patches.extend(marks.patch(node).map(|patch| (node, patch)));

@@ -5,13 +5,13 @@ use drydock_client::noderollout::{
     BLOCKED, BlockedReason, CLEANING_UP, COMPLETE, Counts, FAILED, NodeReason, NodeRollout,
     NodeRolloutStatus, Phase, RolloutNode,
 };
-use drydock_drain::rollout::{Pool, entries};
+use drydock_drain::rollout::{Pool, entries, is_deleting, is_restored};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::admit::{Admission, describe_failures, failures, is_stopped};
 use super::attempt::Step;
-use super::scene::{is_deleting, is_restored};
+
 use crate::controllers::noderollout::children::name_of;
 use crate::runtime::conditions::{set_condition, whole_seconds};
 use crate::runtime::events::EventContent;
@@ -19,7 +19,7 @@ use crate::runtime::events::EventContent;
 /// The reason of a condition that is False because all is well.
 const PROGRESSING: &str = "Progressing";
 
-fn wire(count: usize) -> i32 {
+fn as_count(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }
 
@@ -36,15 +36,15 @@ pub(super) fn counts(
         .as_ref()
         .map(|status| status.counts)
         .unwrap_or_default();
-    let members = |phase: Phase| wire(pool.members.iter().filter(|one| one.phase == phase).count());
-    let left = |phase: Phase| wire(steps.iter().filter(|one| one.entry.phase == phase).count());
+    let members = |phase: Phase| as_count(pool.members.iter().filter(|one| one.phase == phase).count());
+    let left = |phase: Phase| as_count(steps.iter().filter(|one| one.entry.phase == phase).count());
     let is_first = |start: &&RolloutNode| entries(rollout).iter().all(|old| old.uid != start.uid);
-    let failed = wire(nodes.iter().filter(|one| one.phase == Phase::Failed).count());
+    let failed = as_count(nodes.iter().filter(|one| one.phase == Phase::Failed).count());
     let mut counts = Counts {
         total: 0,
         pending: members(Phase::Pending) + left(Phase::Pending)
-            - wire(starts.iter().filter(is_first).count()),
-        active: wire(nodes.len()) - failed,
+            - as_count(starts.iter().filter(is_first).count()),
+        active: as_count(nodes.len()) - failed,
         done: before.done.saturating_add(left(Phase::Done)),
         failed,
         skipped: members(Phase::Skipped) + left(Phase::Skipped),
@@ -52,7 +52,7 @@ pub(super) fn counts(
     };
     let others = counts.pending + counts.active + counts.failed + counts.skipped;
     if rollout.spec.continuous != Some(true) {
-        // After a restore the nodes know better. A member that is no longer seen is gone.
+        // After a restore, the annotations of the nodes are newer than the status. A member that has vanished is gone.
         counts.done = counts.done.max(members(Phase::Done));
         counts.gone = before
             .total
@@ -86,22 +86,22 @@ impl Report<'_> {
         set_condition(&mut self.status.conditions, condition) && is_true
     }
 
-    /// The conditions of a rollout that is not finished. Without an admission, an obstacle stays as it was.
+    /// The conditions of a rollout that is not finished. If admission could not decide, `Blocked` stays as it was.
     pub(super) fn running(&mut self, admission: Option<&Admission>, read_failure: Option<String>) {
         let (rollout, counts) = (self.rollout, self.status.counts);
-        let is_open = rollout.spec.continuous == Some(true);
-        let is_through = counts.total > 0 && counts.pending == 0 && self.status.nodes.is_empty();
+        let is_continuous = rollout.spec.continuous == Some(true);
+        let has_finished_all = counts.total > 0 && counts.pending == 0 && self.status.nodes.is_empty();
         let (reason, message) = if is_deleting(rollout) {
             (
                 "Deleting",
                 "The rollout is deleted once its started nodes have ended.",
             )
-        } else if is_open {
+        } else if is_continuous {
             (
                 "Continuous",
                 "The rollout takes each node that comes to match its selector.",
             )
-        } else if is_through && !is_restored(rollout) {
+        } else if has_finished_all && !is_restored(rollout) {
             (CLEANING_UP, "All nodes are finished.")
         } else {
             (PROGRESSING, "Not all nodes are finished.")
@@ -129,7 +129,7 @@ impl Report<'_> {
             Some((BlockedReason::Restored.to_string(), message))
         } else if let Some(message) = read_failure {
             Some((BlockedReason::ReadFailed.to_string(), message))
-        } else if counts.total == 0 && !is_open {
+        } else if counts.total == 0 && !is_continuous {
             let message = "No node that is older than the rollout matches its selector.";
             Some((BlockedReason::NoNodeSelected.to_string(), message.to_owned()))
         } else if let Some(entry) = self.status.nodes.iter().find(|entry| is_blocked(entry)) {

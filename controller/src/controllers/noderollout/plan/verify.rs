@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 
 use drydock_client::noderollout::{GateTime, NodeReason, Phase, Timeouts, Until, Workload};
-use drydock_drain::rollout::{Marks, entries, holds_slot, until};
+use drydock_drain::rollout::{Marks, entries, holds_slot, is_deleting, until};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
 use super::attempt::{Attempt, Step};
-use super::scene::is_deleting;
+use super::pass::{NeedsRead, Unmet};
 use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::workloads::{DAEMON_SET, key_of, workload_of};
 use crate::runtime::conditions::whole_seconds;
@@ -19,10 +19,10 @@ const CREATION_GRACE: i32 = 30;
 const REPLICAS_POLL: i32 = 5;
 
 /// Whether all is well, or what the node waits for.
-type Check = Result<(), (NodeReason, String)>;
+type Check = Result<(), Unmet<NodeReason>>;
 
-pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Option<Step> {
-    let (scene, rollout, entry) = (attempt.scene, attempt.rollout, &attempt.entry);
+pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
+    let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     let is_retiring = until(rollout) == Some(Until::Drained);
     let is_settled = (is_retiring && attempt.node.is_some()) || attempt.is_released();
     let is_done = attempt
@@ -30,29 +30,32 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Optio
         .is_some_and(|node| Marks::is_done(node, uid_of(rollout)));
     if is_settled && is_done {
         let is_lost = !entry.replacement.is_empty() && until(rollout) != Some(Until::Deleted);
-        return Some(attempt.enter(if is_lost { Phase::Gone } else { Phase::Done }));
+        return Ok(attempt.enter(if is_lost { Phase::Gone } else { Phase::Done }));
     }
     if is_deleting(rollout) || is_done {
-        return Some(if is_settled {
+        return Ok(if is_settled {
             attempt.enter(Phase::Pending)
         } else {
             attempt.stay()
         });
     }
     let check = match attempt.node {
-        _ if is_retiring => workloads(attempt)?,
-        Some(node) => returned(attempt, node)?,
+        _ if is_retiring => workloads(attempt),
+        Some(node) => returned(attempt, node),
         None => {
             if let Some(name) = replacement(attempt, taken) {
                 let mut step = attempt.stay();
                 name.clone_into(&mut step.entry.replacement);
-                return Some(step);
+                return Ok(step);
             }
             let message = "The Node is deleted, and no new node matches the selector.";
-            Err((NodeReason::NoReplacement, message.to_owned()))
+            Err(Unmet::Because(NodeReason::NoReplacement, message.to_owned()))
         }
     };
-    if let Err((reason, message)) = check {
+    if let Err(unmet) = check {
+        let Unmet::Because(reason, message) = unmet else {
+            return Err(NeedsRead);
+        };
         let seconds = rollout
             .spec
             .timeouts
@@ -60,14 +63,14 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Optio
             .unwrap_or(Timeouts::RETURN_SECONDS);
         if attempt.is_overdue(seconds) {
             let message = format!("The return took more than {seconds} s. {message}");
-            return Some(attempt.fail(&NodeReason::ReturnTimeout, &message));
+            return Ok(attempt.fail(&NodeReason::ReturnTimeout, &message));
         }
         let mut step = attempt.wait(&reason, &message);
         step.entry.ready_time = None;
-        return Some(step);
+        return Ok(step);
     }
     let Some(node) = attempt.node else {
-        return Some(if is_settled {
+        return Ok(if is_settled {
             attempt.enter(Phase::Done)
         } else {
             attempt.stay()
@@ -77,21 +80,21 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Optio
     let seconds = rollout.spec.min_ready_seconds.unwrap_or_default();
     if seconds > 0 {
         // The node may have been unready between two rounds. Its clock may be ahead.
-        let changed = scene.details(node)?.ready_since.filter(|at| *at <= scene.now);
-        let since = entry.ready_time.as_ref().map_or(scene.now, |time| time.0);
+        let changed = pass.details(node)?.ready_since.filter(|at| *at <= pass.now);
+        let since = entry.ready_time.as_ref().map_or(pass.now, |time| time.0);
         step.entry.ready_time = Some(whole_seconds(changed.map_or(since, |at| at.max(since))));
         let message = format!("Waiting for the node to stay ready for {seconds} s.");
         step = step.because(NodeReason::MinReadySeconds.as_str(), &message);
     }
-    step.is_verified = scene.has_passed(step.entry.ready_time.as_ref(), seconds);
-    Some(step)
+    step.is_verified = pass.has_passed(step.entry.ready_time.as_ref(), seconds);
+    Ok(step)
 }
 
 /// The node that replaces a deleted one: that of the same name, or a selected one that was created after the start.
 pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
     let is_new = |node: &&Node| uid_of(*node) != entry.uid && !Marks::is_done(node, uid_of(attempt.rollout));
-    let namesake = attempt.scene.cached_node(&entry.name).filter(is_new);
+    let namesake = attempt.pass.index.node(&entry.name).filter(is_new);
     let others = attempt.pool.selected.iter().copied();
     let others = others
         .filter(|node| node.metadata.creation_timestamp >= entry.start_time)
@@ -100,23 +103,23 @@ pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) ->
     namesake.or(oldest).map(name_of)
 }
 
-fn returned(attempt: &Attempt<'_>, node: &Node) -> Option<Check> {
-    let (scene, name) = (attempt.scene, name_of(node));
+fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
+    let (pass, name) = (attempt.pass, name_of(node));
     if !attempt.is_released() {
         let message = "Waiting for the maintenance to return the node.".to_owned();
-        return Some(Err((NodeReason::Returning, message)));
+        return Err(Unmet::Because(NodeReason::Returning, message));
     }
     if !is_node_ready(node) {
-        return Some(Err((
+        return Err(Unmet::Because(
             NodeReason::NodeNotReady,
             format!("Node {name} is not ready."),
-        )));
+        ));
     }
-    let mut pods = scene.pods_on(name);
+    let mut pods = pass.index.pods_on(name);
     pods.retain(|pod| pod.is_daemon_set_pod() && !pod.is_terminating());
     // After a quick reboot, the kubelet may report the node before it reports that the pods have restarted.
     let is_fresh_boot = !pods.is_empty()
-        && scene.details(node)?.boot_id != attempt.entry.boot_id
+        && pass.details(node)?.boot_id != attempt.entry.boot_id
         && !attempt.is_overdue(CREATION_GRACE);
     let earliest = attempt
         .entry
@@ -129,7 +132,7 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Option<Check> {
         .filter(|pod| !pod.is_ready() || pod.ready_since() < earliest);
     if let Some((namespace, pod)) = unready.map(|pod| (pod.namespace(), pod.name())).min() {
         let message = format!("DaemonSet pod {namespace}/{pod} is not ready.");
-        return Some(Err((NodeReason::DaemonSetNotReady, message)));
+        return Err(Unmet::Because(NodeReason::DaemonSetNotReady, message));
     }
     let mut evicted = attempt
         .entry
@@ -141,10 +144,10 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Option<Check> {
         && !attempt.is_overdue(CREATION_GRACE)
     {
         let message = format!("DaemonSet {namespace}/{name} has no pod on the node.");
-        return Some(Err((NodeReason::DaemonSetNotReady, message)));
+        return Err(Unmet::Because(NodeReason::DaemonSetNotReady, message));
     }
-    if let Err(gate) = scene.gates(attempt.rollout, node, GateTime::After)? {
-        return Some(Err((NodeReason::Gate, format!("On node {name}, {gate}."))));
+    if let Some(message) = pass.closed_gate(attempt.rollout, node, GateTime::After)? {
+        return Err(Unmet::Because(NodeReason::Gate, message));
     }
     workloads(attempt)
 }
@@ -157,8 +160,8 @@ fn parts(workload: &Workload) -> (&str, &str, &str) {
 /// else to run, which is no fault of this node.
 fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
     let all = attempt
-        .scene
-        .indexed
+        .pass
+        .index
         .pools
         .iter()
         .flat_map(|pool| entries(pool.rollout));
@@ -171,15 +174,15 @@ fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
 }
 
 /// Each workload has as many ready pods as before, or as it wants now.
-fn workloads(attempt: &Attempt<'_>) -> Option<Check> {
-    let scene = attempt.scene;
+fn workloads(attempt: &Attempt<'_>) -> Check {
+    let pass = attempt.pass;
     for workload in attempt
         .entry
         .workloads
         .iter()
         .filter(|one| one.kind != DAEMON_SET)
     {
-        let count = scene.indexed.cluster.workloads.count(parts(workload));
+        let count = pass.index.cluster.workloads.count(parts(workload));
         if count.ready >= workload.ready
             || count.ready + count.unscheduled.min(displaced(attempt, workload)) >= workload.ready
         {
@@ -187,9 +190,9 @@ fn workloads(attempt: &Attempt<'_>) -> Option<Check> {
         }
         if count.unready == 0 {
             // It was scaled down or deleted, or its pod is yet to be created.
-            scene.poll(REPLICAS_POLL);
-            let has_all = match scene.replicas(&key_of(workload))? {
-                Some(replicas) => count.ready >= *replicas,
+            pass.poll(REPLICAS_POLL);
+            let has_all = match pass.replicas(&key_of(workload))? {
+                Some(replicas) => count.ready >= replicas,
                 None => attempt.is_overdue(CREATION_GRACE),
             };
             if has_all {
@@ -201,7 +204,7 @@ fn workloads(attempt: &Attempt<'_>) -> Option<Check> {
             "{kind} {namespace}/{name} has fewer ready pods than the {} before.",
             workload.ready
         );
-        return Some(Err((NodeReason::WorkloadNotReady, message)));
+        return Err(Unmet::Because(NodeReason::WorkloadNotReady, message));
     }
-    Some(Ok(()))
+    Ok(())
 }

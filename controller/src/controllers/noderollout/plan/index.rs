@@ -1,0 +1,153 @@
+//! The caches, indexed once for all passes of a round.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::NodeRollout;
+use drydock_drain::rollout::{Activity, OwnNodes, Pool, is_complete};
+use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
+use kube::ResourceExt;
+
+use crate::cache::pod::Pod;
+use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
+use crate::controllers::noderollout::children::{name_of, node_of, rollout_of, uid_of};
+use crate::controllers::noderollout::model::Cluster;
+
+/// The label of the server's pods, for when its Service is not known.
+const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
+/// Appended to the UID of a continuous rollout, it marks a node that stopped matching before it was done.
+pub(super) const UNMATCHED: &str = ".unmatched";
+
+/// The UID of a rollout, as the key of an index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct RolloutUid<'a>(&'a str);
+
+/// The name of a node, as the key of an index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct NodeName<'a>(&'a str);
+
+/// The cached maintenances of one rollout.
+type Children<'a> = HashMap<NodeName<'a>, Vec<&'a NodeMaintenance>>;
+
+/// The caches, indexed.
+#[derive(Debug)]
+pub(super) struct Index<'a> {
+    pub(super) cluster: &'a Cluster<'a>,
+    /// The pools of the rollouts that are not complete, the oldest first.
+    pub(super) pools: Vec<Pool<'a>>,
+    pub(super) activity: Activity<'a>,
+    /// The nodes of Drydock's own pods. To be cheap, this is computed as if the pods had no node to move to, so `pinned` has
+    /// too many nodes. [`Self::pinned`] gives the exact answer.
+    pub(super) own: OwnNodes,
+    exact_own: OnceLock<OwnNodes>,
+    nodes: HashMap<NodeName<'a>, &'a Node>,
+    children: HashMap<RolloutUid<'a>, Children<'a>>,
+    /// The mark [`UNMATCHED`] of each continuous rollout.
+    unmatched_marks: HashMap<RolloutUid<'a>, String>,
+}
+
+impl<'a> Index<'a> {
+    pub(super) fn of(cluster: &'a Cluster<'a>) -> Self {
+        let mut rollouts = cluster.rollouts.clone();
+        rollouts.retain(|rollout| !is_complete(rollout));
+        rollouts.sort_by_key(|rollout| (&rollout.metadata.creation_timestamp, &rollout.metadata.name));
+        let mut children: HashMap<_, Children<'a>> = HashMap::new();
+        for child in cluster.maintenances.iter().copied() {
+            if let Some((uid, node)) = rollout_of(child).zip(node_of(child)) {
+                let of_rollout = children.entry(RolloutUid(uid)).or_default();
+                of_rollout.entry(NodeName(node)).or_default().push(child);
+            }
+        }
+        let continuous = rollouts.iter().filter(|one| one.spec.continuous == Some(true));
+        let nodes = cluster.nodes.iter().copied();
+        Self {
+            cluster,
+            unmatched_marks: continuous
+                .map(|one| (RolloutUid(uid_of(*one)), format!("{}{UNMATCHED}", uid_of(*one))))
+                .collect(),
+            pools: rollouts.iter().map(|one| Pool::of(one, &cluster.nodes)).collect(),
+            activity: Activity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
+            own: own_nodes(cluster.own, &[]),
+            exact_own: OnceLock::new(),
+            nodes: nodes.map(|node| (NodeName(name_of(node)), node)).collect(),
+            children,
+        }
+    }
+
+    /// The cached node of this name.
+    pub(super) fn node(&self, name: &str) -> Option<&'a Node> {
+        self.nodes.get(&NodeName(name)).copied()
+    }
+
+    /// The rollout's cached maintenances of a node.
+    pub(super) fn children(&self, rollout: &NodeRollout, node: &str) -> Vec<&'a NodeMaintenance> {
+        let of_rollout = self.children.get(&RolloutUid(uid_of(rollout)));
+        let of_node = of_rollout.and_then(|all| all.get(&NodeName(node)));
+        of_node.cloned().unwrap_or_default()
+    }
+
+    /// The rollout's cached maintenances of the nodes whose name is accepted.
+    pub(super) fn children_where(
+        &self,
+        rollout: &NodeRollout,
+        accepts: impl Fn(&str) -> bool,
+    ) -> Vec<&'a NodeMaintenance> {
+        let of_rollout = self.children.get(&RolloutUid(uid_of(rollout)));
+        let accepted = of_rollout
+            .into_iter()
+            .flatten()
+            .filter(|(node, _)| accepts(node.0));
+        accepted.flat_map(|(_, all)| all).copied().collect()
+    }
+
+    /// The rollout's mark [`UNMATCHED`]. Only a continuous rollout has one.
+    pub(super) fn unmatched_mark(&self, rollout: &'a NodeRollout) -> Option<&str> {
+        let mark = self.unmatched_marks.get(&RolloutUid(uid_of(rollout)));
+        mark.map(String::as_str)
+    }
+
+    /// The cached pods of a node.
+    pub(super) fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
+        self.cluster.pods.contents_of(node).pods
+    }
+
+    /// Why the caches cannot be used to start a node.
+    pub(super) fn cache_failure(&self) -> Option<String> {
+        if let Some(cause) = &self.cluster.watch_failure {
+            return Some(format!("The controller cannot watch nodes or pods: {cause}."));
+        }
+        let own = self.cluster.own;
+        own.is_incomplete
+            .then(|| "The controller cannot read Drydock's own pods.".to_owned())
+    }
+
+    /// Why Drydock would lose its store if this node were deleted or retired.
+    pub(super) fn pinned(&self, node: &str) -> Option<String> {
+        let inventory = self.cluster.own;
+        if inventory.failure.is_some() || inventory.is_incomplete {
+            let pods = self.pods_on(node);
+            let is_own = |pod: &&Arc<Pod>| inventory.scope.contains(Pod::namespace(pod), Pod::labels(pod));
+            let pod = pods.iter().find(is_own)?;
+            return Some(format!("Drydock's pod {} cannot be read", Pod::name(pod)));
+        }
+        if !self.own.pinned.contains_key(node) {
+            return None;
+        }
+        let exact = self
+            .exact_own
+            .get_or_init(|| own_nodes(inventory, &self.cluster.nodes));
+        exact.pinned.get(node).cloned()
+    }
+}
+
+fn own_nodes(inventory: &Inventory, nodes: &[&Node]) -> OwnNodes {
+    OwnNodes::of(&inventory.placement(nodes, &[]), |pod: &FullPod| {
+        let has = |key: &str, value: &str| pod.labels().get(key).is_some_and(|found| found == value);
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        match inventory.scope.namespaces.get(namespace) {
+            Some(selector) if !selector.is_empty() => selector.iter().all(|(key, value)| has(key, value)),
+            _ => has(SERVER_LABEL.0, SERVER_LABEL.1),
+        }
+    })
+}

@@ -1,0 +1,179 @@
+//! One pass of the planner: the live reads that it has, those that it needs, and when to plan again.
+//!
+//! The planner makes no call itself. A rule that needs a read which has not been made gets [`NeedsRead`] and returns it with
+//! `?`. The controller then makes all requested reads together, and runs another pass.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{GateTime, NodeRollout};
+use drydock_drain::plan::after;
+use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::index::Index;
+use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
+use crate::controllers::noderollout::model::{Details, Live, Read};
+use crate::controllers::noderollout::workloads::WorkloadKey;
+
+/// How often a Job template that cannot be used is read, in seconds.
+const TEMPLATE_POLL: i32 = 5;
+
+/// A rule cannot decide yet: a live read has not been made, has failed, or shows that a cache is behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct NeedsRead;
+
+/// Why a check has not passed.
+#[derive(Debug)]
+pub(super) enum Unmet<Reason> {
+    /// The answer is not known yet.
+    NeedsRead,
+    /// The check has failed, with a reason and a message for the status.
+    Because(Reason, String),
+}
+
+impl<Reason> From<NeedsRead> for Unmet<Reason> {
+    fn from(NeedsRead: NeedsRead) -> Self {
+        Self::NeedsRead
+    }
+}
+
+/// One pass of the planner. Its methods answer from live reads; [`Self::index`] answers from the caches.
+pub(super) struct Pass<'a> {
+    pub(super) index: &'a Index<'a>,
+    pub(super) live: &'a Live,
+    pub(super) now: Timestamp,
+    /// The reads to make before the next pass.
+    pub(super) requested: RefCell<BTreeSet<Read>>,
+    /// When to plan again if nothing changes.
+    pub(super) next: Cell<Option<Timestamp>>,
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn new(index: &'a Index<'a>, live: &'a Live) -> Self {
+        Self {
+            index,
+            live,
+            now: index.cluster.now,
+            requested: RefCell::default(),
+            next: Cell::default(),
+        }
+    }
+
+    /// The result of a read. If there is none, requests the read, unless it has failed in this round.
+    fn require<T>(&self, result: Option<T>, read: impl FnOnce() -> Read) -> Result<T, NeedsRead> {
+        result.ok_or_else(|| {
+            let read = read();
+            if !self.live.tried.contains(&read) {
+                self.requested.borrow_mut().insert(read);
+            }
+            NeedsRead
+        })
+    }
+
+    /// Plans again at this time, at the latest.
+    pub(super) fn wake(&self, at: Option<Timestamp>) {
+        self.next.set(self.next.get().into_iter().chain(at).min());
+    }
+
+    /// Plans again in so many seconds, at the latest.
+    pub(super) fn poll(&self, seconds: i32) {
+        self.wake(after(self.now, Some(seconds)));
+    }
+
+    /// Whether so many seconds have passed since a stored time, which is rounded down. If not, plans again then.
+    pub(super) fn has_passed(&self, since: Option<&Time>, seconds: i32) -> bool {
+        let due = since.and_then(|since| after(since.0, Some(seconds.saturating_add(1))));
+        let has_passed = seconds <= 0 || due.is_none_or(|due| due <= self.now);
+        self.wake(due.filter(|_| !has_passed));
+        has_passed
+    }
+
+    /// The node of this name; `None` if it does not exist.
+    pub(super) fn node(&self, name: &str) -> Result<Option<&'a Node>, NeedsRead> {
+        let node = self.live.nodes.get(name).map(Option::as_ref);
+        self.require(node, || Read::Node(name.to_owned()))
+    }
+
+    /// The maintenance of this name; `None` if it does not exist.
+    pub(super) fn maintenance(&self, name: &str) -> Result<Option<&'a NodeMaintenance>, NeedsRead> {
+        let maintenance = self.live.maintenances.get(name).map(Option::as_ref);
+        self.require(maintenance, || Read::Maintenance(name.to_owned()))
+    }
+
+    /// The details of this version of the node, or of the version that was read in this round.
+    pub(super) fn details(&self, node: &Node) -> Result<&'a Details, NeedsRead> {
+        let name = name_of(node);
+        let is_current = |details: &&Details| match self.live.nodes.get(name) {
+            Some(live) => live.as_ref().is_some_and(|live| uid_of(live) == uid_of(node)),
+            None => details.version == node.metadata.resource_version,
+        };
+        let details = self.live.details.get(name).filter(is_current);
+        self.require(details, || Read::Node(name.to_owned()))
+    }
+
+    /// Describes the first gate that the node fails; `None` if it passes all.
+    pub(super) fn closed_gate(
+        &self,
+        rollout: &NodeRollout,
+        node: &Node,
+        when: GateTime,
+    ) -> Result<Option<String>, NeedsRead> {
+        if rollout.spec.gates.iter().all(|gate| gate.when != when) {
+            return Ok(None);
+        }
+        let closed = self
+            .details(node)?
+            .closed
+            .get(&(uid_of(rollout).to_owned(), when));
+        Ok(closed.map(|gate| format!("On node {}, {gate}.", name_of(node))))
+    }
+
+    /// The names of all cordoned nodes.
+    pub(super) fn cordoned(&self) -> Result<&'a [String], NeedsRead> {
+        self.require(self.live.cordoned.as_deref(), || Read::Cordoned)
+    }
+
+    /// The Jobs of the rollout, or why the controller may not list them.
+    pub(super) fn jobs(&self, rollout: &NodeRollout) -> Result<&'a Result<Vec<Job>, String>, NeedsRead> {
+        let uid = uid_of(rollout);
+        self.require(self.live.jobs.get(uid), || Read::Jobs(uid.to_owned()))
+    }
+
+    /// The Job template of the rollout, or why it cannot be used.
+    pub(super) fn template(
+        &self,
+        rollout: &NodeRollout,
+    ) -> Result<Result<&'a JobTemplateSpec, String>, NeedsRead> {
+        let uid = uid_of(rollout);
+        // Both reads are requested before either is required, so that one pass makes both.
+        let jobs = self.jobs(rollout);
+        let template = self.require(self.live.templates.get(uid), || Read::Template(uid.to_owned()));
+        let recorded = rollout
+            .status
+            .as_ref()
+            .map(|status| status.job_template_hash.as_str());
+        let recorded = recorded.filter(|hash| !hash.is_empty());
+        let usable = match (template?, jobs?) {
+            (Err(cause), _) | (_, Err(cause)) => Err(cause.clone()),
+            (Ok(template), _) if recorded.is_some_and(|hash| hash != template_hash(template)) => Err(
+                "The Job template of the CronJob has changed. Restore it, or create a new rollout."
+                    .to_owned(),
+            ),
+            (Ok(template), _) => Ok(template),
+        };
+        if usable.is_err() {
+            self.poll(TEMPLATE_POLL);
+        }
+        Ok(usable)
+    }
+
+    /// The desired replicas of the workload; `None` if its kind or the controller's permissions do not allow to read them.
+    pub(super) fn replicas(&self, workload: &WorkloadKey) -> Result<Option<i32>, NeedsRead> {
+        let replicas = self.live.replicas.get(workload).copied();
+        self.require(replicas, || Read::Replicas(workload.clone()))
+    }
+}
