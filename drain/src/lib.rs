@@ -10,6 +10,7 @@ pub mod plan;
 pub mod pod_fields;
 pub mod pods;
 pub mod preflight;
+pub mod reboots;
 pub mod rollout;
 pub mod shell;
 pub mod surge;

@@ -11,6 +11,7 @@ use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_A
 use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STATUS_ANNOTATION};
 use drydock_client::noderollout::FINISHED_ANNOTATION_PREFIX;
 use drydock_drain::agent::Agent;
+use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_machinery::node_conditions;
 pub use drydock_machinery::placement::is_node_ready as is_ready;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeCondition, NodeSpec, NodeStatus};
@@ -31,12 +32,14 @@ const SYNC_POLL: Duration = Duration::from_millis(50);
 /// How often it is looked whether a watch fails.
 const FAILURE_POLL: Duration = Duration::from_secs(1);
 /// The annotations of a node that controllers read.
-const NODE_ANNOTATIONS: [&str; 5] = [
+const NODE_ANNOTATIONS: [&str; 7] = [
     STATUS_ANNOTATION,
     RELEASED_ANNOTATION,
     DUTIES_ANNOTATION,
     POD_ANNOTATION,
     STATIC_PODS_ANNOTATION,
+    BLOCKED_ANNOTATION,
+    BOOT_ANNOTATION,
 ];
 
 /// A kind that only some controllers watch.

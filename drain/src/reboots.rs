@@ -1,0 +1,106 @@
+//! What the node agent reports about the reboots of its node, in annotations of the Node.
+
+use k8s_openapi::api::core::v1::Node;
+use serde::{Deserialize, Serialize};
+
+/// The annotation of a Node that says what keeps its agent from rebooting it now. Read it with [`blocker`].
+pub const BLOCKED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-reboot-blocked";
+/// The annotation of a Node with its [`Boot`] as JSON. The agent leaves it when it stops, since its successor counts on.
+pub const BOOT_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-boot";
+
+/// What blocks a reboot by the agent, as a phrase without a final period, such as
+/// `shutdown inhibitor "APT" (PID 412): APT is installing or removing packages`.
+///
+/// Like the agent's other annotations, it outlives an agent that crashes.
+#[must_use]
+pub fn blocker(node: &Node) -> Option<&str> {
+    annotation(node, BLOCKED_ANNOTATION).filter(|text| !text.is_empty())
+}
+
+/// The kernel's boot ID, with `+N` appended after N soft reboots that an agent has seen. Empty if the kubelet reports none.
+///
+/// A soft reboot restarts all processes and keeps the kernel, so the kubelet reports the same boot ID afterwards.
+#[must_use]
+pub fn userspace_boot_id(node: &Node) -> String {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    let kernel = info.map_or("", |info| info.boot_id.as_str());
+    match Boot::of(node) {
+        Some(boot) if boot.id == kernel && boot.soft_reboots > 0 => format!("{kernel}+{}", boot.soft_reboots),
+        _ => kernel.to_owned(),
+    }
+}
+
+/// The running kernel and userspace of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Boot {
+    #[serde(rename = "bootID")]
+    id: String,
+    /// In microseconds since the kernel started.
+    userspace_start: u64,
+    soft_reboots: u32,
+}
+
+impl Boot {
+    /// The value of [`BOOT_ANNOTATION`] for an agent that finds this kernel and this start of the userspace on its node.
+    /// The first observation of a kernel counts no soft reboot, so installing an agent never looks like a reboot.
+    #[must_use]
+    pub fn observe(node: &Node, boot_id: &str, userspace_start: u64) -> Self {
+        let before = Self::of(node).filter(|before| before.id == boot_id);
+        Self {
+            id: boot_id.to_owned(),
+            userspace_start,
+            soft_reboots: before.map_or(0, |before| {
+                let has_restarted = before.userspace_start != userspace_start;
+                before.soft_reboots.saturating_add(has_restarted.into())
+            }),
+        }
+    }
+
+    fn of(node: &Node) -> Option<Self> {
+        serde_json::from_str(annotation(node, BOOT_ANNOTATION)?).ok()
+    }
+}
+
+fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
+    node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn node(reported: &str, boot: &str) -> Node {
+        let node = json!({
+            "metadata": {"annotations": {BOOT_ANNOTATION: boot}},
+            "status": {"nodeInfo": {"bootID": reported}},
+        });
+        serde_json::from_value(node).unwrap()
+    }
+
+    #[test]
+    fn a_soft_reboot_changes_the_id_and_a_restart_of_the_agent_does_not() {
+        let mut stored = String::new();
+        for (kernel, start, expected) in [
+            ("a", 900, "a"),
+            ("a", 900, "a"),
+            ("a", 5000, "a+1"),
+            ("a", 5000, "a+1"),
+            ("a", 7000, "a+2"),
+            ("b", 800, "b"),
+        ] {
+            stored = json!(Boot::observe(&node(kernel, &stored), kernel, start)).to_string();
+            assert_eq!(userspace_boot_id(&node(kernel, &stored)), expected);
+        }
+    }
+
+    #[test]
+    fn a_stored_count_applies_only_to_its_kernel() {
+        let stored = r#"{"bootID":"a","userspaceStart":5000,"softReboots":1}"#;
+        assert_eq!(userspace_boot_id(&node("a", stored)), "a+1");
+        assert_eq!(userspace_boot_id(&node("b", stored)), "b");
+        assert_eq!(userspace_boot_id(&node("a", "{")), "a");
+    }
+}
