@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use jiff::SignedDuration;
 
-use crate::certificates::MAX_LIFETIME;
+/// 100 years.
+pub(crate) const MAX_LIFETIME: SignedDuration = SignedDuration::from_hours(876_000);
 
 /// Issues Drydock's certificates, registers its API, and removes both.
 #[derive(Debug, Parser)]

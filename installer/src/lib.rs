@@ -7,6 +7,7 @@ mod certificates;
 mod error;
 mod health;
 mod host;
+mod registered;
 mod registration;
 mod run;
 mod uninstall;

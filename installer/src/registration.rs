@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use drydock_proto::kinds::GROUP;
-use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -20,13 +19,10 @@ use tokio::time::Instant;
 use crate::args::RunFlags;
 use crate::certificates::{self, SERVER_SECRET};
 use crate::host::{self, Host};
-use crate::{CONTROLLER, Error, SERVER};
+use crate::registered::{VERSIONS, name_of, other_server};
+use crate::{Error, SERVER};
 
-const STORAGE_VERSION: &str = "v1alpha3";
-/// The versions and their priorities, below the 15 of the host's `v1`, which must stay preferred for Lease clients.
-const VERSIONS: [(&str, i32); 2] = [(STORAGE_VERSION, 10), ("v1alpha1", 5)];
 const GROUP_PRIORITY: i32 = 16_000;
-const WEBHOOK: &str = "drydock-eviction-bridge";
 /// The annotation of an `APIService` from its creation until a request through it succeeds.
 const UNVERIFIED: &str = "installer.drydock.local/unverified";
 const MAX_BACKOFF: Duration = Duration::from_mins(5);
@@ -111,7 +107,7 @@ impl Registration {
                 withdraw(host, &name).await?;
                 let reason = format!(
                     "withdrew the APIService {name}, which would block namespace deletion: {reason}. Check that no \
-                     firewall or NetworkPolicy keeps kube-apiserver from the server's pods, and that the certificate in \
+                     firewall or NetworkPolicy blocks kube-apiserver's connections to the server's pods, and that the certificate in \
                      {SERVER_SECRET} is valid for {SERVER}.{}.svc and signed by its ca.crt",
                     host.namespace
                 );
@@ -182,10 +178,6 @@ impl Registration {
     }
 }
 
-fn name_of(version: &str) -> String {
-    format!("{version}.{GROUP}")
-}
-
 /// Deletes an `APIService` unless another instance has verified it meanwhile.
 async fn withdraw(host: &Host, name: &str) -> Result<(), Error> {
     let api = host.all::<APIService>();
@@ -219,48 +211,6 @@ async fn has_ready_server(host: &Host) -> Result<bool, Error> {
     .await?;
     let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
     Ok(endpoints.any(|endpoint| endpoint.conditions.as_ref().and_then(|it| it.ready) != Some(false)))
-}
-
-/// Who serves an `APIService`, unless this installation does.
-fn other_server(service: &APIService, own_namespace: &str) -> Option<String> {
-    let Some(target) = service.spec.as_ref().and_then(|spec| spec.service.as_ref()) else {
-        return Some("kube-apiserver itself".to_owned());
-    };
-    let namespace = target.namespace.as_deref().unwrap_or_default();
-    let name = target.name.as_deref().unwrap_or_default();
-    ((namespace, name) != (own_namespace, SERVER)).then(|| format!("the Service {namespace}/{name}"))
-}
-
-/// Whether somebody else serves Drydock's kinds.
-pub(crate) async fn is_served_by_another(host: &Host) -> Result<bool, Error> {
-    let service = host::get(&host.all(), &name_of(STORAGE_VERSION)).await?;
-    Ok(service.is_some_and(|service| other_server(&service, &host.namespace).is_some()))
-}
-
-pub(crate) async fn own_api_services(host: &Host) -> Result<Vec<APIService>, Error> {
-    let mut services = Vec::new();
-    for (version, _) in VERSIONS {
-        let service = host::get(&host.all(), &name_of(version)).await?;
-        services.extend(service.filter(|service| other_server(service, &host.namespace).is_none()));
-    }
-    Ok(services)
-}
-
-pub(crate) async fn own_webhook(host: &Host) -> Result<Option<ValidatingWebhookConfiguration>, Error> {
-    let configuration = host::get(&host.all::<ValidatingWebhookConfiguration>(), WEBHOOK).await?;
-    Ok(configuration.filter(|configuration| {
-        configuration.webhooks.iter().flatten().all(|webhook| {
-            let service = webhook.client_config.service.as_ref();
-            service.is_some_and(|service| service.namespace == host.namespace && service.name == CONTROLLER)
-        })
-    }))
-}
-
-pub(crate) async fn unregister(host: &Host) -> Result<(), Error> {
-    for service in own_api_services(host).await? {
-        host::delete(&host.all(), &service).await?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use crate::args::RunFlags;
 use crate::certificates::Rotation;
 use crate::host::{self, Host};
-use crate::registration::{self, Registration};
-use crate::{Error, INSTALLER, health, uninstall};
+use crate::registration::Registration;
+use crate::{Error, INSTALLER, health, registered, uninstall};
 
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub(crate) async fn run(host: &Host, flags: &RunFlags) -> Result<(), Error> {
     // Deleting the namespace leaves the ClusterRole, and the APIServices would then block that very deletion.
     let namespace = host::get(&host.all::<Namespace>(), &host.namespace).await?;
     if namespace.is_some_and(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
-        registration::unregister(host).await?;
+        registered::unregister(host).await?;
     }
     Ok(())
 }
@@ -52,13 +52,13 @@ async fn reconcile_for_ever(host: &Host, flags: &RunFlags, problems: &watch::Sen
     loop {
         let now = SystemClock.now();
         let mut outcomes = join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await;
-        let registered = join_all(registrations.iter_mut().map(|it| it.reconcile(host, flags))).await;
-        if registered.iter().all(Result::is_ok) {
+        let versions = join_all(registrations.iter_mut().map(|it| it.reconcile(host, flags))).await;
+        if versions.iter().all(Result::is_ok) {
             outcomes.push(uninstall::finish_earlier(host).await);
         }
         let errors: Vec<Error> = outcomes
             .into_iter()
-            .chain(registered)
+            .chain(versions)
             .filter_map(Result::err)
             .collect();
         report(host, &errors, problems).await;

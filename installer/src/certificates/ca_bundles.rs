@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::domain::Purpose;
 use crate::host::{self, Host};
-use crate::{Error, registration};
+use crate::{Error, registered};
 
 pub(super) enum Holder {
     ApiService(Box<APIService>),
@@ -20,11 +20,11 @@ impl Holder {
     pub(super) async fn read(host: &Host, purpose: Purpose) -> Result<Vec<Self>, Error> {
         Ok(match purpose {
             Purpose::Server => {
-                let services = registration::own_api_services(host).await?;
+                let services = registered::own_api_services(host).await?;
                 services.into_iter().map(Box::new).map(Self::ApiService).collect()
             }
             Purpose::Bridge => {
-                let webhook = registration::own_webhook(host).await?;
+                let webhook = registered::own_webhook(host).await?;
                 webhook.into_iter().map(Box::new).map(Self::Webhook).collect()
             }
             Purpose::Etcd => Vec::new(),

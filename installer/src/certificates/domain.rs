@@ -4,11 +4,9 @@ use jiff::SignedDuration;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 
 use super::x509::Subject;
-use crate::args::{Mode, RunFlags};
+use crate::args::{MAX_LIFETIME, Mode, RunFlags};
 use crate::{CONTROLLER, SERVER};
 
-/// 100 years.
-pub(crate) const MAX_LIFETIME: SignedDuration = SignedDuration::from_hours(876_000);
 /// Kubelets update a mounted Secret within about 90 s.
 const PROPAGATION_DELAY: SignedDuration = SignedDuration::from_mins(5);
 

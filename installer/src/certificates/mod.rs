@@ -16,8 +16,8 @@ use serde_json::{Map, json};
 use tokio::time::Instant;
 
 use self::ca_bundles::Holder;
+pub(crate) use self::domain::SERVER_SECRET;
 use self::domain::{Domain, Purpose};
-pub(crate) use self::domain::{MAX_LIFETIME, SERVER_SECRET};
 use self::plan::{State, Step, Timer};
 use self::secrets::{CA, PREVIOUS, TLS};
 pub(crate) use self::secrets::{ca_bundle, delete_generated};
@@ -137,8 +137,8 @@ impl Rotation {
         }
         Err(Error::Blocked(
             "etcd has a new CA, which it reads only at startup. Before its certificates expire, restart \
-             statefulset/drydock-etcd and deployment/drydock-apiserver, then delete the Secrets drydock-etcd and \
-             drydock-etcd-client, the second when the first is back"
+             statefulset/drydock-etcd and deployment/drydock-apiserver, then delete the Secret drydock-etcd, \
+             wait until it is recreated, and delete the Secret drydock-etcd-client"
                 .to_owned(),
         ))
     }

@@ -13,7 +13,7 @@ use kube::api::{DeleteParams, PartialObjectMeta};
 use kube::{Api, ResourceExt};
 use serde_json::{Map, Value, json};
 
-use super::{STOP_TIMEOUT, wait};
+use super::steps::{STOP_TIMEOUT, wait};
 use crate::Error;
 use crate::host::{self, Host};
 
@@ -38,7 +38,7 @@ pub(super) async fn stop(host: &Host) -> Result<(), Error> {
         ))
     };
     if let Some(pods) = wait(RETURN_TIMEOUT, stopped).await {
-        tracing::warn!("continuing although static pods have not returned: {pods}");
+        tracing::warn!("continuing although static pods have not restarted: {pods}");
     }
     for namespace in namespaces(&agents) {
         let api = Api::<DaemonSet>::namespaced(host.client.clone(), namespace);

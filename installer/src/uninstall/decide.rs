@@ -88,7 +88,7 @@ fn one_line(text: &str) -> String {
 /// Why `--return-nodes` gives up. `remaining` is an activity or an error.
 pub(super) fn timeout(after: SignedDuration, remaining: &str, namespace: &str) -> String {
     one_line(&format!(
-        "Drydock is still installed: not everything has ended after {after:#}. {}. See kubectl drydock status and \
+        "Drydock is still installed: timed out after {after:#}. {}. See kubectl drydock status and \
          kubectl drydock doctor. To uninstall anyway: {}",
         remaining.trim_end_matches(['.', ' ']),
         again_with_force(namespace)

@@ -7,7 +7,7 @@ use kube::api::{PartialObjectMeta, Patch};
 use kube::{Api, ResourceExt};
 use serde_json::{Map, Value, json};
 
-use super::for_each;
+use super::steps::for_each;
 use crate::Error;
 use crate::host::{self, Host};
 

@@ -4,38 +4,31 @@ mod agents;
 mod decide;
 mod lease;
 mod marks;
+mod steps;
 mod store;
 mod workloads;
-
-use std::time::Duration;
 
 use drydock_drain::rollout::Marks;
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::node_release::Mark;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{DeleteParams, PartialObjectMeta};
-use tokio::time::{Instant, sleep};
 
 pub(crate) use self::lease::finish_earlier;
+use self::steps::{STOP_TIMEOUT, wait};
 use crate::args::UninstallFlags;
 use crate::host::{self, Host};
-use crate::{CONTROLLER, Error, INSTALLER, certificates, registration};
-
-const POLL: Duration = Duration::from_millis(500);
-/// More than the pods' grace period. A pod on an unreachable node never goes.
-const STOP_TIMEOUT: Duration = Duration::from_secs(40);
-const CONCURRENT_WRITES: usize = 16;
+use crate::{CONTROLLER, Error, INSTALLER, certificates, registered};
 
 pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error> {
-    if registration::is_served_by_another(host).await? {
+    if registered::is_served_by_another(host).await? {
         tracing::warn!(
-            "another installation serves Drydock's API: leaving its maintenances, nodes and pods alone"
+            "another installation serves Drydock's API: skipping the cleanup of maintenances, nodes and pods"
         );
         stop_writers(host).await?;
-        registration::unregister(host).await?;
+        registered::unregister(host).await?;
         return certificates::delete_generated(host).await;
     }
     check_idle(host, flags).await?;
@@ -50,7 +43,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
         }
         Err(error) => {
             tracing::warn!(
-                "{error}. The Lease {CONTROLLER} stays, so that a reinstall on the same data resumes no drain"
+                "{error}. The Lease {CONTROLLER} is kept, so that a reinstall on the same data does not resume drains"
             );
             // For data that outlives the namespace, and with it the Lease.
             Mark::Set
@@ -63,7 +56,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
         marks::patch_nodes(host, |node| Marks::default().patch(node)).await,
         Box::pin(agents::stop(host)).await,
         marks::patch_nodes(host, agents::removal).await,
-        registration::unregister(host).await,
+        registered::unregister(host).await,
         marks::clean_pods(host).await,
         Box::pin(workloads::restore_pods(host)).await,
         Box::pin(workloads::restore_autoscalers(host)).await,
@@ -103,7 +96,7 @@ async fn check_idle(host: &Host, flags: &UninstallFlags) -> Result<(), Error> {
 
 /// Deletes what would undo the cleanup. An upgrade or a reinstall creates it again.
 async fn stop_writers(host: &Host) -> Result<(), Error> {
-    if let Some(webhook) = registration::own_webhook(host).await? {
+    if let Some(webhook) = registered::own_webhook(host).await? {
         host::delete(&host.all(), &webhook).await?;
     }
     let names = [INSTALLER, CONTROLLER];
@@ -126,29 +119,4 @@ async fn stop_writers(host: &Host) -> Result<(), Error> {
         tracing::warn!("continuing although pods have not terminated: {pods}");
     }
     Ok(())
-}
-
-/// Polls until `remaining` is empty. After the timeout it returns the last text or error.
-async fn wait(timeout: Duration, remaining: impl AsyncFn() -> Result<String, Error>) -> Option<String> {
-    let started = Instant::now();
-    loop {
-        let text = remaining().await.unwrap_or_else(|error| error.to_string());
-        if text.is_empty() {
-            return None;
-        }
-        if started.elapsed() >= timeout {
-            return Some(text);
-        }
-        sleep(POLL).await;
-    }
-}
-
-/// Writes to several objects at a time, skipping those that are gone.
-async fn for_each<T>(items: &[T], write: impl AsyncFn(&T) -> Result<(), Error>) -> Result<(), Error> {
-    stream::iter(items)
-        .map(|item| write(item))
-        .buffer_unordered(CONCURRENT_WRITES)
-        .map(|outcome| host::found(outcome).map(drop))
-        .try_collect()
-        .await
 }

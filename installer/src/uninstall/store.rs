@@ -10,7 +10,7 @@ use kube::api::{ObjectMeta, Patch};
 use serde_json::json;
 
 use super::decide::Activity;
-use super::for_each;
+use super::steps::for_each;
 use crate::Error;
 use crate::host::{self, Host};
 

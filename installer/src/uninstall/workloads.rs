@@ -9,7 +9,7 @@ use kube::api::{ObjectMeta, PartialObjectMeta, Patch};
 use kube::{Api, ResourceExt};
 use serde_json::Value;
 
-use super::for_each;
+use super::steps::for_each;
 use crate::Error;
 use crate::host::{self, Host, Object};
 
