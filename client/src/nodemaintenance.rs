@@ -29,6 +29,8 @@ pub const OWN_POD_WAITING: &str = Reason::OwnPodWaiting.as_str();
 pub const RESTORED: &str = Reason::Restored.as_str();
 /// Reason of a blocker: the node was released by force.
 pub const RELEASED: &str = Reason::Released.as_str();
+/// Kubernetes' label of a Node that load balancers send no traffic to.
+pub const EXCLUDE_FROM_LOAD_BALANCERS_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// The taint that keeps DaemonSet pods from being recreated on the node.
 pub const DRAIN_TAINT: &str = "nodemaintenance.coordination.k8s.io/drain";
 /// The effect of [`DRAIN_TAINT`].
@@ -168,6 +170,39 @@ pub struct NodeMaintenanceSpec {
     /// How many seconds the completed maintenance is kept. If unset, it is not deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_complete: Option<i32>,
+    /// Takes drained nodes out of external load balancers. May change only before the stage Drain.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_balancers: Option<LoadBalancers>,
+}
+
+/// How a drained node leaves external load balancers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct LoadBalancers {
+    /// Once its pods are gone and until it returns, the node has the label
+    /// node.kubernetes.io/exclude-from-external-load-balancers. The last eligible node is never labeled.
+    #[serde(default)]
+    pub exclude: bool,
+    /// How many seconds after that label the node counts as drained. Defaults to 30.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay_seconds: Option<i32>,
+}
+
+impl LoadBalancers {
+    /// The default of `delaySeconds`.
+    pub const DELAY_SECONDS: i32 = 30;
+
+    /// The delay in seconds, with its default. It is 0 unless nodes are excluded.
+    #[must_use]
+    pub fn delay(&self) -> i32 {
+        if self.exclude {
+            self.delay_seconds.unwrap_or(Self::DELAY_SECONDS)
+        } else {
+            0
+        }
+    }
 }
 
 string_enum! {

@@ -1,12 +1,23 @@
 //! NodeRollout: takes a pool of nodes through maintenance a few at a time, with one NodeMaintenance per node.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, ObjectMeta, Time};
+mod gate;
+mod status;
+mod trigger;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::gate::{GATES_GUARD, Gate, GateObjects, GatePrometheus, GateTime, TRIGGER_GUARD};
+pub use self::status::{
+    BlockedReason, Counts, NodeReason, NodeRolloutStatus, Phase, ReadyAtStart, RolloutNode, Workload,
+};
+pub use self::trigger::{Breaker, BreakerStatus, NodeStart, Trigger};
 use crate::kubernetes_resource;
 use crate::metadata::lean;
+#[cfg(feature = "v0_2")]
+use crate::nodemaintenance::LoadBalancers;
 use crate::nodemaintenance::{DaemonSetPods, DrainPlanEntry, Escalation, NodeSelector, PodPolicy};
 use crate::string_enum::string_enum;
 
@@ -26,6 +37,8 @@ pub const NAME_LABEL: &str = "noderollout.coordination.k8s.io/name";
 pub const UID_LABEL: &str = "noderollout.coordination.k8s.io/uid";
 /// With a rollout's UID, the annotation of a Node that the rollout has finished with. Its value is a [`Phase`].
 pub const FINISHED_ANNOTATION_PREFIX: &str = "finished.noderollout.coordination.k8s.io/";
+/// With a rollout's UID, the annotation of a Node that records since when its trigger is true, and its backoff, as JSON.
+pub const TRIGGER_ANNOTATION_PREFIX: &str = "trigger.noderollout.coordination.k8s.io/";
 /// The annotation of a rollout's maintenance whose node is to reboot: the boot ID that is to end.
 pub const REBOOT_ANNOTATION: &str = "noderollout.coordination.k8s.io/reboot";
 /// The annotation of a rollout's maintenance by which an external action reports its failure. Its value is a message.
@@ -94,7 +107,7 @@ pub struct NodeRolloutSpec {
     /// What happens to a drained node. Defaults to external, until Completed. Immutable.
     #[serde(default)]
     pub action: Action,
-    /// Conditions that a node must meet before it starts, or before it is done.
+    /// Conditions that must be met before a node starts, or before it is done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub gates: Vec<Gate>,
@@ -121,6 +134,19 @@ pub struct NodeRolloutSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub retries: Vec<Retry>,
+    /// Which nodes of the pool need the action. The others still count against maxUnavailable. Requires continuous.
+    /// Cannot be removed.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<Trigger>,
+    /// Stops the rollout when too many nodes are triggered. Requires a trigger.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub breaker: Option<Breaker>,
+    /// As in a NodeMaintenance. A change applies to the nodes that start later.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_balancers: Option<LoadBalancers>,
 }
 
 /// The options of a NodeMaintenance that a rollout creates.
@@ -205,8 +231,8 @@ pub struct Action {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalAction {
-    /// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, or it is
-    /// Drained and stays out of service.
+    /// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, it is
+    /// Drained and stays out of service, or it has Recovered, which means that the trigger is false again.
     #[serde(default)]
     #[schemars(extend("default" = "Completed"))]
     pub until: Until,
@@ -225,6 +251,8 @@ string_enum! {
         Deleted = "Deleted",
         /// The node is drained, and stays out of service.
         Drained = "Drained",
+        /// The trigger is false again for the node.
+        Recovered = "Recovered" if "v0_2",
     }
 }
 
@@ -248,36 +276,6 @@ pub struct JobAction {
 /// A reboot by the node agent. It has no options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RebootAction {}
-
-/// A condition on a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Gate {
-    /// A name for messages.
-    #[serde(default)]
-    #[schemars(extend("required" = true))]
-    pub name: String,
-    /// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
-    #[serde(default)]
-    #[schemars(extend("default" = "Before"))]
-    pub when: GateTime,
-    /// A CEL expression over the variable node that yields a boolean. An error counts as false.
-    #[serde(default)]
-    #[schemars(extend("required" = true))]
-    pub expression: String,
-}
-
-string_enum! {
-    /// When a gate is checked.
-    #[derive(Default)]
-    GateTime {
-        /// Before the node starts.
-        #[default]
-        Before = "Before",
-        /// After the node has returned to service.
-        After = "After",
-    }
-}
 
 /// How long each phase of a node may take. No timeout bypasses a PodDisruptionBudget.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -316,230 +314,4 @@ pub struct Retry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("required" = true), schema_with = "crate::schema::time")]
     pub start_time: Option<Time>,
-}
-
-string_enum! {
-    /// Where a member is in a rollout.
-    #[derive(Default)]
-    Phase {
-        /// It has not started.
-        #[default]
-        Pending = "Pending",
-        /// Its pods are evicted.
-        Draining = "Draining",
-        /// It is drained, and the action runs.
-        Acting = "Acting",
-        /// The action has ended, and the node or the evicted workloads are not ready yet.
-        Verifying = "Verifying",
-        /// It is finished.
-        Done = "Done",
-        /// It missed a timeout, or its action failed.
-        Failed = "Failed",
-        /// It is in `spec.skippedNodes`.
-        Skipped = "Skipped",
-        /// Its Node was deleted.
-        Gone = "Gone",
-    }
-}
-
-string_enum! {
-    /// The reason of the condition [`BLOCKED`], unless it repeats the blocker of a node's maintenance.
-    BlockedReason {
-        /// `spec.paused` is set.
-        Paused = "Paused",
-        /// No window is open.
-        Window = "Window",
-        /// `spec.maxUnavailable` nodes are unavailable, or a control-plane node is.
-        Limit = "Limit",
-        /// The nodes that could start fail a `Before` gate.
-        Gate = "Gate",
-        /// The nodes that could start are under another maintenance.
-        OtherMaintenance = "OtherMaintenance",
-        /// Nodes have failed, and must be retried or skipped.
-        NodeFailed = "NodeFailed",
-        /// The CronJob is missing, not suspended, has changed, or the controller lacks permission for Jobs.
-        JobTemplate = "JobTemplate",
-        /// The nodes that could start have no node agent that reboots.
-        NoAgent = "NoAgent",
-        /// The remaining node has the only copy of Drydock's store, and would be deleted or retired.
-        OwnStore = "OwnStore",
-        /// The rollout comes from a backup and is not confirmed.
-        Restored = "Restored",
-        /// The selector matches no node.
-        NoNodeSelected = "NoNodeSelected",
-        /// The controller cannot read nodes, pods, maintenances or Jobs.
-        ReadFailed = "ReadFailed",
-    }
-}
-
-string_enum! {
-    /// The reason of a node in `status.nodes`, unless it repeats the blocker of the node's maintenance.
-    NodeReason {
-        /// Its maintenance cannot be created.
-        MaintenanceRejected = "MaintenanceRejected",
-        /// Its Job cannot be created.
-        JobTemplate = "JobTemplate",
-        /// It has the only copy of Drydock's store.
-        OwnStore = "OwnStore",
-        /// The rollout is being deleted, so it returns to service.
-        Canceled = "Canceled",
-        /// The action has not ended.
-        Action = "Action",
-        /// Its maintenance has not uncordoned it yet.
-        Returning = "Returning",
-        /// It is not ready.
-        NodeNotReady = "NodeNotReady",
-        /// One of its DaemonSet pods is not ready.
-        DaemonSetNotReady = "DaemonSetNotReady",
-        /// An evicted workload has fewer ready pods than before.
-        WorkloadNotReady = "WorkloadNotReady",
-        /// It fails an `After` gate.
-        Gate = "Gate",
-        /// It has not been good for `spec.minReadySeconds`.
-        MinReadySeconds = "MinReadySeconds",
-        /// Its Node was deleted, and no new node matches the selector.
-        NoReplacement = "NoReplacement",
-        /// It missed `drainSeconds`, and returns to service.
-        DrainTimeout = "DrainTimeout",
-        /// Somebody ended its maintenance before the action, so it is in service.
-        MaintenanceEnded = "MaintenanceEnded",
-        /// It missed `actionSeconds`.
-        ActionTimeout = "ActionTimeout",
-        /// The external action reported a failure.
-        ActionFailed = "ActionFailed",
-        /// Its Job failed or was deleted.
-        JobFailed = "JobFailed",
-        /// It missed `returnSeconds`.
-        ReturnTimeout = "ReturnTimeout",
-    }
-}
-
-/// The observed progress of the rollout.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct NodeRolloutStatus {
-    /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observed_generation: Option<i64>,
-    /// The number of members in each phase.
-    #[serde(default)]
-    pub counts: Counts,
-    /// The nodes that are draining, acting, verifying or failed. At most 500: no further node starts.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
-    pub nodes: Vec<RolloutNode>,
-    /// When the next window opens. Set while none is open.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::time")]
-    pub next_window: Option<Time>,
-    /// A digest of the CronJob's job template when the rollout first read it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub job_template_hash: String,
-    /// Complete, Failed and Blocked.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(schema_with = "crate::schema::conditions")]
-    pub conditions: Vec<Condition>,
-}
-
-/// The number of members in each phase.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Counts {
-    /// All members: the sum of the others.
-    #[serde(default)]
-    pub total: i32,
-    /// Members that have not started.
-    #[serde(default)]
-    pub pending: i32,
-    /// Members that are draining, acting or verifying.
-    #[serde(default)]
-    pub active: i32,
-    /// Members that are finished.
-    #[serde(default)]
-    pub done: i32,
-    /// Members that have failed.
-    #[serde(default)]
-    pub failed: i32,
-    /// Members that are skipped.
-    #[serde(default)]
-    pub skipped: i32,
-    /// Members whose Node was deleted.
-    #[serde(default)]
-    pub gone: i32,
-}
-
-/// A node that has started and is not finished.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RolloutNode {
-    /// The name of the node.
-    #[serde(default)]
-    #[schemars(extend("required" = true))]
-    pub name: String,
-    /// The UID of the node.
-    #[serde(default)]
-    #[schemars(extend("required" = true))]
-    pub uid: String,
-    /// Draining, Acting, Verifying or Failed.
-    #[serde(default)]
-    #[schemars(extend("required" = true))]
-    pub phase: Phase,
-    /// When this attempt started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::time")]
-    pub start_time: Option<Time>,
-    /// When the phase started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::time")]
-    pub phase_time: Option<Time>,
-    /// The name of the node's NodeMaintenance.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub maintenance: String,
-    /// The name of the node's Job.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub job: String,
-    /// The boot ID of the node when the action started.
-    #[serde(default, rename = "bootID", skip_serializing_if = "String::is_empty")]
-    pub boot_id: String,
-    /// Since when the returned node has been good, for spec.minReadySeconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::time")]
-    pub ready_time: Option<Time>,
-    /// Why the node failed, or what it waits for, in one word.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub reason: String,
-    /// A human readable message with names. At most 512 bytes.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
-    /// The UID of the NodeMaintenance, once it exists. One that is deleted is not created again.
-    #[serde(default, rename = "maintenanceUID", skip_serializing_if = "String::is_empty")]
-    pub maintenance_uid: String,
-    /// The UID of the Job, once it exists. One that is deleted is not created again.
-    #[serde(default, rename = "jobUID", skip_serializing_if = "String::is_empty")]
-    pub job_uid: String,
-    /// The name of the node that replaces this one, after its Node was deleted.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub replacement: String,
-    /// The workloads that had a ready pod on the node when it started. They must recover before it is done.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
-    pub workloads: Vec<Workload>,
-}
-
-/// A workload whose pods a drain evicts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Workload {
-    /// Its namespace.
-    #[serde(default)]
-    pub namespace: String,
-    /// Its kind, such as Deployment.
-    #[serde(default)]
-    pub kind: String,
-    /// Its name.
-    #[serde(default)]
-    pub name: String,
-    /// How many of its pods were ready when the node started.
-    #[serde(default)]
-    pub ready: i32,
 }

@@ -1,17 +1,17 @@
 //! Why a pod or a drain is blocked.
 
 macro_rules! reasons {
-    (requests { $($(#[$doc:meta])* $name:ident,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident,)+ }) => {
+    (requests { $($(#[$doc:meta])* $name:ident,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident $(if $feature:literal)?,)+ }) => {
         /// The reason of a request's condition `Blocked`, or of a maintenance's blocker.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
             $($(#[$doc])* $name,)+
-            $($(#[$own_doc])* $own,)+
+            $($(#[$own_doc])* $(#[cfg(feature = $feature)])? $own,)+
         }
 
         impl Reason {
             /// Every reason.
-            pub const ALL: &'static [Self] = &[$(Self::$name,)+ $(Self::$own,)+];
+            pub const ALL: &'static [Self] = &[$(Self::$name,)+ $($(#[cfg(feature = $feature)])? Self::$own,)+];
             /// The reasons of the condition `Blocked`. The others occur only in blockers.
             pub const OF_REQUESTS: &'static [Self] = &[$(Self::$name,)+];
 
@@ -20,7 +20,7 @@ macro_rules! reasons {
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)+
-                    $(Self::$own => stringify!($own),)+
+                    $($(#[cfg(feature = $feature)])? Self::$own => stringify!($own),)+
                 }
             }
         }
@@ -131,6 +131,9 @@ reasons! {
         /// The maintenance is complete, and an interceptor forbids the cancellation of the pod's request.
         /// Wait for the interceptor.
         CancellationForbidden,
+        /// The node's pods are gone, and external load balancers get time to stop sending to it.
+        /// Wait for `spec.loadBalancers.delaySeconds`.
+        LoadBalancer if "v0_2",
     }
 }
 

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use drydock_client::nodemaintenance::{DRAIN_TAINT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION};
+use drydock_client::nodemaintenance::{
+    DRAIN_TAINT, EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
+};
 use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+
+/// The value with which a maintenance sets [`EXCLUDE_FROM_LOAD_BALANCERS_LABEL`]. With any other the label is somebody else's.
+pub const EXCLUSION_VALUE: &str = "drydock";
 
 /// What happens to the mark that keeps maintenances from taking the node again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +58,15 @@ pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
     mark.split(',').filter(|one| !one.is_empty())
 }
 
-/// Removes the record, the label and the drain taint. `None` if there is nothing to remove.
+/// Whether a maintenance has excluded the node from load balancers.
+#[must_use]
+pub fn is_excluded(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    let value = labels.and_then(|all| all.get(EXCLUDE_FROM_LOAD_BALANCERS_LABEL));
+    value.is_some_and(|value| value == EXCLUSION_VALUE)
+}
+
+/// Removes the record, Drydock's labels and the drain taint. `None` if there is nothing to remove.
 #[must_use]
 pub fn release(node: &Node, mark: Mark) -> Option<Release> {
     let text = annotation(node, STATUS_ANNOTATION);
@@ -65,7 +78,7 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
         .iter()
         .any(|labels| labels.contains_key(HELD_LABEL));
     let unmarks = mark == Mark::Remove && annotation(node, RELEASED_ANNOTATION).is_some();
-    if text.is_none() && ours.is_empty() && !is_labeled && !unmarks {
+    if text.is_none() && ours.is_empty() && !is_labeled && !unmarks && !is_excluded(node) {
         return None;
     }
     let record: Record = text
@@ -96,12 +109,16 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
     if !ours.is_empty() {
         spec.insert("taints".to_owned(), json!((!others.is_empty()).then_some(others)));
     }
+    let mut labels = Map::from_iter([(HELD_LABEL.to_owned(), Value::Null)]);
+    if is_excluded(node) {
+        labels.insert(EXCLUDE_FROM_LOAD_BALANCERS_LABEL.to_owned(), Value::Null);
+    }
     Some(Release {
         patch: json!({
             "metadata": {
                 "resourceVersion": node.metadata.resource_version,
                 "annotations": annotations,
-                "labels": { HELD_LABEL: null },
+                "labels": labels,
             },
             "spec": spec,
         }),
@@ -135,6 +152,18 @@ mod tests {
         assert_eq!(spec(r#"{"wasUnschedulable":true}"#), json!({"taints": taints}));
         assert_eq!(spec("{"), json!({"taints": taints}));
         assert_eq!(release(&Node::default(), Mark::Set), None);
+    }
+
+    #[test]
+    fn only_the_own_exclusion_from_load_balancers_is_removed() {
+        let labels = |value: &str| {
+            let node = json!({"metadata": {"labels": {EXCLUDE_FROM_LOAD_BALANCERS_LABEL: value}}});
+            let release = release(&serde_json::from_value(node).unwrap(), Mark::Keep)?;
+            Some(release.patch["metadata"]["labels"].clone())
+        };
+        let removed = json!({HELD_LABEL: null, EXCLUDE_FROM_LOAD_BALANCERS_LABEL: null});
+        assert_eq!(labels(EXCLUSION_VALUE), Some(removed));
+        assert_eq!(labels(""), None);
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Writing a NodeRollout requires what its author would need to do the same by hand, since the controller does it with its own
-//! permissions: those of [`super::node_access`] for the maintenances, and `create` on Jobs for a Job action. Pausing and deleting
-//! start nothing, so they require only the permission for the nodes.
+//! permissions: those of [`super::node_access`] for the maintenances, `create` on Jobs for a Job action, and `list` on the objects
+//! of a new or changed gate. Pausing and deleting start nothing, so they require only the permission for the nodes.
 //!
 //! The labels and annotations by which a maintenance is the child of a rollout can make a node reboot, and exempt pods from
-//! drains. The controller drains the nodes that a rollout's status lists. Writing either requires its rights: [`RUN_ROLLOUTS`].
+//! drains. The controller drains the nodes that a rollout's status lists. Writing either requires its permissions: [`RUN_ROLLOUTS`].
 
 use drydock_client::noderollout::{
-    JOB_ANNOTATION, NAME_LABEL, NodeRolloutSpec, REBOOT_ANNOTATION, UID_LABEL,
+    Gate, JOB_ANNOTATION, NAME_LABEL, NodeRolloutSpec, REBOOT_ANNOTATION, UID_LABEL,
 };
 use drydock_machinery::field_error::quoted;
 use drydock_machinery::rollout::child_spec;
@@ -67,7 +67,10 @@ impl RolloutAccess {
             return Ok(());
         };
         let new = spec(object).ok_or_else(|| ApiError::internal("the spec cannot be read"))?;
-        let paused = write.old.and_then(spec).map(|old| NodeRolloutSpec {
+        let old = write.old.and_then(spec);
+        self.check_gates(write, &new.gates, old.as_ref().map_or(&[], |old| &old.gates))
+            .await?;
+        let paused = old.map(|old| NodeRolloutSpec {
             paused: Some(true),
             ..old
         });
@@ -94,6 +97,29 @@ impl RolloutAccess {
         Ok(())
     }
 
+    /// The result of a gate reveals what its objects contain.
+    async fn check_gates(
+        &self,
+        write: &WriteAttributes<'_>,
+        new: &[Gate],
+        old: &[Gate],
+    ) -> Result<(), ApiError> {
+        for (index, gate) in new.iter().enumerate() {
+            let Some(objects) = gate.objects.as_ref().filter(|_| !old.contains(gate)) else {
+                continue;
+            };
+            let (group, version) = objects.group_version();
+            let right = Right {
+                group,
+                version,
+                ..Right::core("list", &objects.resource, &objects.namespace).on(&objects.name)
+            };
+            let about = format!("spec.gates[{index}].objects requires this permission");
+            self.nodes.access.require(write, right, &about).await?;
+        }
+        Ok(())
+    }
+
     async fn check_marks(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let set = MARKS.into_iter().find(|(map, key)| {
             let [new, old] = [write.object, write.old].map(|object| metadata_entry(object?, map, key));
@@ -111,12 +137,11 @@ impl RolloutAccess {
             let [new, old] = [write.object, write.old].map(|object| object?.pointer(pointer));
             new != old
         };
-        if !is_of(write, &noderollout::KIND)
-            || !(is_changed("/status/nodes") || is_changed("/status/jobTemplateHash"))
-        {
+        let guarded = ["/status/nodes", "/status/jobTemplateHash", "/status/breaker"];
+        if !is_of(write, &noderollout::KIND) || !guarded.into_iter().any(is_changed) {
             return Ok(());
         }
-        let about = "status.nodes and status.jobTemplateHash require this permission";
+        let about = "status.breaker, status.nodes and status.jobTemplateHash require this permission";
         self.require_controller(write, about).await
     }
 

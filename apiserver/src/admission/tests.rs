@@ -379,7 +379,7 @@ fn of_nodes(names: &[&str]) -> Value {
 #[tokio::test]
 async fn a_maintenance_of_nodes_by_label_requires_the_right_for_all_nodes() {
     let general = format!(
-        "{NO_NODES}: a selector other than matchFields of metadata.name with In requires the right for all nodes"
+        "{NO_NODES}: a selector other than matchFields of metadata.name with In requires permission for all nodes"
     );
     let mut changed = maintenance("old");
     changed["spec"]["stage"] = json!("Cordon");
@@ -594,6 +594,42 @@ async fn completion_by_uncordon_and_deletion_by_ttl_do_not_require_maintain() {
         (json!({"stage": "Complete"}), false),
     ] {
         assert_eq!(is_allowed(&[], &old, &Value::Null).await, expected, "{old}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_or_changed_gate_requires_permission_to_list_its_objects() {
+    let rollout = |expression: &str| {
+        let mut object = of_nodes(&["a"]);
+        object["spec"]["gates"] = json!([{"name": "freeze", "expression": expression,
+            "objects": {"apiVersion": "v1", "resource": "configmaps", "namespace": "ops", "name": "freeze"}}]);
+        object
+    };
+    let mut resumed = rollout("object.a");
+    resumed["spec"]["paused"] = json!(false);
+    for (allowed, old, is_allowed) in [
+        ("list configmaps/ops/", None, true),
+        ("list configmaps/ops/freeze", None, true),
+        ("list configmaps/shop/", None, false),
+        ("get configmaps/ops/", None, false),
+        ("", Some(rollout("object.b")), false),
+        ("", Some(resumed), true),
+    ] {
+        let operation = if old.is_some() {
+            Operation::Update
+        } else {
+            Operation::Create
+        };
+        let registration = &crate::registry::noderollout::REGISTRATION;
+        let write = Write::of(registration, operation, Some(rollout("object.a")), old);
+        let (outcome, _) = write.outcome(nodes(&["patch nodes//", allowed])).await;
+        assert_eq!(outcome.is_ok(), is_allowed, "{allowed}: {outcome:?}");
+        if let Err((code, message)) = outcome {
+            assert!(
+                code == 403 && message.contains("spec.gates[0].objects"),
+                "{message}"
+            );
+        }
     }
 }
 

@@ -248,7 +248,7 @@ impl StartFlags {
             paused: self.paused,
             continuous: self.continuous.filter(|is_continuous| *is_continuous),
             skipped_nodes,
-            retries: Vec::new(),
+            ..NodeRolloutSpec::default()
         })
     }
 
@@ -331,6 +331,7 @@ fn gate(text: &str, when: GateTime) -> Result<Gate, &'static str> {
                 name: name.to_owned(),
                 when,
                 expression: expression.to_owned(),
+                ..Gate::default()
             })
         }
         _ => Err("expected NAME=CEL"),

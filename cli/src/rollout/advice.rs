@@ -149,7 +149,6 @@ impl Adviser<'_> {
             BlockedReason::ReadFailed => {
                 return vec![does("Check the controller and its permissions:", DOCTOR)];
             }
-            BlockedReason::Other(_) => return self.draining(),
             BlockedReason::Gate => {
                 let after: Vec<_> = spec
                     .gates
@@ -175,6 +174,7 @@ impl Adviser<'_> {
             BlockedReason::OwnStore => vec![says(
                 "Move Drydock's store to another node by a backup and a restore: see docs/operations/backup-restore.md.",
             )],
+            _ => return self.draining(),
         };
         advice.extend(self.next.map(|node| {
             does(
@@ -275,7 +275,7 @@ impl Adviser<'_> {
             Until::Deleted => Some(says(format!(
                 "{name} is drained, and waits for you or another program to delete its Node."
             ))),
-            Until::Drained | Until::Other(_) => None,
+            Until::Drained | Until::Recovered | Until::Other(_) => None,
         }
     }
 

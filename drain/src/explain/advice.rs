@@ -148,6 +148,7 @@ impl Case<'_> {
                 &json!({"volumeDetachTimeoutSeconds": 0}),
             ),
             Reason::UnmanagedPod | Reason::EmptyDirPod => std::iter::once(self.evict("Save its data, then evict this pod:")).chain(self.consent()).collect(),
+            Reason::LoadBalancer => vec![says("Wait: the node counts as drained when spec.loadBalancers.delaySeconds has passed.")],
             Reason::PodGroup => vec![does("Unblock the member of its group that must stay:", format!("kubectl get pods -n {namespace} -o wide"))],
             Reason::CancellationForbidden => vec![self.sources("Wait until the interceptor allows the cancellation, or the pod is gone. See who it is:")],
         }

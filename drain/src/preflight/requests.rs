@@ -125,6 +125,7 @@ impl<'a> Requests<'a> {
             | R::UnmanagedPod
             | R::EmptyDirPod
             | R::PodGroup
+            | R::LoadBalancer
             | R::CancellationForbidden => return None,
         };
         let finding = severity.finding(

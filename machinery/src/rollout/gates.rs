@@ -1,22 +1,30 @@
-//! `spec.gates`: CEL conditions over `node`.
+//! `spec.gates`: CEL conditions over `node` or over other objects, and Prometheus queries.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
+#[cfg(feature = "v0_2")]
+use drydock_client::noderollout::NodeRolloutSpec;
 use drydock_client::noderollout::{Gate, GateTime, MAX_GATES};
 use serde_json::Value;
 
+use super::condition::{self, NODE};
+#[cfg(feature = "v0_2")]
+use super::{gate_sources, guards};
 use crate::expression::{EvaluateError, Expression};
 use crate::field_error::{ErrorList, FieldError, FieldPath, quoted};
 use crate::names::label_key_errors;
 
-const VARIABLE: &str = "node";
-
 /// The compiled gates of a rollout.
 #[derive(Debug, Default)]
-pub struct Gates(Vec<(Gate, Expression)>);
+pub struct Gates {
+    on_node: Vec<(Gate, Expression)>,
+    /// By the name of the gate.
+    #[cfg(feature = "v0_2")]
+    on_objects: Vec<(String, Expression)>,
+}
 
-/// A gate that does not hold for a node.
+/// A gate that is not passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClosedGate {
     /// The name of the gate.
@@ -41,11 +49,25 @@ impl Gates {
     /// # Errors
     /// All errors, with paths below `spec.gates`.
     pub fn compile(gates: &[Gate]) -> Result<Self, ErrorList> {
+        Self::compile_except(gates, |_| false)
+    }
+
+    /// Compiles the gates of a rollout as [`Self::compile`] does, without the guards that only stop older releases.
+    ///
+    /// # Errors
+    /// All errors, with paths below `spec.gates`.
+    #[cfg(feature = "v0_2")]
+    pub fn of(spec: &NodeRolloutSpec) -> Result<Self, ErrorList> {
+        Self::compile_except(&spec.gates, |gate| guards::is_open_guard(spec, gate))
+    }
+
+    fn compile_except(gates: &[Gate], is_ignored: impl Fn(&Gate) -> bool) -> Result<Self, ErrorList> {
         let path = FieldPath::new("spec").child("gates");
-        if gates.len() > MAX_GATES {
-            return Err(FieldError::too_many(&path, gates.len(), MAX_GATES).into());
+        let counted = gates.iter().filter(|gate| !is_ignored(gate)).count();
+        if counted > MAX_GATES {
+            return Err(FieldError::too_many(&path, counted, MAX_GATES).into());
         }
-        let (mut compiled, mut errors, mut names) = (Vec::new(), ErrorList::new(), BTreeSet::new());
+        let (mut compiled, mut errors, mut names) = (Self::default(), ErrorList::new(), BTreeSet::new());
         for (index, gate) in gates.iter().enumerate() {
             let path = path.index(index);
             errors.extend(name_errors(&gate.name, &mut names, &path.child("name")));
@@ -53,45 +75,66 @@ impl Gates {
                 let path = path.child("when");
                 errors.push(FieldError::not_supported(&path, other.as_str(), GateTime::KNOWN));
             }
-            let (path, source) = (path.child("expression"), gate.expression.as_str());
-            if source.trim().is_empty() {
-                errors.push(FieldError::required(&path, ""));
+            if is_ignored(gate) {
                 continue;
             }
-            match Expression::compile_over(&[VARIABLE], source) {
-                Ok(expression) => compiled.push((gate.clone(), expression)),
-                Err(error) => errors.push(FieldError::invalid(&path, source, &error.to_string())),
+            #[cfg(feature = "v0_2")]
+            if !gate.is_on_node() {
+                let expression = gate_sources::compile(gate, &path, &mut errors);
+                compiled
+                    .on_objects
+                    .extend(expression.map(|expression| (gate.name.clone(), expression)));
+                continue;
+            }
+            match condition::compile(NODE, &gate.expression, &path.child("expression")) {
+                Ok(expression) => compiled.on_node.push((gate.clone(), expression)),
+                Err(error) => errors.push(error),
             }
         }
         if errors.is_empty() {
-            Ok(Self(compiled))
+            Ok(compiled)
         } else {
             Err(errors)
         }
     }
 
-    /// Whether a gate is checked at this time.
+    /// Whether a gate on the node is checked at this time.
     #[must_use]
     pub fn has(&self, when: &GateTime) -> bool {
-        self.0.iter().any(|(gate, _)| gate.when == *when)
+        self.on_node.iter().any(|(gate, _)| gate.when == *when)
     }
 
-    /// Evaluates the gates of this time on a Node. Blocks, as [`Expression::evaluate`] does.
+    /// Evaluates the gates on the node of this time. Blocks, as [`Expression::evaluate`] does.
     ///
     /// # Errors
     /// The first gate that is false or cannot be evaluated.
     pub fn check(&self, when: &GateTime, node: &Value) -> Result<(), ClosedGate> {
-        for (gate, expression) in self.0.iter().filter(|(gate, _)| gate.when == *when) {
-            let result = expression.evaluate(&[(VARIABLE, node)]);
-            if result != Ok(true) {
-                return Err(ClosedGate {
-                    name: gate.name.clone(),
-                    error: result.err(),
-                });
-            }
-        }
-        Ok(())
+        let mut gates = self.on_node.iter().filter(|(gate, _)| gate.when == *when);
+        gates.try_for_each(|(gate, expression)| verdict(&gate.name, expression.evaluate(&[(NODE, node)])))
     }
+
+    /// Evaluates the named gate on one of its objects. Blocks, as [`Expression::evaluate`] does.
+    ///
+    /// # Errors
+    /// The gate is false, cannot be evaluated, or is not a gate on objects.
+    #[cfg(feature = "v0_2")]
+    pub fn check_object(&self, gate: &str, object: &Value) -> Result<(), ClosedGate> {
+        let result = match self.on_objects.iter().find(|(name, _)| name == gate) {
+            Some((_, expression)) => expression.evaluate(&[(gate_sources::OBJECT, object)]),
+            None => Err(EvaluateError::Failed),
+        };
+        verdict(gate, result)
+    }
+}
+
+fn verdict(gate: &str, result: Result<bool, EvaluateError>) -> Result<(), ClosedGate> {
+    if result == Ok(true) {
+        return Ok(());
+    }
+    Err(ClosedGate {
+        name: gate.to_owned(),
+        error: result.err(),
+    })
 }
 
 fn name_errors<'a>(name: &'a str, seen: &mut BTreeSet<&'a str>, path: &FieldPath) -> ErrorList {
@@ -132,6 +175,22 @@ mod tests {
         );
         assert_eq!(check(GateTime::After, json!({})), Ok(()));
         assert!(gates.has(&GateTime::Before) && !gates.has(&GateTime::After));
+    }
+
+    #[cfg(feature = "v0_2")]
+    #[test]
+    fn a_gate_on_objects_is_evaluated_on_objects_only() {
+        let gates = compile(
+            json!([{"name": "freeze", "expression": "object.data.frozen == 'no'",
+            "objects": {"apiVersion": "v1", "resource": "configmaps"}}]),
+        )
+        .unwrap();
+        let check = |gate, data| gates.check_object(gate, &json!({"data": data}));
+        assert_eq!(check("freeze", json!({"frozen": "no"})), Ok(()));
+        assert_eq!(check("freeze", json!({"frozen": "yes"})).unwrap_err().error, None);
+        assert!(check("freeze", json!({})).unwrap_err().error.is_some());
+        assert!(check("other", json!({"frozen": "no"})).is_err());
+        assert!(!gates.has(&GateTime::Before));
     }
 
     #[test]

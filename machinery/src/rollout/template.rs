@@ -4,6 +4,8 @@ use drydock_client::nodemaintenance::{
     DaemonSetPods, NodeMaintenanceSpec, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Stage,
 };
 use drydock_client::noderollout::MaintenanceTemplate;
+#[cfg(feature = "v0_2")]
+use drydock_client::noderollout::NodeRolloutSpec;
 use drydock_proto::kinds::noderollout::v1alpha3::{ENTRY_TIMEOUT_SECONDS, VOLUME_DETACH_TIMEOUT_SECONDS};
 
 /// The selector that names one node.
@@ -41,7 +43,17 @@ pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenance
             .or(Some(VOLUME_DETACH_TIMEOUT_SECONDS)),
         grace_period_seconds: template.grace_period_seconds,
         escalation: template.escalation,
-        ttl_seconds_after_complete: None,
+        ..NodeMaintenanceSpec::default()
+    }
+}
+
+/// [`child_spec`], with the options that a rollout has outside its template.
+#[cfg(feature = "v0_2")]
+#[must_use]
+pub fn maintenance_spec(spec: &NodeRolloutSpec, node: &str) -> NodeMaintenanceSpec {
+    NodeMaintenanceSpec {
+        load_balancers: spec.load_balancers.clone(),
+        ..child_spec(&spec.template, node)
     }
 }
 

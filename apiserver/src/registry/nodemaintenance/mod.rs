@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::registration::{Registration, Sample};
 use super::resource::Capabilities;
+pub(super) use options::load_balancer_error;
 pub use strategy::NodeMaintenanceStrategy;
 
 /// The kind as the server serves it.

@@ -1,6 +1,8 @@
 //! Validation of the options of a drain.
 
-use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, NodeSelector, PodPolicy, Stage};
+use drydock_client::nodemaintenance::{
+    DaemonSetPods, LoadBalancers, NodeMaintenanceSpec, NodeSelector, PodPolicy, Stage,
+};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::selector::label::validate_label_selector;
 
@@ -70,7 +72,16 @@ pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
     ] {
         errors.extend(seconds.and_then(|seconds| negative_error(&parent.child(name), seconds)));
     }
+    errors.extend(load_balancer_error(spec.load_balancers.as_ref()));
     errors
+}
+
+/// The error of `spec.loadBalancers`, which a rollout has too.
+pub(in crate::registry) fn load_balancer_error(options: Option<&LoadBalancers>) -> Option<FieldError> {
+    let path = FieldPath::new("spec")
+        .child("loadBalancers")
+        .child("delaySeconds");
+    negative_error(&path, options?.delay_seconds?)
 }
 
 fn names_one_node(selector: &NodeSelector) -> bool {
@@ -89,6 +100,7 @@ pub(super) fn validate_change(new: &NodeMaintenanceSpec, old: &NodeMaintenanceSp
     for (name, is_changed) in [
         ("podSelector", new.pod_selector != old.pod_selector),
         ("daemonSetPods", daemon_set_pods(new) != daemon_set_pods(old)),
+        ("loadBalancers", new.load_balancers != old.load_balancers),
     ] {
         if is_changed && !matches!(old.stage, Stage::Idle | Stage::Cordon) {
             let detail = format!(

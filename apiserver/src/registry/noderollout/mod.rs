@@ -3,6 +3,7 @@
 mod columns;
 mod status;
 mod strategy;
+mod trigger;
 mod validation;
 
 use drydock_proto::kinds::noderollout::KIND;

@@ -31,6 +31,11 @@ pub(super) fn validate(status: &NodeRolloutStatus) -> ErrorList {
         errors.extend(negative_error(&path.child("counts").child(name), count));
     }
     errors.extend(node_errors(&status.nodes, &path.child("nodes")));
+    let starts = status.breaker.as_ref().map_or(0, |breaker| breaker.starts.len());
+    if starts > MAX_LISTED_NODES {
+        let path = path.child("breaker").child("starts");
+        errors.push(FieldError::too_many(&path, starts, MAX_LISTED_NODES));
+    }
     errors.extend(validate_conditions(&status.conditions, &path.child("conditions")));
     errors
 }

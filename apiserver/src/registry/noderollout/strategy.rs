@@ -3,8 +3,9 @@
 use drydock_client::nodemaintenance::DaemonSetPods;
 use drydock_client::noderollout::NodeRolloutSpec;
 use drydock_machinery::field_error::ErrorList;
+use drydock_machinery::rollout::set_guards;
 use drydock_proto::kinds::noderollout::v1alpha3::default_action;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{status, validation};
 use crate::registry::nodemaintenance::NodeMaintenanceStrategy;
@@ -16,7 +17,7 @@ use crate::registry::view::{part, text};
 pub struct NodeRolloutStrategy;
 
 impl Strategy for NodeRolloutStrategy {
-    /// Gates are compiled.
+    /// Gates and the trigger are compiled.
     fn is_heavy(&self) -> bool {
         true
     }
@@ -27,6 +28,15 @@ impl Strategy for NodeRolloutStrategy {
             && action.as_object().is_some_and(Map::is_empty)
         {
             *action = default_action();
+        }
+        if let Ok(mut spec) = part::<NodeRolloutSpec>(object, "spec") {
+            let given = spec.gates.clone();
+            set_guards(&mut spec);
+            if let Some(fields) = object.get_mut("spec").and_then(Value::as_object_mut)
+                && spec.gates != given
+            {
+                fields.insert("gates".to_owned(), json!(spec.gates));
+            }
         }
     }
 

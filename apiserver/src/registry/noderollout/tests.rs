@@ -1,3 +1,6 @@
+use drydock_client::noderollout::{GateTime, NodeRolloutSpec, TRIGGER_GUARD};
+use drydock_machinery::field_error::ErrorList;
+use drydock_machinery::rollout::Gates;
 use serde_json::{Value, json};
 
 use super::{NodeRolloutStrategy, REGISTRATION, columns};
@@ -17,7 +20,7 @@ fn rollout(spec: &Value) -> Value {
     object
 }
 
-fn paths(errors: &drydock_machinery::field_error::ErrorList) -> String {
+fn paths(errors: &ErrorList) -> String {
     let paths: Vec<_> = errors.iter().map(|error| error.field().to_owned()).collect();
     paths.join(" ")
 }
@@ -149,6 +152,149 @@ fn selector_template_action_and_continuous_are_immutable() {
             .validate_update(&stored, &stored, &context())
             .is_empty()
     );
+}
+
+fn triggered(more: &Value) -> Value {
+    let mut spec = json!({"continuous": true, "trigger": {"expression": "has(node.spec.taints)"}});
+    spec.as_object_mut()
+        .unwrap()
+        .extend(more.as_object().unwrap().clone());
+    spec
+}
+
+#[test]
+fn every_fault_of_a_trigger_or_breaker_has_its_path() {
+    let recovered = json!({"external": {"until": "Recovered"}});
+    let gate = |n: usize| json!({"name": format!("g{n}"), "expression": "true"});
+    for (spec, expected) in [
+        (
+            json!({"action": recovered, "breaker": {"maxTriggered": "20%", "maxStarts": 3}}),
+            "",
+        ),
+        (json!({"gates": (0..16).map(gate).collect::<Vec<_>>()}), ""),
+        (json!({"continuous": false}), "spec.trigger"),
+        (json!({"trigger": null, "action": recovered}), "spec.trigger"),
+        (
+            json!({"trigger": null, "breaker": {"maxStarts": 3}}),
+            "spec.breaker",
+        ),
+        (json!({"trigger": {}}), "spec.trigger.expression"),
+        (
+            json!({"trigger": {"expression": "pod.ready", "forSeconds": -1}}),
+            "spec.trigger.expression spec.trigger.forSeconds",
+        ),
+        (json!({"breaker": {"perSeconds": 60}}), "spec.breaker"),
+        (
+            json!({"breaker": {"maxTriggered": "0%", "maxStarts": 501, "perSeconds": 0}}),
+            "spec.breaker.maxTriggered spec.breaker.maxStarts spec.breaker.perSeconds",
+        ),
+        (
+            json!({"loadBalancers": {"exclude": true, "delaySeconds": -1}}),
+            "spec.loadBalancers.delaySeconds",
+        ),
+    ] {
+        let errors = NodeRolloutStrategy.validate(&rollout(&triggered(&spec)), &context());
+        assert_eq!(paths(&errors), expected, "{spec}: {errors}");
+    }
+    let (with, without) = (
+        rollout(&triggered(&json!({}))),
+        rollout(&json!({"continuous": true})),
+    );
+    let change = |new, old| paths(&NodeRolloutStrategy.validate_update(new, old, &context()));
+    assert_eq!(change(&with, &without), "");
+    assert_eq!(change(&without, &with), "spec.trigger");
+}
+
+#[test]
+fn every_fault_of_a_gate_on_objects_or_prometheus_has_its_path() {
+    let on = |objects: Value| json!({"objects": objects, "expression": "object.ok"});
+    let maps = json!({"apiVersion": "v1", "resource": "configmaps"});
+    let alerts = json!({"source": "main", "query": "ALERTS"});
+    for (mut gate, expected) in [
+        (
+            on(json!({"apiVersion": "a.io/v1", "resource": "secrets", "name": "system:a"})),
+            "",
+        ),
+        (json!({"prometheus": alerts}), ""),
+        (on(json!({})), "objects.apiVersion objects.resource"),
+        (
+            on(json!({"apiVersion": "v1", "resource": "secrets"})),
+            "objects.resource",
+        ),
+        (
+            on(json!({"apiVersion": "/v1", "resource": "pods/log"})),
+            "objects.apiVersion objects.resource",
+        ),
+        (
+            on(json!({"apiVersion": "a/b/c", "resource": "pods", "namespace": "A", "name": "../secrets"})),
+            "objects.apiVersion objects.namespace objects.name",
+        ),
+        (
+            on(json!({"apiVersion": "v1", "resource": "pods",
+                "labelSelector": {"matchExpressions": [{"key": "a", "operator": "In"}]}})),
+            "objects.labelSelector.matchExpressions[0].values",
+        ),
+        (json!({"objects": maps}), "expression"),
+        (json!({"objects": maps, "expression": "node.ok"}), "expression"),
+        (json!({"objects": maps, "expression": "true"}), "expression"),
+        (json!({"objects": maps, "prometheus": alerts}), "prometheus"),
+        (json!({"prometheus": alerts, "expression": "true"}), "expression"),
+        (
+            json!({"prometheus": {"source": "http://prometheus", "query": " "}}),
+            "prometheus.source prometheus.query",
+        ),
+    ] {
+        gate["name"] = json!("a");
+        let errors = NodeRolloutStrategy.validate(&rollout(&json!({"gates": [gate]})), &context());
+        assert_eq!(
+            paths(&errors).replace("spec.gates[0].", ""),
+            expected,
+            "{gate}: {errors}"
+        );
+    }
+}
+
+/// Release 0.1 starts a node unless the rollout has a `Before` gate and its gates fail or do not compile.
+#[test]
+fn no_node_starts_once_the_new_fields_are_ignored_or_dropped() {
+    let may_start = |spec: &Value, compile: fn(&NodeRolloutSpec) -> Result<Gates, ErrorList>| {
+        let spec: NodeRolloutSpec = serde_json::from_value(spec.clone()).unwrap();
+        spec.gates.iter().all(|gate| gate.when != GateTime::Before)
+            || compile(&spec).is_ok_and(|gates| gates.check(&GateTime::Before, &json!({})).is_ok())
+    };
+    let mut specs = vec![
+        triggered(&json!({})),
+        triggered(&json!({"gates": [{"name": TRIGGER_GUARD, "when": "After", "expression": "true"}]})),
+    ];
+    for when in ["Before", "After"] {
+        specs.extend([
+            json!({"gates": [{"name": "a", "when": when, "prometheus": {"source": "main", "query": "ALERTS"}}]}),
+            json!({"gates": [{"name": "a", "when": when, "expression": "true || object.ok",
+                "objects": {"apiVersion": "v1", "resource": "configmaps"}}]}),
+        ]);
+    }
+    for spec in specs {
+        let mut stored = rollout(&spec);
+        assert!(may_start(&stored["spec"], Gates::of), "{spec}");
+        stored["spec"].as_object_mut().unwrap().remove("trigger");
+        for gate in stored["spec"]["gates"].as_array_mut().unwrap() {
+            let fields = gate.as_object_mut().unwrap();
+            fields.retain(|name, _| name != "objects" && name != "prometheus");
+        }
+        assert!(
+            !may_start(&stored["spec"], |spec| Gates::compile(&spec.gates)),
+            "{spec}"
+        );
+        // After another upgrade, it can be paused and deleted, and still starts nothing.
+        let mut paused = stored.clone();
+        paused["spec"]["paused"] = json!(true);
+        NodeRolloutStrategy.prepare_for_update(&mut paused, &stored, &context());
+        assert_eq!(
+            paths(&NodeRolloutStrategy.validate_update(&paused, &stored, &context())),
+            ""
+        );
+        assert!(!may_start(&paused["spec"], Gates::of), "{spec}");
+    }
 }
 
 #[test]

@@ -11,7 +11,8 @@ use drydock_machinery::names::{dns_label_errors, dns_subdomain_errors, label_key
 use drydock_machinery::rollout::{Gates, Windows, child_spec, max_unavailable};
 use serde_json::json;
 
-use crate::registry::nodemaintenance::NodeMaintenanceStrategy;
+use super::trigger;
+use crate::registry::nodemaintenance::{NodeMaintenanceStrategy, load_balancer_error};
 use crate::registry::numbers::{negative_error, range_error};
 use crate::registry::strategy::{Strategy as _, WriteContext};
 
@@ -24,6 +25,11 @@ pub(super) fn validate(name: &str, spec: &NodeRolloutSpec, context: &WriteContex
     }
     errors.extend(maintenance_errors(spec, context));
     errors.extend(action_errors(&spec.action, &field("action")));
+    let until = spec.action.external.as_ref().map(|external| &external.until);
+    if until == Some(&Until::Recovered) && spec.trigger.is_none() {
+        let detail = "spec.action.external.until is Recovered";
+        errors.push(FieldError::required(&field("trigger"), detail));
+    }
     errors.extend(mutable_errors(spec, &NodeRolloutSpec::default()));
     errors
 }
@@ -137,8 +143,10 @@ fn mutable_errors(spec: &NodeRolloutSpec, old: &NodeRolloutSpec) -> ErrorList {
         errors.extend(Windows::parse(&spec.windows).err().unwrap_or_default());
     }
     if spec.gates != old.gates {
-        errors.extend(Gates::compile(&spec.gates).err().unwrap_or_default());
+        errors.extend(Gates::of(spec).err().unwrap_or_default());
     }
+    errors.extend(trigger::validate(spec, old));
+    errors.extend(load_balancer_error(spec.load_balancers.as_ref()));
     errors.extend(duration_errors(spec));
     errors.extend(negative_error(
         &field("maxFailed"),

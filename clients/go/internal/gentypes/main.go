@@ -36,19 +36,23 @@ var typeNames = map[string]string{
 	"gates":               "Gate",
 	"interceptors":        "InterceptorStatus",
 	"job":                 "JobAction",
+	"labelSelector":       "metav1.LabelSelector",
 	"matchConditions":     "MatchCondition",
 	"namespaceSelector":   "metav1.LabelSelector",
 	"nodeRef":             "NodeReference",
 	"nodeSelector":        "corev1.NodeSelector",
 	"nodeStatuses":        "NodeStatus",
 	"nodes":               "RolloutNode",
+	"objects":             "GateObjects",
 	"pod":                 "PodReference",
 	"podSelector":         "metav1.LabelSelector",
+	"prometheus":          "GatePrometheus",
 	"reachedDrainTargets": "DrainPlanEntry",
 	"reboot":              "RebootAction",
 	"requesters":          "Requester",
 	"retries":             "Retry",
 	"stageStatuses":       "StageStatus",
+	"starts":              "NodeStart",
 	"target":              "EvictionTarget",
 	"targetInterceptors":  "TargetInterceptor",
 	"template":            "MaintenanceTemplate",
@@ -95,7 +99,7 @@ func comment(text string) string {
 }
 
 func exported(field string) string {
-	return strings.NewReplacer("Uid", "UID", "Ttl", "TTL").Replace(strings.ToUpper(field[:1]) + field[1:])
+	return strings.NewReplacer("Uid", "UID", "Ttl", "TTL", "Api", "API").Replace(strings.ToUpper(field[:1]) + field[1:])
 }
 
 func (d declarations) typeOf(field string, s schema, optional bool) string {
@@ -117,6 +121,10 @@ func (d declarations) typeOf(field string, s schema, optional bool) string {
 		name = "bool"
 	case len(s.Properties) > 0 || field == "reboot":
 		name = cmp.Or(typeNames[field], exported(field))
+		// The spec and the status of a rollout both have a field "breaker".
+		if _, isStatus := s.Properties["tripTime"]; isStatus {
+			name += "Status"
+		}
 		if !strings.Contains(name, ".") {
 			d.addStruct(name, s)
 		}

@@ -9,7 +9,7 @@ use drydock_client::noderollout::{
     JOB_ANNOTATION, JobAction, MAX_NAME_LENGTH, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
 };
 use drydock_drain::rollout::subject;
-use drydock_machinery::rollout::child_spec;
+use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Toleration;
@@ -74,7 +74,7 @@ fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
 /// It has no owner, or the garbage collector would uncordon a node in the middle of its action.
 #[must_use]
 pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenance {
-    let mut spec = child_spec(&rollout.spec.template, subject(entry));
+    let mut spec = maintenance_spec(&rollout.spec, subject(entry));
     if entry.phase == Phase::Failed {
         spec.stage = Stage::Cordon;
     }

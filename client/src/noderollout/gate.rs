@@ -1,0 +1,122 @@
+//! The gates of a rollout.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::string_enum::string_enum;
+
+/// The name of the gate that the server adds to a rollout with a trigger. Its expression is `false`, so a release that does not
+/// know triggers starts no node. It is ignored as long as the rollout has its trigger.
+pub const TRIGGER_GUARD: &str = "trigger-requires-v0.2";
+/// Like [`TRIGGER_GUARD`], for a rollout with an `After` gate on objects or on Prometheus.
+pub const GATES_GUARD: &str = "gates-require-v0.2";
+
+/// A condition on the node, on other objects, or on Prometheus.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Gate {
+    /// A name for messages.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub name: String,
+    /// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
+    #[serde(default)]
+    #[schemars(extend("default" = "Before"))]
+    pub when: GateTime,
+    /// A CEL expression that yields a boolean: over the variable node, or with objects over the variable object. An error
+    /// counts as false. Required, except with prometheus.
+    #[serde(default)]
+    #[cfg_attr(feature = "v0_2", serde(skip_serializing_if = "String::is_empty"))]
+    #[cfg_attr(not(feature = "v0_2"), schemars(extend("required" = true)))]
+    pub expression: String,
+    /// The objects for each of which the expression must be true. If there is none, the gate fails. Requires permission
+    /// to list them.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objects: Option<GateObjects>,
+    /// A query that must return nothing.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prometheus: Option<GatePrometheus>,
+}
+
+#[cfg(feature = "v0_2")]
+impl Gate {
+    /// Whether its expression is over the variable `node`.
+    #[must_use]
+    pub const fn is_on_node(&self) -> bool {
+        self.objects.is_none() && self.prometheus.is_none()
+    }
+
+    /// Whether it is [`TRIGGER_GUARD`] or [`GATES_GUARD`], which only stop older releases.
+    #[must_use]
+    pub fn is_guard(&self) -> bool {
+        self.name == TRIGGER_GUARD || self.name == GATES_GUARD
+    }
+}
+
+/// The objects that a gate reads.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct GateObjects {
+    /// Their group and version, such as v1 or ceph.rook.io/v1.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub api_version: String,
+    /// Their resource in the plural, such as configmaps. Secrets are not allowed.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub resource: String,
+    /// Their namespace. If empty, all namespaces, or the resource is cluster-scoped.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// Only objects with this name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// Only objects with these labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::label_selector")]
+    pub label_selector: Option<LabelSelector>,
+}
+
+// A label selector consists of strings, although k8s-openapi does not derive `Eq` for it.
+impl Eq for GateObjects {}
+
+impl GateObjects {
+    /// The group, which is empty for the core group, and the version.
+    #[must_use]
+    pub fn group_version(&self) -> (&str, &str) {
+        self.api_version
+            .split_once('/')
+            .unwrap_or(("", &self.api_version))
+    }
+}
+
+/// The Prometheus query of a gate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct GatePrometheus {
+    /// The name of a Prometheus source in the controller's configuration.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub source: String,
+    /// The gate passes while this query returns no series.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub query: String,
+}
+
+string_enum! {
+    /// When a gate is checked.
+    #[derive(Default)]
+    GateTime {
+        /// Before the node starts.
+        #[default]
+        Before = "Before",
+        /// After the node has returned to service.
+        After = "After",
+    }
+}

@@ -1,0 +1,276 @@
+//! The status of a rollout.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+#[cfg(feature = "v0_2")]
+use super::trigger::BreakerStatus;
+use crate::string_enum::string_enum;
+
+string_enum! {
+    /// Where a member is in a rollout.
+    #[derive(Default)]
+    Phase {
+        /// It has not started.
+        #[default]
+        Pending = "Pending",
+        /// Its pods are evicted.
+        Draining = "Draining",
+        /// It is drained, and the action runs.
+        Acting = "Acting",
+        /// The action has ended, and the node or the evicted workloads are not ready yet.
+        Verifying = "Verifying",
+        /// It is finished.
+        Done = "Done",
+        /// It missed a timeout, or its action failed.
+        Failed = "Failed",
+        /// It is in `spec.skippedNodes`.
+        Skipped = "Skipped",
+        /// Its Node was deleted.
+        Gone = "Gone",
+    }
+}
+
+string_enum! {
+    /// The reason of the condition [`BLOCKED`](super::BLOCKED), unless it repeats the blocker of a node's maintenance.
+    BlockedReason {
+        /// `spec.paused` is set.
+        Paused = "Paused",
+        /// No window is open.
+        Window = "Window",
+        /// `spec.maxUnavailable` nodes are unavailable, or a control-plane node is.
+        Limit = "Limit",
+        /// The nodes that could start fail a `Before` gate.
+        Gate = "Gate",
+        /// The nodes that could start are under another maintenance.
+        OtherMaintenance = "OtherMaintenance",
+        /// Nodes have failed, and must be retried or skipped.
+        NodeFailed = "NodeFailed",
+        /// The CronJob is missing, not suspended, has changed, or the controller lacks permission for Jobs.
+        JobTemplate = "JobTemplate",
+        /// The nodes that could start have no node agent that reboots.
+        NoAgent = "NoAgent",
+        /// Drydock's store would lose its majority, or its only copy would be deleted or retired.
+        OwnStore = "OwnStore",
+        /// The rollout comes from a backup and is not confirmed.
+        Restored = "Restored",
+        /// The selector matches no node.
+        NoNodeSelected = "NoNodeSelected",
+        /// The controller cannot read nodes, pods, maintenances or Jobs.
+        ReadFailed = "ReadFailed",
+        /// Another control-plane node has a static pod that is not ready.
+        ControlPlane = "ControlPlane" if "v0_2",
+        /// The nodes that could start have a systemd inhibitor that blocks a reboot.
+        RebootBlocked = "RebootBlocked" if "v0_2",
+        /// The breaker has tripped, and somebody must resume the rollout.
+        Breaker = "Breaker" if "v0_2",
+        /// The trigger cannot be evaluated, or the triggered nodes wait for `forSeconds` or for their backoff.
+        Trigger = "Trigger" if "v0_2",
+    }
+}
+
+string_enum! {
+    /// The reason of a node in `status.nodes`, unless it repeats the blocker of the node's maintenance.
+    NodeReason {
+        /// Its maintenance cannot be created.
+        MaintenanceRejected = "MaintenanceRejected",
+        /// Its Job cannot be created.
+        JobTemplate = "JobTemplate",
+        /// It has the only copy of Drydock's store.
+        OwnStore = "OwnStore",
+        /// The rollout is being deleted, so it returns to service.
+        Canceled = "Canceled",
+        /// The action has not ended.
+        Action = "Action",
+        /// Its maintenance has not uncordoned it yet.
+        Returning = "Returning",
+        /// It is not ready.
+        NodeNotReady = "NodeNotReady",
+        /// One of its DaemonSet pods is not ready.
+        DaemonSetNotReady = "DaemonSetNotReady",
+        /// An evicted workload has fewer ready pods than before.
+        WorkloadNotReady = "WorkloadNotReady",
+        /// It fails an `After` gate.
+        Gate = "Gate",
+        /// It has not been good for `spec.minReadySeconds`.
+        MinReadySeconds = "MinReadySeconds",
+        /// Its Node was deleted, and no new node matches the selector.
+        NoReplacement = "NoReplacement",
+        /// It missed `drainSeconds`, and returns to service.
+        DrainTimeout = "DrainTimeout",
+        /// Somebody ended its maintenance before the action, so it is in service.
+        MaintenanceEnded = "MaintenanceEnded",
+        /// It missed `actionSeconds`.
+        ActionTimeout = "ActionTimeout",
+        /// The external action reported a failure.
+        ActionFailed = "ActionFailed",
+        /// Its Job failed or was deleted.
+        JobFailed = "JobFailed",
+        /// It missed `returnSeconds`.
+        ReturnTimeout = "ReturnTimeout",
+        /// Its action waits for another control-plane node.
+        ControlPlane = "ControlPlane" if "v0_2",
+        /// One of its static pods is not ready.
+        StaticPodNotReady = "StaticPodNotReady" if "v0_2",
+        /// A systemd inhibitor blocks its reboot, or logind rejects it.
+        RebootBlocked = "RebootBlocked" if "v0_2",
+    }
+}
+
+/// The observed progress of the rollout.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeRolloutStatus {
+    /// The generation of the spec that this status describes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The number of members in each phase.
+    #[serde(default)]
+    pub counts: Counts,
+    /// The nodes that are draining, acting, verifying or failed. At most 500: no further node starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub nodes: Vec<RolloutNode>,
+    /// When the next window opens. Set while none is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub next_window: Option<Time>,
+    /// A digest of the CronJob's job template when the rollout first read it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job_template_hash: String,
+    /// Complete, Failed and Blocked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "crate::schema::conditions")]
+    pub conditions: Vec<Condition>,
+    /// The state of the breaker.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub breaker: Option<BreakerStatus>,
+}
+
+/// The number of members in each phase.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Counts {
+    /// All members: the sum of the others.
+    #[serde(default)]
+    pub total: i32,
+    /// Members that have not started.
+    #[serde(default)]
+    pub pending: i32,
+    /// Members that are draining, acting or verifying.
+    #[serde(default)]
+    pub active: i32,
+    /// Members that are finished.
+    #[serde(default)]
+    pub done: i32,
+    /// Members that have failed.
+    #[serde(default)]
+    pub failed: i32,
+    /// Members that are skipped.
+    #[serde(default)]
+    pub skipped: i32,
+    /// Members whose Node was deleted.
+    #[serde(default)]
+    pub gone: i32,
+}
+
+/// A node that has started and is not finished.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RolloutNode {
+    /// The name of the node.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub name: String,
+    /// The UID of the node.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub uid: String,
+    /// Draining, Acting, Verifying or Failed.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub phase: Phase,
+    /// When this attempt started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub start_time: Option<Time>,
+    /// When the phase started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub phase_time: Option<Time>,
+    /// The name of the node's NodeMaintenance.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub maintenance: String,
+    /// The name of the node's Job.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
+    /// The boot ID of the node when the action started.
+    #[serde(default, rename = "bootID", skip_serializing_if = "String::is_empty")]
+    pub boot_id: String,
+    /// Since when the returned node has been good, for spec.minReadySeconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub ready_time: Option<Time>,
+    /// Why the node failed, or what it waits for, in one word.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// A human readable message with names. At most 512 bytes.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// The UID of the NodeMaintenance, once it exists. One that is deleted is not created again.
+    #[serde(default, rename = "maintenanceUID", skip_serializing_if = "String::is_empty")]
+    pub maintenance_uid: String,
+    /// The UID of the Job, once it exists. One that is deleted is not created again.
+    #[serde(default, rename = "jobUID", skip_serializing_if = "String::is_empty")]
+    pub job_uid: String,
+    /// The name of the node that replaces this one, after its Node was deleted.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub replacement: String,
+    /// The workloads that had a ready pod on the node when it started. They must recover before it is done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub workloads: Vec<Workload>,
+    /// The DaemonSets and static pods that had a ready pod on the node when it started. Only these must be ready before
+    /// it is done.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready_at_start: Option<ReadyAtStart>,
+}
+
+/// A workload whose pods a drain evicts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Workload {
+    /// Its namespace.
+    #[serde(default)]
+    pub namespace: String,
+    /// Its kind, such as Deployment.
+    #[serde(default)]
+    pub kind: String,
+    /// Its name.
+    #[serde(default)]
+    pub name: String,
+    /// How many of its pods were ready when the node started.
+    #[serde(default)]
+    pub ready: i32,
+}
+
+/// The pods that belong to a node and were ready when it started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ReadyAtStart {
+    /// The DaemonSets, as NAMESPACE/NAME.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub daemon_sets: Vec<String>,
+    /// The static pods, as NAMESPACE/NAME.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub static_pods: Vec<String>,
+    /// Whether the node was part of the control plane.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub control_plane: bool,
+}
