@@ -1,6 +1,6 @@
 //! The published documents, compared with the files in `golden`: a change of what clients see is a change of a file.
 //!
-//! `DRYDOCK_UPDATE_GOLDEN=1` writes the files instead.
+//! `UPDATE_GOLDEN=1` writes the files instead.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ fn check(name: &str, found: &Value) {
         .join("src/openapi/golden")
         .join(name);
     let text = serde_json::to_string_pretty(found).unwrap() + "\n";
-    if std::env::var_os("DRYDOCK_UPDATE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, text).unwrap();
         return;
@@ -28,7 +28,7 @@ fn check(name: &str, found: &Value) {
         .position(|(expected, found)| expected != found);
     assert!(
         expected == text,
-        "{} differs from line {}; DRYDOCK_UPDATE_GOLDEN=1 updates it",
+        "{} differs from line {}; UPDATE_GOLDEN=1 updates it",
         path.display(),
         differs.unwrap_or_else(|| expected.lines().count()) + 1
     );

@@ -12,7 +12,6 @@ mod model;
 mod reads;
 mod reloads;
 mod replays;
-mod scale;
 mod threads;
 mod unfilled;
 mod watches;

@@ -1,5 +1,5 @@
-//! Version v1alpha1: the first revision of the design. It names the pod `spec.target.podRef`, lists the interceptors in
-//! `spec`, the last one first, and shows one interceptor in `status`.
+//! Version v1alpha1: the first revision of Kubernetes' KEP-4563. It names the pod `spec.target.podRef`, lists the
+//! interceptors in `spec`, the last one first, and shows one interceptor in `status`.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;

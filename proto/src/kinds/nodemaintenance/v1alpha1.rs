@@ -1,5 +1,5 @@
-//! Version v1alpha1, as the design describes it: a spec without the options of a drain, and a status without the drain of
-//! each node, counts of nodes, and blockers.
+//! Version v1alpha1, as Kubernetes' KEP-4212 proposes it: a spec without the options of a drain, and a status without the
+//! drain of each node, counts of nodes, and blockers.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;

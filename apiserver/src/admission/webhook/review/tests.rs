@@ -219,14 +219,23 @@ fn a_denial_has_the_code_the_reason_and_the_details_of_the_webhook() {
 }
 
 #[test]
-fn the_saved_corpus_of_answers_is_read() {
-    for bytes in [
-        &b""[..],
-        b"{}",
-        b"[]",
-        b"{\"response\":{\"patch\":\"!\"}}",
-        b"{\"response\":{\"status\":{\"code\":99999}}}",
+fn a_malformed_response_is_an_error() {
+    for body in [
+        "",
+        "{}",
+        "[]",
+        r#"{"response":{"patch":"!"}}"#,
+        r#"{"response":{"status":{"code":99999}}}"#,
     ] {
-        fuzz_read(bytes);
+        let headers = HeaderMap::new();
+        let result = read(
+            StatusCode::OK,
+            &headers,
+            body.as_bytes(),
+            ReviewVersion::V1,
+            "u",
+            true,
+        );
+        assert!(result.is_err(), "{body}");
     }
 }
