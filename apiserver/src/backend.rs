@@ -211,7 +211,7 @@ async fn open_etcd(config: &EtcdConfig, encryption: &Encryption) -> Result<EtcdS
     ) = opened.map_err(|error| OpenError::Refused(error.into()))?;
     tracing::info!(store = %id, revision, version, prefix = config.prefix, "storage in etcd opened");
     if !silent.is_empty() {
-        tracing::warn!(endpoints = ?silent, "members of etcd did not answer: neither their version nor their cluster is known");
+        tracing::warn!(endpoints = ?silent, "etcd members did not respond: their version and cluster are unknown");
     }
     Ok(store)
 }
@@ -258,6 +258,6 @@ fn log_opened(report: &Opened, durability: Durability) {
         );
     }
     for key in &report.damaged {
-        tracing::error!(key, "stored value is damaged: reads of it fail");
+        tracing::error!(key, "stored value is corrupted: reads of it fail");
     }
 }

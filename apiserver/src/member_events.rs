@@ -134,7 +134,7 @@ mod tests {
                 EtcdMemberChange::Serves,
                 "EtcdMemberServes",
                 false,
-                "serves again",
+                "is available again",
             ),
             (
                 EtcdMemberChange::Full,

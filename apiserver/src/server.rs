@@ -472,7 +472,7 @@ impl Base {
             })
             .check("informer-sync", Scope::Ready, move || {
                 if !host.is_synced() {
-                    return Err("the host's namespaces or nodes are not loaded yet".to_owned());
+                    return Err("the cluster's namespaces or nodes are not loaded yet".to_owned());
                 }
                 match admission.not_loaded() {
                     missing if missing.is_empty() => Ok(()),
@@ -555,7 +555,7 @@ async fn wait_for_shutdown<S: Store>(
             () = host.failed() => return Err(RunError::HostLost),
             _ = check.tick() => {
                 if let StoreHealth::Failed(reason) = store.health() {
-                    tracing::error!(reason, "the storage has failed: only a restart can establish what it holds");
+                    tracing::error!(reason, "the storage has failed: restart the server to find out which writes were stored");
                     return Err(RunError::StoreFailed(reason));
                 }
             }

@@ -88,7 +88,7 @@ pub enum CommandError {
     #[error(transparent)]
     Schema(#[from] UnusableSchema),
     /// Verification found damaged values.
-    #[error("{count} stored values are damaged: they are named in the report")]
+    #[error("{count} stored values are corrupted: they are named in the report")]
     Damaged {
         /// How many.
         count: usize,

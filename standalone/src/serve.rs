@@ -41,7 +41,7 @@ pub enum RunError {
     #[error("the certificates of standalone mode cannot be used")]
     Certificates(#[from] CertificateError),
     /// The authority cannot verify certificates.
-    #[error("the authority in the data directory cannot be used")]
+    #[error("the CA in the data directory cannot be used")]
     Authority(#[from] TrustError),
     /// The server did not start, or stopped because of a failure.
     #[error(transparent)]

@@ -59,13 +59,13 @@ pub enum StoreError {
         limit: usize,
     },
     /// [`Store::remove_damaged`](crate::Store::remove_damaged) of a key that is absent or whose value can be read.
-    #[error("the value of the key is not damaged")]
+    #[error("the value of the key is not corrupted")]
     NotDamaged,
     /// A key is malformed.
     #[error("malformed key")]
     Key(#[from] KeyError),
     /// A stored value failed its checks. It is named so that it can be removed or restored.
-    #[error("stored data of {key} is damaged: {reason}")]
+    #[error("stored data of {key} is corrupted: {reason}")]
     Corrupt {
         /// The key, or the file, that is damaged.
         key: String,

@@ -48,7 +48,7 @@ pub enum ExportError {
         source: io::Error,
     },
     /// An export has changed since it was written.
-    #[error("{path} is damaged: {what}. Use another one")]
+    #[error("{path} is corrupted: {what}. Use another one")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -340,7 +340,7 @@ impl ExportReader {
         if record.key <= self.last {
             return Err(self.damaged("its objects are not in order"));
         }
-        let key = Key::parse(&record.key).map_err(|_| self.damaged("it holds a malformed key"))?;
+        let key = Key::parse(&record.key).map_err(|_| self.damaged("it contains a malformed key"))?;
         let value = if record.sealed.is_empty() {
             Value {
                 bytes: record.value,
@@ -357,7 +357,7 @@ impl ExportReader {
             }
         };
         if value.bytes.len() > Value::MAX_BYTES {
-            return Err(self.damaged("it holds a value that is too large"));
+            return Err(self.damaged("it contains a value that is too large"));
         }
         self.last = record.key;
         Ok(Some((key, value)))

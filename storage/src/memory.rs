@@ -135,7 +135,7 @@ impl Shared {
 fn damaged(key: &Key) -> StoreError {
     StoreError::Corrupt {
         key: key.to_string(),
-        reason: "its value was damaged".to_owned(),
+        reason: "its value was corrupted".to_owned(),
     }
 }
 

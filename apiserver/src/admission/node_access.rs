@@ -218,7 +218,7 @@ impl NodeAccess {
             let listed = listed(selector).ok_or_else(|| {
                 missing(
                     write,
-                    "a selector other than matchFields of metadata.name with In requires the right for all nodes",
+                    "a selector other than matchFields of metadata.name with In requires permission for all nodes",
                 )
             })?;
             names.extend(listed);
@@ -226,7 +226,7 @@ impl NodeAccess {
         if names.len() > MAX_REVIEWS {
             return Err(missing(
                 write,
-                &format!("a selector of more than {MAX_REVIEWS} names requires the right for all nodes"),
+                &format!("a selector of more than {MAX_REVIEWS} names requires permission for all nodes"),
             ));
         }
         let names: Vec<String> = names.into_iter().map(str::to_owned).collect();

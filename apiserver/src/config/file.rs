@@ -47,7 +47,7 @@ impl<'de> Visitor<'de> for Members<'_> {
         let mut settings = Vec::new();
         while let Some(member) = members.next_key::<String>()? {
             let Some((flag, argument)) = flag_of(self.0, &member) else {
-                return Err(A::Error::custom(format!("unknown member {member:?}")));
+                return Err(A::Error::custom(format!("unknown field {member:?}")));
             };
             let value = if argument.get_value_delimiter().is_some() {
                 let values: Option<Vec<String>> = members.next_value()?;

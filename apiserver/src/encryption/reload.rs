@@ -36,7 +36,7 @@ impl Encryption {
             match outcome {
                 Ok(None) => refused = None,
                 Ok(Some(digest)) => {
-                    tracing::info!(path = %configured.path.display(), "another encryption configuration is in force");
+                    tracing::info!(path = %configured.path.display(), "reloaded the encryption configuration");
                     on_reload(&self);
                     configured.services.metrics.reloaded(true, now);
                     (in_force, refused) = (digest, None);

@@ -167,7 +167,7 @@ async fn follow_until(
         () = stop.cancelled() => {}
         ended = AssertUnwindSafe(work).catch_unwind() => {
             let panicked = ended.is_err();
-            tracing::error!(panicked, "the host's {name} are no longer followed");
+            tracing::error!(panicked, "stopped watching {name} in kube-apiserver");
             failed.cancel();
         }
     }

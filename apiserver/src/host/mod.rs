@@ -35,7 +35,7 @@ pub struct AuthenticationConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// The host responded with an error.
-    #[error("the host responded with {code}: {message}")]
+    #[error("kube-apiserver responded with {code}: {message}")]
     Status {
         /// HTTP status.
         code: u16,
@@ -43,19 +43,19 @@ pub enum HostError {
         message: String,
     },
     /// No response in time.
-    #[error("the host did not respond in time")]
+    #[error("kube-apiserver did not respond in time")]
     Timeout,
     /// Too many reviews wait for the host already.
-    #[error("too many reviews wait for the host")]
+    #[error("too many reviews are waiting for kube-apiserver")]
     Overloaded,
     /// No connection, or it broke.
-    #[error("the host cannot be reached: {0}")]
+    #[error("cannot reach kube-apiserver: {0}")]
     Unreachable(#[source] Arc<dyn std::error::Error + Send + Sync>),
     /// The mirror that has the objects is not loaded yet.
     #[error("{0} are not loaded yet")]
     NotSynced(&'static str),
     /// The storage of the host does not work now; in standalone mode it is the one of this server.
-    #[error("the storage of the host is not available: {0}")]
+    #[error("the storage of kube-apiserver is unavailable: {0}")]
     Unavailable(String),
 }
 

@@ -154,7 +154,7 @@ pub fn warn_about_open_trust(config: &AuthenticationConfig) {
     });
     if shared {
         tracing::error!(
-            "users and the front proxy share an authority and requestheader-allowed-names is empty: \
+            "users and the front proxy share a CA and requestheader-allowed-names is empty: \
              ANY USER WITH A CLIENT CERTIFICATE CAN IMPERSONATE ANY OTHER"
         );
     } else {

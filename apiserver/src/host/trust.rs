@@ -23,10 +23,10 @@ pub enum TrustError {
     #[error("the CA bundle is not PEM")]
     Pem(#[source] rustls_pki_types::pem::Error),
     /// There is no certificate in it.
-    #[error("the CA bundle holds no certificate")]
+    #[error("the CA bundle contains no certificate")]
     Empty,
     /// A certificate that cannot be an authority.
-    #[error("the CA bundle holds an unusable certificate")]
+    #[error("the CA bundle contains an unusable certificate")]
     Certificate(#[source] rustls::Error),
 }
 

@@ -162,7 +162,7 @@ async fn serve<S: Service>(
         .as_ref()
         .map_or(PeerKind::Stranger, |certificates| service.peer(certificates));
     if !place.settle(peer) {
-        tracing::debug!(%remote, "connection closed: its place is kept for trusted certificates");
+        tracing::debug!(%remote, "connection closed: the remaining slots are reserved for clients with a trusted certificate");
         return;
     }
     let connection = Connection::new(remote, http2, certificates)

@@ -203,7 +203,7 @@ impl Reloader {
                     if watching {
                         self.update_hints();
                     } else if !stop.is_cancelled() {
-                        tracing::error!("the authentication settings are no longer followed");
+                        tracing::error!("the authentication settings are no longer watched");
                     }
                 }
             }

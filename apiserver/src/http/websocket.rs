@@ -219,7 +219,7 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, messag
         }
     };
     if !matches!(timeout(CLOSE_TIMEOUT, closing).await, Ok(Ok(()))) {
-        tracing::debug!("the client did not answer the close frame");
+        tracing::debug!("the client did not respond to the close frame");
     }
 }
 

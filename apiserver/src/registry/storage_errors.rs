@@ -49,7 +49,7 @@ impl From<StoreError> for ApiError {
                 Self::internal("the storage rejected a malformed write")
             }
             StoreError::Corrupt { key, .. } => {
-                Self::storage_read(format!("the stored data of {key} is damaged"))
+                Self::storage_read(format!("the stored data of {key} is corrupted"))
             }
             StoreError::Sealed { key, reason } => Self::internal(unopened(key, reason)),
             StoreError::NotSealed { reason } => Self::internal(reason),

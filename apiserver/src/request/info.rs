@@ -113,7 +113,9 @@ impl RequestInfo {
     /// 400 for broken percent escapes and for paths that are not UTF-8.
     pub fn parse(method: &Method, raw_path: &str, query: &Query) -> Result<Self, ApiError> {
         if !escapes_are_valid(raw_path) {
-            return Err(ApiError::bad_request("the path holds a broken percent escape"));
+            return Err(ApiError::bad_request(
+                "the path contains an invalid percent escape",
+            ));
         }
         let path = percent_decode_str(raw_path)
             .decode_utf8()

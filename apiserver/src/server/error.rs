@@ -24,12 +24,12 @@ pub enum RunError {
     #[error(transparent)]
     Host(#[from] StartError),
     /// The group-versions that the host serves cannot be read.
-    #[error("cannot find out which versions of {GROUP} the host serves")]
+    #[error("cannot find out which versions of {GROUP} kube-apiserver serves")]
     Lookup(#[source] HostError),
     /// The host serves a group-version of this server.
     #[error(
-        "the host serves {GROUP}/{version} itself: this server must not claim it. Serve it from one place only: turn \
-         it off with --runtime-config={GROUP}/{version}=false at the host, or do not run this server"
+        "kube-apiserver serves {GROUP}/{version} itself: this server must not claim it. Serve it from one place only: turn \
+         it off with --runtime-config={GROUP}/{version}=false on kube-apiserver, or do not run this server"
     )]
     Claimed {
         /// The version.
@@ -48,10 +48,10 @@ pub enum RunError {
     #[error("the storage has failed: {0}")]
     StoreFailed(String),
     /// The task that feeds a watch cache ended: the cache would never see another change.
-    #[error("a watch cache stopped following the storage")]
+    #[error("a watch cache stopped watching the storage")]
     CacheEnded,
     /// A loop that follows the host ended: certificates and namespaces would be judged by what was true then.
-    #[error("the host is no longer followed")]
+    #[error("stopped watching kube-apiserver")]
     HostLost,
     /// The store did not close.
     #[error("the storage did not close")]

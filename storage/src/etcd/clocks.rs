@@ -73,7 +73,7 @@ pub(super) async fn check(
         let answer = timeout(PATIENCE, read(endpoint, pem, own)).await;
         (
             endpoint,
-            answer.unwrap_or_else(|_| Err("no answer in time".to_owned())),
+            answer.unwrap_or_else(|_| Err("no response in time".to_owned())),
         )
     });
     let (mut readings, mut unknown) = (Vec::new(), Vec::new());
@@ -81,7 +81,11 @@ pub(super) async fn check(
         match answer {
             Ok(reading) => readings.push(reading),
             Err(reason) => {
-                tracing::info!(endpoint, reason, "the clock of a member of etcd is not compared");
+                tracing::info!(
+                    endpoint,
+                    reason,
+                    "cannot compare the clock with that of an etcd member"
+                );
                 unknown.push(endpoint.clone());
             }
         }
@@ -90,7 +94,7 @@ pub(super) async fn check(
     if let Some(apart) = own_apart(&readings) {
         tracing::warn!(
             ?apart,
-            "the clock of this machine is not that of etcd's members: times in objects are those of this machine"
+            "this machine's clock differs from etcd's: times in objects come from this machine"
         );
     }
     Ok(unknown)
@@ -169,8 +173,11 @@ async fn ask(
     };
     let after = own.now_ms();
     let answer = answer.map_err(said)?;
-    let date = answer.headers().get(DATE).ok_or("its answer has no Date")?;
-    let date = parse(date).ok_or("the Date of its answer cannot be read")?;
+    let date = answer
+        .headers()
+        .get(DATE)
+        .ok_or("its response has no Date header")?;
+    let date = parse(date).ok_or("the Date header of its response is invalid")?;
     Ok((before, date, after))
 }
 

@@ -62,7 +62,7 @@ pub enum EtcdOpenError {
         reason: String,
     },
     /// No member answered in time.
-    #[error("no member of etcd answers: {reason}")]
+    #[error("cannot reach any etcd member: {reason}")]
     Unreachable {
         /// What each said.
         reason: String,
@@ -84,7 +84,7 @@ pub enum EtcdOpenError {
         second: String,
     },
     /// The prefix holds keys and no marker: somebody else's.
-    #[error("the prefix {prefix} holds keys of another product, such as {key}: choose another one")]
+    #[error("the prefix {prefix} contains keys of another product, such as {key}: choose another one")]
     Foreign {
         /// The prefix.
         prefix: String,
@@ -117,12 +117,12 @@ pub enum EtcdOpenError {
     },
     /// etcd accepts only smaller requests than objects may need.
     #[error(
-        "etcd refuses requests of 1.5 MiB, which the largest objects need: start it with --max-request-bytes=1572864 or more"
+        "etcd rejects requests of 1.5 MiB, which the largest objects need: start it with --max-request-bytes=1572864 or more"
     )]
     RequestLimit,
     /// etcd accepts fewer operations in a transaction than this needs.
     #[error(
-        "etcd refuses transactions of {needed} operations: start it with --max-txn-ops={needed} or more, which its default is"
+        "etcd rejects transactions of {needed} operations: start it with --max-txn-ops={needed} or more, which its default is"
     )]
     OperationLimit {
         /// How many are needed.
@@ -130,7 +130,7 @@ pub enum EtcdOpenError {
     },
     /// An import into the prefix has not ended, or failed.
     #[error(
-        "the prefix {prefix} holds an import that is not finished: repeat the import, which replaces what it wrote, or remove \
+        "the prefix {prefix} contains an import that is not finished: repeat the import, which replaces what it wrote, or remove \
          it with etcdctl del {prefix} and etcdctl del --prefix {prefix}/"
     )]
     ImportUnfinished {
@@ -152,13 +152,13 @@ pub enum EtcdOpenError {
         apart: Duration,
     },
     /// An import needs a prefix without a store.
-    #[error("the prefix {prefix} already holds a store: import into another one, or remove it first")]
+    #[error("the prefix {prefix} already contains a store: import into another one, or remove it first")]
     NotEmpty {
         /// The prefix.
         prefix: String,
     },
     /// etcd refuses a request.
-    #[error("etcd refuses a request: {reason}")]
+    #[error("etcd rejects a request: {reason}")]
     Refused {
         /// What it says.
         reason: String,

@@ -114,7 +114,7 @@ impl Failure {
             },
             Self::Refused(reason) | Self::NotSent(reason) => StoreError::Unavailable { reason },
             Self::LargeAnswer => StoreError::Unavailable {
-                reason: "an answer of etcd is too large".to_owned(),
+                reason: "a response of etcd is too large".to_owned(),
             },
             Self::Compacted => StoreError::Unavailable {
                 reason: "etcd compacted a revision in use".to_owned(),

@@ -44,8 +44,8 @@ impl KnownFloors {
     pub(super) async fn ask(&self, members: &Members, keys: &Keyspace) {
         match timeout(PATIENCE, ask(members, keys)).await {
             Ok(Ok(compacted)) => self.note(compacted),
-            Ok(Err(reason)) => tracing::debug!(reason, "etcd did not tell the compacted revision"),
-            Err(_) => tracing::debug!("etcd did not tell the compacted revision in time"),
+            Ok(Err(reason)) => tracing::debug!(reason, "etcd did not report the compacted revision"),
+            Err(_) => tracing::debug!("etcd did not report the compacted revision in time"),
         }
     }
 }

@@ -242,11 +242,7 @@ impl Members {
     pub(super) fn note_failure(&self, index: usize, reason: &str) {
         if let Some(member) = self.list.get(index) {
             if !member.is_down.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    endpoint = member.endpoint,
-                    reason,
-                    "a member of etcd does not serve"
-                );
+                tracing::warn!(endpoint = member.endpoint, reason, "etcd member is unavailable");
                 let reason = reason.to_owned();
                 self.notices
                     .send(&member.endpoint, EtcdMemberChange::Gone { reason });
@@ -263,7 +259,7 @@ impl Members {
     pub(super) fn note_success(&self, index: usize) {
         if let Some(member) = self.list.get(index) {
             if member.is_down.swap(false, Ordering::Relaxed) {
-                tracing::info!(endpoint = member.endpoint, "a member of etcd serves again");
+                tracing::info!(endpoint = member.endpoint, "etcd member is available again");
                 self.notices.send(&member.endpoint, EtcdMemberChange::Serves);
             }
             self.metrics.member_up(&member.endpoint, true);
@@ -437,7 +433,7 @@ impl Members {
         let watch = Stopwatch::start();
         let result = match timeout(limit, call).await {
             Ok(result) => result.map_err(|error| Failure::of(&error)),
-            Err(_) => Err(Failure::Doubtful(format!("no answer within {limit:?}"))),
+            Err(_) => Err(Failure::Doubtful(format!("no response within {limit:?}"))),
         };
         let Request {
             operation,

@@ -116,7 +116,7 @@ impl EtcdMetrics {
             self.progress_gauge.clone(),
         );
         let own = registry.sub_registry_with_prefix("drydock_storage");
-        own.register("etcd_member_up", "1 while a member serves", self.up.clone());
+        own.register("etcd_member_up", "1 while a member is available", self.up.clone());
         own.register(
             "etcd_no_space",
             "1 while the NOSPACE alarm is raised: deletes only",

@@ -43,20 +43,17 @@ impl fmt::Display for EtcdNotice {
         let endpoint = &self.endpoint;
         match &self.change {
             EtcdMemberChange::Gone { reason } => {
-                write!(f, "the member of etcd at {endpoint} does not serve: {reason}")
+                write!(f, "etcd member {endpoint} is unavailable: {reason}")
             }
-            EtcdMemberChange::Serves => write!(f, "the member of etcd at {endpoint} serves again"),
+            EtcdMemberChange::Serves => write!(f, "etcd member {endpoint} is available again"),
             EtcdMemberChange::Slow { took } => {
-                write!(
-                    f,
-                    "the member of etcd at {endpoint} is slow: a probe took {took:.1?}"
-                )
+                write!(f, "etcd member {endpoint} is slow: a probe took {took:.1?}")
             }
             EtcdMemberChange::Full => write!(
                 f,
-                "the member of etcd at {endpoint} raised the NOSPACE alarm: only deletes are accepted"
+                "etcd member {endpoint} raised the NOSPACE alarm: only deletes are accepted"
             ),
-            EtcdMemberChange::HasSpace => write!(f, "the member of etcd at {endpoint} has space again"),
+            EtcdMemberChange::HasSpace => write!(f, "etcd member {endpoint} has space again"),
         }
     }
 }

@@ -231,7 +231,7 @@ async fn check_members(members: &Members, wait: Duration) -> Result<(String, Vec
                     }
                 },
                 Err(_) => {
-                    troubles.push(format!("{endpoint}: no answer"));
+                    troubles.push(format!("{endpoint}: no response"));
                     silent.push((index, endpoint.clone()));
                     continue;
                 }
@@ -250,7 +250,7 @@ async fn check_members(members: &Members, wait: Duration) -> Result<(String, Vec
         }
         if let Some((_, version)) = oldest {
             for (index, _) in &silent {
-                members.note_failure(*index, "it did not answer at the start");
+                members.note_failure(*index, "it did not respond at startup");
             }
             return Ok((
                 version,

@@ -79,7 +79,7 @@ impl Parts {
             return Health::Failed("closed by its owner".to_owned());
         }
         match self.members.outage() {
-            Some(reason) => Health::Unreachable(format!("no member of etcd serves: {reason}")),
+            Some(reason) => Health::Unreachable(format!("no etcd member is available: {reason}")),
             None => Health::Ready,
         }
     }

@@ -32,7 +32,7 @@ pub(super) async fn run(members: &Members, index: usize, period: Duration) {
         let is_slow = watch.elapsed() > SLOW;
         if is_slow && !was_slow {
             let took_ms = watch.elapsed().as_millis();
-            tracing::warn!(endpoint = member.endpoint, took_ms, "a member of etcd is slow");
+            tracing::warn!(endpoint = member.endpoint, took_ms, "etcd member is slow");
             let took = watch.elapsed();
             members
                 .notices
@@ -47,7 +47,7 @@ async fn probe(members: &Members, member: &Member, limit: Duration) -> Result<()
     let mut maintenance = member.maintenance();
     let status = timeout(limit.max(Duration::from_secs(1)), maintenance.status()).await;
     let status = status
-        .map_err(|_| "no answer to a probe".to_owned())?
+        .map_err(|_| "no response to a probe".to_owned())?
         .map_err(|error| error.to_string())?;
     members
         .check_cluster(&member.endpoint, status.header())

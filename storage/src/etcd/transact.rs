@@ -22,7 +22,7 @@ const NEVER: i64 = -1;
 
 fn unexpected() -> StoreError {
     StoreError::Unavailable {
-        reason: "an answer of etcd has an unexpected form".to_owned(),
+        reason: "a response of etcd has an unexpected form".to_owned(),
     }
 }
 

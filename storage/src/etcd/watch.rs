@@ -211,13 +211,13 @@ impl Follower {
                 }
                 _ = ticks.tick() => {
                     if self.parts.members.should_leave(member) {
-                        return End::Continue("its member does not serve".to_owned());
+                        return End::Continue("its etcd member is unavailable".to_owned());
                     }
                     std::mem::replace(&mut is_quiet, true) || self.is_asked
                 }
             };
             if ask && !matches!(timeout(SEND, requests.request_progress()).await, Ok(Ok(()))) {
-                return End::Continue("a request for progress did not leave".to_owned());
+                return End::Continue("a progress request could not be sent".to_owned());
             }
         }
     }
@@ -264,7 +264,7 @@ impl Follower {
             if compacted.0 > 0 {
                 return ControlFlow::Break(End::Compacted(compacted.next()));
             }
-            let reason = format!("etcd refused it: {}", response.cancel_reason());
+            let reason = format!("etcd rejected it: {}", response.cancel_reason());
             return ControlFlow::Break(End::Continue(reason));
         }
         if response.created() {

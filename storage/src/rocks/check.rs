@@ -264,7 +264,7 @@ impl Check<'_> {
     fn note_malformed_row(&mut self, family: &str, key: &[u8]) {
         let key = format!("{family}: {}", key.escape_ascii());
         let reason = "the key of the row is malformed".to_owned();
-        tracing::error!(key, reason, "a row is damaged");
+        tracing::error!(key, reason, "a row is corrupted");
         self.parts.metrics.checksum_failures.inc();
         self.malformed_row = Some(StoreError::Corrupt { key, reason });
     }
@@ -344,7 +344,7 @@ impl Check<'_> {
         }
         tracing::error!(
             reason,
-            "a file of the engine is damaged: the next start will refuse the store, restore a backup from another volume"
+            "a RocksDB file is corrupted: the next start will fail, restore a backup from another volume"
         );
         for key in damaged {
             self.note_damaged(&key, &reason);
@@ -381,7 +381,7 @@ impl Check<'_> {
         tracing::error!(
             %key,
             reason,
-            "a value is damaged on disk and still served from memory: write the object again, or restore a backup"
+            "a value is corrupted on disk and still served from memory: write the object again, or restore a backup"
         );
         self.count_failure();
         self.report.damaged.push(key.to_string());
@@ -465,7 +465,7 @@ impl Check<'_> {
             // Compacted meanwhile.
             return Ok(());
         }
-        tracing::error!(%revision, reason, "history is damaged: watches and past reads must start above it");
+        tracing::error!(%revision, reason, "history is corrupted: watches and past reads must start at a later revision");
         self.count_failure();
         self.report.damaged_history.push(revision.0);
         let floor = revision.next();
@@ -476,7 +476,7 @@ impl Check<'_> {
         let result = self.parts.queue_compaction(wanted, true).map_err(|_| closed())?;
         // A read-only store keeps its floors; a watch that reads the damaged record ends there.
         if let Ok(Err(error)) = result.blocking_recv() {
-            tracing::warn!(%error, "the floors were not raised above the damage");
+            tracing::warn!(%error, "cannot move the compaction revision past the corruption");
         }
         Ok(())
     }

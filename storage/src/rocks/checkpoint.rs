@@ -125,7 +125,7 @@ impl RocksStore {
         sync_folder(folder).map_err(at(folder))?;
         fail::fail_point!("backup-before-removal");
         if !manifest.damaged.is_empty() {
-            tracing::error!(keys = ?manifest.damaged, "the store and its backup have damaged values");
+            tracing::error!(keys = ?manifest.damaged, "the store and its backup have corrupted values");
         }
         // The backup is complete, whether or not older ones can be removed.
         let removed = remove_old(folder, keep, &manifest).unwrap_or_else(|error| {

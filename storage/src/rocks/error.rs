@@ -14,7 +14,7 @@ pub(crate) enum EngineError {
     #[error("writes are stalled")]
     Stalled,
     /// Data failed the engine's checks.
-    #[error("the engine found damage: {0}")]
+    #[error("RocksDB found corruption: {0}")]
     Corruption(String),
     /// A file or a family of the store is missing.
     #[error("a part of the engine is missing: {0}")]
@@ -79,7 +79,7 @@ impl EngineError {
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// Another process has it open.
-    #[error("another process holds the store ({holder}): stop it first")]
+    #[error("another process has locked the store ({holder}): stop it first")]
     Locked {
         /// How the other process describes itself.
         holder: String,
@@ -106,7 +106,7 @@ pub enum OpenError {
     },
     /// The disk is full.
     #[error(
-        "the disk is full ({what}): free some space, or remove the file `ballast` in the folder of the store, which \
+        "the disk is full ({what}): free some space, or remove the file `ballast` in the store's directory, which \
          exists for this, and start again"
     )]
     NoSpace {
@@ -121,7 +121,7 @@ pub enum OpenError {
     },
     /// Values are sealed with an encryption key that is not available now.
     #[error(
-        "the value of {key} cannot be opened: {reason}. Nothing is lost: make the encryption key available, and start again"
+        "the value of {key} cannot be decrypted: {reason}. Nothing is lost: make the encryption key available, and start again"
     )]
     Sealed {
         /// Whose value.
@@ -142,7 +142,7 @@ pub enum OpenError {
         supported: u32,
     },
     /// The engine refuses the options this binary needs.
-    #[error("the engine refuses its options: {reason}")]
+    #[error("RocksDB rejects its options: {reason}")]
     Options {
         /// Why.
         reason: String,
@@ -165,7 +165,7 @@ pub enum OpenError {
     },
     /// The store is damaged.
     #[error(
-        "the store is damaged: {what}. Restore a backup, or recover what can be read with `drydock-apiserver storage \
+        "the store is corrupted: {what}. Restore a backup, or recover what can be read with `drydock-apiserver storage \
          recover --accept-loss`"
     )]
     Damaged {

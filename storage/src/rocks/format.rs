@@ -125,7 +125,7 @@ pub(crate) fn make_private(path: &Path) -> io::Result<()> {
     }
     std::fs::set_permissions(path, Permissions::from_mode(PRIVATE)).map_err(|error| {
         let text = format!(
-            "other users have access to it (mode {mode:04o}), which its owner must take away: {error}. Use a folder \
+            "other users have access to it (mode {mode:04o}), which its owner must revoke: {error}. Use a directory \
              below it, which is created with mode 0700"
         );
         io::Error::new(error.kind(), text)

@@ -42,7 +42,7 @@ pub enum MaintenanceError {
         source: io::Error,
     },
     /// A backup or an export has changed since it was written.
-    #[error("{path} is damaged: {what}. Use another one")]
+    #[error("{path} is corrupted: {what}. Use another one")]
     Damaged {
         /// The file or folder.
         path: PathBuf,
@@ -59,7 +59,7 @@ pub enum MaintenanceError {
         key: String,
     },
     /// A folder of backups belongs to another store.
-    #[error("{path} holds backups of the store {store}: restore one of them, or name another directory")]
+    #[error("{path} contains backups of the store {store}: restore one of them, or name another directory")]
     Foreign {
         /// The folder.
         path: PathBuf,

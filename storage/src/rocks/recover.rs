@@ -242,7 +242,7 @@ fn load_state(view: &View<'_>, records: &Records, revision: Revision) -> Result<
             // A missing encryption key says nothing about the data.
             Err(RecordError::Seal(error)) => Slot::Sealed(place, error.reason),
             Err(error) => {
-                tracing::error!(%key, %error, "a value is damaged and set apart");
+                tracing::error!(%key, %error, "a value is corrupted and was quarantined");
                 Slot::Damaged(place)
             }
         };
@@ -269,7 +269,7 @@ pub(crate) fn recent(
             Ok(event) => events.push(event),
             Err(error) => {
                 if error.is_damage() {
-                    tracing::error!(%revision, %error, "a history record is damaged: watches across it must start over");
+                    tracing::error!(%revision, %error, "a history record is corrupted: watches across it must start over");
                 }
                 // One that does not open now is read from the disk when somebody watches from there.
                 events.clear();

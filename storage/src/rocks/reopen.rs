@@ -89,7 +89,7 @@ impl Parts {
             // It may not open for another reason now.
             Err(RecordError::Seal(error)) => Slot::Sealed(place, error.reason),
             Err(error) => {
-                tracing::error!(%key, %error, "a value is damaged and set apart");
+                tracing::error!(%key, %error, "a value is corrupted and was quarantined");
                 self.metrics.checksum_failures.inc();
                 Slot::Damaged(place)
             }

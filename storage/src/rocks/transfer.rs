@@ -318,7 +318,7 @@ fn fill(
                 importer.put(&key, &value)?;
             }
             Err(error) if error.is_damage() => {
-                tracing::error!(%key, %error, "a value is damaged in the backup and is left out");
+                tracing::error!(%key, %error, "a value is corrupted in the backup and is left out");
                 skipped.push(text);
             }
             Err(error) => return Err(sealed(&text, &error)),

@@ -130,7 +130,7 @@ impl RocksEvents {
             }
             Ok(Some(Err(HistoryError::Damaged { revision, reason }))) => {
                 self.parts.metrics.checksum_failures.inc();
-                tracing::error!(%revision, reason, "history is damaged: the watch ends and its client must list again");
+                tracing::error!(%revision, reason, "history is corrupted: the watch ends and its client must list again");
                 Some(self.end(through.next()))
             }
             Ok(Some(Err(error))) => {

@@ -49,7 +49,7 @@ eventually 60 has_backup $backup
 system delete pvc data-drydock-apiserver-0 --wait=false
 system delete pod drydock-apiserver-0
 eventually 180 prints "" kubectl get nm -o name
-eventually 120 mentions "holds backups of the store" system logs drydock-apiserver-0
+eventually 120 mentions "contains backups of the store" system logs drydock-apiserver-0
 is_cordoned "$node"
 
 step "The newest backup brings the objects back"

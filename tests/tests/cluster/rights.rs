@@ -247,7 +247,7 @@ async fn planning_a_maintenance_needs_the_right_to_maintain_the_nodes() -> Resul
         )
     };
     let general = refused(
-        "a selector other than matchFields of metadata.name with In requires the right for all nodes",
+        "a selector other than matchFields of metadata.name with In requires permission for all nodes",
     );
     let mut by_label = idle_maintenance("rights", "none");
     let matching = json!({ "key": "rights-node", "operator": "Exists" });

@@ -85,6 +85,6 @@ async fn tmpfs_is_rejected_unless_a_flag_allows_it() -> Result<()> {
 async fn the_process_that_holds_a_store_is_named() -> Result<()> {
     let standalone = Standalone::start().await?;
     let id = standalone.process_id().context("it runs")?;
-    let expected = ["another process holds the store", &format!("pid={id}")];
+    let expected = ["another process has locked the store", &format!("pid={id}")];
     check(&["storage", "verify"], &standalone.data(), &expected).await
 }

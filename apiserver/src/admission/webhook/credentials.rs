@@ -136,7 +136,7 @@ impl WebhookCredentials {
         // The error would show the text around a fault, which may be a secret.
         let config: Kubeconfig = serde_saphyr::from_str(&text).map_err(|_| KubeconfigProblem::Invalid {
             path: path.to_owned(),
-            text: "a member has the wrong type, or it is no YAML".to_owned(),
+            text: "a field has the wrong type, or it is not YAML".to_owned(),
         })?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let mut users = HashMap::new();

@@ -277,7 +277,7 @@ async fn decisions_are_cached_for_ten_seconds_and_errors_are_not() {
     assert_eq!(failed.code, 500);
     assert_eq!(
         failed.text,
-        format!("Internal Server Error: \"{PATH}\": the host did not respond in time\n")
+        format!("Internal Server Error: \"{PATH}\": kube-apiserver did not respond in time\n")
     );
 
     cluster

@@ -26,17 +26,17 @@ pub enum StartError {
     InCluster(drydock_connect::Error),
     /// The role that lets us read the authentication settings is missing.
     #[error(
-        "the host forbids reading the ConfigMap {}/{}: bind the Role extension-apiserver-authentication-reader \
+        "kube-apiserver forbids reading the ConfigMap {}/{}: bind the Role extension-apiserver-authentication-reader \
          there to the service account of this server",
         published::NAMESPACE,
         published::NAME
     )]
     Forbidden,
     /// The authentication settings cannot be read.
-    #[error("the host's authentication settings cannot be read")]
+    #[error("cannot read kube-apiserver's authentication settings")]
     Lookup(#[source] HostError),
     /// The authentication settings are malformed.
-    #[error("the host's authentication settings are malformed")]
+    #[error("kube-apiserver's authentication settings are malformed")]
     Published(#[source] PublishedError),
     /// A file given by a flag cannot be read.
     #[error("cannot read {path}")]
@@ -48,7 +48,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// A file given by a flag holds no authorities.
-    #[error("cannot use the authorities in {path}")]
+    #[error("cannot use the CA certificates in {path}")]
     Authorities {
         /// The file.
         path: PathBuf,

@@ -43,7 +43,7 @@ pub(super) async fn follow(client: Client, followed: Weak<Followed>) {
                     &GroupVersionKind::gvk(&kind.group, &version, &kind.kind),
                     &kind.resource,
                 );
-                tracing::debug!(resource = %kind.resource, %version, "following the host");
+                tracing::debug!(resource = %kind.resource, %version, "watching kube-apiserver");
                 watch(Api::all_with(client.clone(), &resource), &resource, &followed).await;
                 // The version is served no more. Discovery may say so only later.
                 sleep(RETRY_PAUSE).await;
@@ -53,7 +53,7 @@ pub(super) async fn follow(client: Client, followed: Weak<Followed>) {
                     return;
                 };
                 if !followed.is_synced() || !followed.objects().items.is_empty() {
-                    tracing::info!(resource = %kind.resource, group = %kind.group, "the host does not serve this kind");
+                    tracing::info!(resource = %kind.resource, group = %kind.group, "kube-apiserver does not serve this kind");
                     followed.replace(Vec::new());
                 }
                 drop(followed);
@@ -244,12 +244,12 @@ fn report(followed: &Followed, resource: &ApiResource, error: &watcher::Error) {
     let (plural, group) = (&resource.plural, &resource.group);
     if status_code(error) == Some(403) {
         let problem = format!(
-            "this server has no right to list and watch {plural} in API group {group:?}: grant it in its ClusterRole"
+            "this server has no permission to list and watch {plural} in API group {group:?}: grant it in its ClusterRole"
         );
-        tracing::error!("{problem}; until then writes are refused");
+        tracing::error!("{problem}; until then writes are rejected");
         followed.set_problem(problem);
     } else {
-        tracing::warn!(plural, group, %error, "watching the host failed");
+        tracing::warn!(plural, group, %error, "watching kube-apiserver failed");
         followed.set_problem(error.to_string());
     }
 }

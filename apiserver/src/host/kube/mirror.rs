@@ -128,7 +128,7 @@ pub(super) async fn mirror<K, T>(
             Ok(Event::InitDone) => {
                 *mirror.lock() = std::mem::take(&mut listing);
                 mirror.synced.set();
-                tracing::debug!(what, "mirror complete");
+                tracing::debug!(what, "informer cache is synced");
             }
             Ok(Event::Apply(object)) => {
                 let (name, object) = entry(object);
@@ -139,7 +139,7 @@ pub(super) async fn mirror<K, T>(
                     .lock()
                     .remove(object.metadata.name.as_deref().unwrap_or_default());
             }
-            Err(error) => tracing::warn!(what, %error, "watching the host failed"),
+            Err(error) => tracing::warn!(what, %error, "watching kube-apiserver failed"),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Settings {
             match look_up(&client).await {
                 Ok(found) => settings = found,
                 Err(error) if config.tolerate_lookup_failure => {
-                    tracing::error!(%error, "continuing without the host's authentication settings");
+                    tracing::error!(%error, "continuing without kube-apiserver's authentication settings");
                 }
                 Err(error) => return Err(error),
             }
@@ -88,7 +88,7 @@ impl Settings {
                     // A deleted map clears nothing: the host restores it at once.
                     Some(Ok(Event::Delete(_) | Event::Init | Event::InitDone)) => {}
                     Some(Err(error)) => {
-                        tracing::warn!(%error, "watching the host's authentication settings failed");
+                        tracing::warn!(%error, "watching kube-apiserver's authentication settings failed");
                     }
                     None => return,
                 },
@@ -98,7 +98,7 @@ impl Settings {
                         self.change(|old| Some(self.forced.over(old.clone())));
                     }
                     Ok(_) => {}
-                    Err(error) => tracing::error!(%error, "cannot read the authorities, keeping those in use"),
+                    Err(error) => tracing::error!(%error, "cannot read the CA certificates, keeping those in use"),
                 },
             }
         }
@@ -137,7 +137,7 @@ async fn look_up(client: &Client) -> Result<AuthenticationConfig, StartError> {
     };
     let Some(map) = map else {
         tracing::warn!(
-            "the host does not publish authentication settings yet: its users cannot authenticate until it does"
+            "kube-apiserver does not publish authentication settings yet: its users cannot authenticate until it does"
         );
         return Ok(AuthenticationConfig::default());
     };

@@ -463,7 +463,7 @@ async fn a_damaged_sealed_value_is_set_apart_and_a_missing_key_is_no_damage_and_
     );
     let backup = store.backup(&root.path().join("backups"), 0, &|_| {}).unwrap();
     assert_eq!(backup.manifest.damaged, opened.damaged);
-    assert!(get(&store, "one").await.contains("is damaged"));
+    assert!(get(&store, "one").await.contains("is corrupted"));
     let not_for_it = format!(
         "stored data of {} cannot be decrypted: it does not authenticate",
         key("two")

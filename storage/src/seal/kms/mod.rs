@@ -295,7 +295,7 @@ impl Kms {
         };
         if answers && was_out {
             *lock(&self.outage) = None;
-            tracing::info!(provider = self.name, "the KMS answers again");
+            tracing::info!(provider = self.name, "the KMS plugin responds again");
         }
         if trouble.is_none() && (was_out || !was_well) {
             self.seeds.end_pauses();
@@ -305,12 +305,12 @@ impl Kms {
         }
         match trouble {
             Some(trouble) if was_well => {
-                tracing::error!(provider = self.name, trouble, "the KMS is not well");
+                tracing::error!(provider = self.name, trouble, "the KMS plugin is unhealthy");
             }
             Some(trouble) => {
-                tracing::debug!(provider = self.name, trouble, "the KMS is not well");
+                tracing::debug!(provider = self.name, trouble, "the KMS plugin is unhealthy");
             }
-            None if !was_well => tracing::info!(provider = self.name, "the KMS is well"),
+            None if !was_well => tracing::info!(provider = self.name, "the KMS plugin is healthy"),
             None => {}
         }
     }
@@ -322,7 +322,7 @@ impl Kms {
             tracing::warn!(
                 provider = self.name,
                 why,
-                "the KMS does not answer: seeds are not asked for until it does"
+                "the KMS plugin does not respond: no seed is decrypted until it does"
             );
             *outage = Some(why.to_owned());
         }

@@ -167,13 +167,13 @@ async fn the_log_names_a_member_that_is_slow_or_gone() -> Result<()> {
         .await
     };
     replicas.etcd.pause()?;
-    says("a member of etcd is slow", 0).await?;
-    says("a member of etcd does not serve", 0).await?;
+    says("etcd member is slow", 0).await?;
+    says("etcd member is unavailable", 0).await?;
     replicas.etcd.resume()?;
-    says("a member of etcd serves again", 0).await?;
+    says("etcd member is available again", 0).await?;
     let before = server.log()?.len();
     replicas.etcd.kill();
-    says("a member of etcd does not serve", before).await
+    says("etcd member is unavailable", before).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,7 @@ fn states() -> [(&'static str, String, &'static str); 4] {
         (
             "/registry/drydock",
             marker("\"format\":1,\"importUnfinished\":true"),
-            "holds an import that is not finished: repeat the import",
+            "contains an import that is not finished: repeat the import",
         ),
         (
             "/registry/drydock",
