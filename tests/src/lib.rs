@@ -22,9 +22,8 @@
 //! load                    many clients and watchers over few connections
 //! ```
 //!
-//! Start at [`cluster::shared`] in a suite, and at [`cluster::ControlPlane::start`] where a test needs a
-//! control plane of its own. Everything listens on loopback, on ports from the operating system, and ends with the
-//! process that started it, even if that is killed.
+//! Everything listens on loopback, on ports from the operating system, and ends with the process that started it, even
+//! if that is killed.
 
 pub mod abuse;
 pub mod calls;

@@ -12,7 +12,7 @@ import { promisify } from "node:util";
 const { DRYDOCK_BIN_DIR, KUBECTL, KUBECONFIG, PATH } = process.env;
 assert(
   DRYDOCK_BIN_DIR && KUBECTL && KUBECONFIG,
-  "run by tests/tests/cluster/plugin_ui.rs, which starts the cluster",
+  "run by tests/tests/cluster/plugin/ui.rs, which starts the cluster",
 );
 const env = { ...process.env, PATH: `${DRYDOCK_BIN_DIR}:${dirname(KUBECTL)}:${PATH}` };
 

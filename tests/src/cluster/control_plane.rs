@@ -100,14 +100,6 @@ pub enum Component {
 }
 
 impl Component {
-    const ALL: [Self; 5] = [
-        Self::Etcd,
-        Self::ApiServer,
-        Self::ControllerManager,
-        Self::Scheduler,
-        Self::Kwok,
-    ];
-
     const fn command(self) -> &'static str {
         match self {
             Self::Etcd => "etcd",
@@ -209,13 +201,6 @@ impl ControlPlane {
     /// Sends SIGKILL to a component, if it runs.
     pub fn kill_component(&self, component: Component) {
         self.processes.kill(&component);
-    }
-
-    /// Ends every process, the last started first, and removes a temporary folder.
-    pub fn shutdown(self) {
-        for component in Component::ALL.into_iter().rev() {
-            self.kill_component(component);
-        }
     }
 
     /// The id of a component's process, if it runs.

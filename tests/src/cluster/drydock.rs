@@ -4,6 +4,7 @@
 //! with the service accounts that the manifests create. The Service is an `ExternalName` for this machine, and the
 //! `APIService` gets the port and the CA certificate.
 
+use std::borrow::Borrow;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -73,6 +74,9 @@ pub enum Road {
     Direct,
 }
 
+/// A control plane that is owned or borrowed.
+type Held<'a> = Box<dyn Borrow<ControlPlane> + Send + Sync + 'a>;
+
 /// The project's server and controller, joined to a control plane. Dropping it ends both processes.
 ///
 /// Addresses, credentials and data stay the same across restarts.
@@ -80,7 +84,8 @@ pub struct Drydock<'a> {
     processes: Processes<Part>,
     /// The balancer and the further servers, where several share an etcd.
     others: Processes<usize>,
-    control_plane: &'a ControlPlane,
+    /// After the processes, so that they end first.
+    control_plane: Held<'a>,
     binaries: PathBuf,
     address: SocketAddr,
     controller_address: SocketAddr,
@@ -95,12 +100,12 @@ impl<'a> Drydock<'a> {
     ///
     /// # Errors
     /// A binary does not build, a manifest is rejected, or a process ended or was not ready in time.
-    pub async fn start(control_plane: &'a ControlPlane) -> Result<Self> {
+    pub async fn start(control_plane: impl Borrow<ControlPlane> + Send + Sync + 'a) -> Result<Self> {
         // On the heap: the state of all these waits is too large for a caller's stack.
-        Box::pin(Self::start_all(control_plane)).await
+        Box::pin(Self::start_all(Box::new(control_plane))).await
     }
 
-    async fn start_all(control_plane: &'a ControlPlane) -> Result<Self> {
+    async fn start_all(control_plane: Held<'a>) -> Result<Self> {
         let drydock = Self::prepare(control_plane).await?;
         drydock.start_part(Part::ApiServer).await?;
         for number in 1..drydock.other_addresses.len() {
@@ -114,7 +119,8 @@ impl<'a> Drydock<'a> {
     }
 
     /// Everything before the first process: accounts, rights, certificate, kubeconfigs.
-    async fn prepare(control_plane: &'a ControlPlane) -> Result<Self> {
+    async fn prepare(held: Held<'a>) -> Result<Self> {
+        let control_plane: &ControlPlane = (*held).borrow();
         let binaries = own().await?;
         let folder = control_plane.folder();
         let serving = control_plane
@@ -151,7 +157,7 @@ impl<'a> Drydock<'a> {
         let drydock = Self {
             processes: Processes::default(),
             others: Processes::default(),
-            control_plane,
+            control_plane: held,
             binaries,
             // The same for all starts, since the `APIService` names the port.
             address: ports.take()?,
@@ -160,9 +166,12 @@ impl<'a> Drydock<'a> {
             serving,
         };
         let url = format!("https://127.0.0.1:{}", drydock.service_port());
+        let control_plane = drydock.control_plane();
         let authority = control_plane.pki().drydock.certificate();
         let direct = Kubeconfig::with_token(&url, &authority, &token).with_server_name(SERVER_NAME);
-        folder.write(DIRECT_KUBECONFIG, direct.to_text())?;
+        control_plane
+            .folder()
+            .write(DIRECT_KUBECONFIG, direct.to_text())?;
         Ok(drydock)
     }
 
@@ -185,8 +194,8 @@ impl<'a> Drydock<'a> {
 
     async fn start_command(&self, part: Part, command: Command) -> Result<()> {
         let (folder, lifetime) = (
-            self.control_plane.folder().path(),
-            self.control_plane.options().lifetime,
+            self.control_plane().folder().path(),
+            self.control_plane().options().lifetime,
         );
         let mut process = Process::spawn(command, part.command(), folder, lifetime)?;
         detached::record(folder, process.id())?;
@@ -197,7 +206,7 @@ impl<'a> Drydock<'a> {
                     .await?;
             }
             Part::Controller => {
-                let leases: Api<Lease> = Api::namespaced(self.control_plane.client().await?, NAMESPACE);
+                let leases: Api<Lease> = Api::namespaced(self.control_plane().client().await?, NAMESPACE);
                 let leads = async || {
                     let leases = leases.list(&ListParams::default()).await?;
                     let mut holders = leases
@@ -232,13 +241,13 @@ impl<'a> Drydock<'a> {
             &self.data_dir(),
         );
         let (folder, lifetime) = (
-            self.control_plane.folder().path(),
-            self.control_plane.options().lifetime,
+            self.control_plane().folder().path(),
+            self.control_plane().options().lifetime,
         );
         let name = format!("drydock-apiserver-{number}");
         let mut process = Process::spawn(command, &name, folder, lifetime)?;
         detached::record(folder, process.id())?;
-        let authority = self.control_plane.pki().drydock.certificate();
+        let authority = self.control_plane().pki().drydock.certificate();
         let probe = RawClient::new(address, SERVER_NAME, &authority, None, Protocol::Http1)?;
         let is_ready = async || Ok(probe.get("/readyz").await?.status().is_success());
         process.ready(START_DEADLINE, is_ready).await?;
@@ -261,8 +270,8 @@ impl<'a> Drydock<'a> {
             return Ok(());
         };
         let (folder, lifetime) = (
-            self.control_plane.folder().path(),
-            self.control_plane.options().lifetime,
+            self.control_plane().folder().path(),
+            self.control_plane().options().lifetime,
         );
         let mut command = Command::new(self.binaries.join("drydock-cluster"));
         command.arg("balance").arg("--dir").arg(folder);
@@ -307,7 +316,7 @@ impl<'a> Drydock<'a> {
     }
 
     async fn version_available(&self, name: &str) -> Result<()> {
-        let services: Api<APIService> = Api::all(self.control_plane.client().await?);
+        let services: Api<APIService> = Api::all(self.control_plane().client().await?);
         eventually(&format!("{name} to be Available"), START_DEADLINE, async || {
             let status = services.get(name).await?.status;
             let conditions = status
@@ -328,8 +337,8 @@ impl<'a> Drydock<'a> {
 
     /// The control plane that it joined.
     #[must_use]
-    pub fn control_plane(&self) -> &'a ControlPlane {
-        self.control_plane
+    pub fn control_plane(&self) -> &ControlPlane {
+        (*self.control_plane).borrow()
     }
 
     /// The server's address.
@@ -379,7 +388,7 @@ impl<'a> Drydock<'a> {
     /// # Errors
     /// The certificate cannot be read.
     pub fn raw_client(&self, identity: Option<&Credential>, protocol: Protocol) -> Result<RawClient> {
-        let authority = self.control_plane.pki().drydock.certificate();
+        let authority = self.control_plane().pki().drydock.certificate();
         RawClient::new(self.address, SERVER_NAME, &authority, identity, protocol)
     }
 
@@ -388,7 +397,7 @@ impl<'a> Drydock<'a> {
     /// # Errors
     /// The certificate cannot be read.
     pub fn controller_client(&self, identity: Option<&Credential>, protocol: Protocol) -> Result<RawClient> {
-        let authority = self.control_plane.pki().drydock.certificate();
+        let authority = self.control_plane().pki().drydock.certificate();
         RawClient::new(
             self.controller_address,
             CONTROLLER_NAME,
@@ -463,14 +472,14 @@ impl<'a> Drydock<'a> {
             .arg(key)
             .arg("--data-dir")
             .arg(data_dir);
-        if self.control_plane.options().frequent_cache_checks {
+        if self.control_plane().options().frequent_cache_checks {
             command.args(["--debug-cache-check-period", "5s"]);
         }
-        if self.control_plane.options().etcd_servers > 0 {
+        if self.control_plane().options().etcd_servers > 0 {
             command.arg("--storage-backend=etcd");
-            command.args(["--etcd-servers", &self.control_plane.etcd_url()]);
+            command.args(["--etcd-servers", &self.control_plane().etcd_url()]);
         }
-        command.args(&self.control_plane.options().server_flags);
+        command.args(&self.control_plane().options().server_flags);
         command
     }
 
@@ -481,7 +490,7 @@ impl<'a> Drydock<'a> {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.control_plane.folder().path().join(name)
+        self.control_plane().folder().path().join(name)
     }
 
     async fn is_ready(&self) -> Result<bool> {
@@ -498,13 +507,13 @@ impl<'a> Drydock<'a> {
             "metadata": { "name": "drydock-apiserver", "namespace": NAMESPACE },
             "spec": { "type": "ExternalName", "externalName": "localhost" },
         });
-        let authority = self.control_plane.pki().drydock.certificate();
+        let authority = self.control_plane().pki().drydock.certificate();
         let manifest = repository().join("deploy/apiserver/apiservice.yaml");
         let mut items = vec![service];
         for api_service in read_manifests(&manifest)? {
             items.push(local_api_service(&api_service, self.service_port(), &authority)?);
         }
-        let admin = self.control_plane.admin();
+        let admin = self.control_plane().admin();
         admin
             .apply(&json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string())
             .await?;

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::controller;
 use super::scene::Scene;
-use crate::stage::PATIENCE;
+use crate::fixture::TIMEOUT;
 
 /// Lets a number of writes through, and withholds the response to the last one.
 #[derive(Default)]
@@ -71,7 +71,7 @@ pub(super) async fn after_each_write(drydock: &Drydock<'_>) -> Result<()> {
         .arg(drydock.kubeconfig(Part::Controller));
     let mut proxy = Process::spawn(command, "proxy", plane.folder().path(), Lifetime::WithParent)?;
     proxy
-        .ready(PATIENCE, async || Ok(TcpStream::connect(address).await.is_ok()))
+        .ready(TIMEOUT, async || Ok(TcpStream::connect(address).await.is_ok()))
         .await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let kubeconfig = json!({

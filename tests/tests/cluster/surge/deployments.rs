@@ -5,8 +5,8 @@ use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
-use super::scene::{MARK, NODE, SURGE, Scene, TIMEOUT, autoscaler_of, name, workload};
-use crate::stage::{PATIENCE, ROOT, condition, idle_maintenance, is_true};
+use super::scene::{MARK, NODE, SURGE, SURGE_TIMEOUT, Scene, autoscaler_of, name, workload};
+use crate::fixture::{ROOT, TIMEOUT, condition, idle_maintenance, is_true};
 
 /// Drains a node that has all pods of a Deployment, which the real scheduler places.
 async fn drain_pool(scene: &Scene<'_>, replicas: usize, has_spare: bool) -> Result<Vec<Value>> {
@@ -56,7 +56,7 @@ async fn time_out(scene: &Scene<'_>, pod: &Value, words: &str) -> Result<()> {
         .patch(
             "Deployment",
             "web",
-            json!({"metadata": {"annotations": {TIMEOUT: "1s"}}}),
+            json!({"metadata": {"annotations": {SURGE_TIMEOUT: "1s"}}}),
         )
         .await?;
     scene.warned("SurgeTimedOut", words).await
@@ -78,7 +78,7 @@ pub(super) async fn slow_termination(scene: Scene<'_>) -> Result<()> {
             .await?;
         scene.request(pod).await?;
     }
-    eventually("four terminating pods", PATIENCE * 2, async || {
+    eventually("four terminating pods", TIMEOUT * 2, async || {
         let mut pods = scene.start_pods().await?;
         pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_string());
         Ok((pods.len() == 4).then_some(()))
@@ -278,7 +278,7 @@ pub(super) async fn exclusive_claim(scene: Scene<'_>) -> Result<()> {
 }
 
 pub(super) async fn invalid_annotations(scene: Scene<'_>) -> Result<()> {
-    let annotations = json!({SURGE: "perhaps", TIMEOUT: "a while"});
+    let annotations = json!({SURGE: "perhaps", SURGE_TIMEOUT: "a while"});
     let pod = scene
         .deploy(1, |web| web["metadata"]["annotations"] = annotations)
         .await?

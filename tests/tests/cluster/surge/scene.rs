@@ -15,11 +15,11 @@ use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::stage::{PATIENCE, eviction_request, is_true, requests_of, text};
+use crate::fixture::{TIMEOUT, eviction_request, is_true, requests_of, text};
 
 pub(super) const NODE: &str = "surge";
 pub(super) const SURGE: &str = "evictionrequest.coordination.k8s.io/surge";
-pub(super) const TIMEOUT: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
+pub(super) const SURGE_TIMEOUT: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
 pub(super) const MARK: &str = "evictionrequest.coordination.k8s.io/surged";
 /// The pod that ends the watch.
 const LAST: &str = "last";
@@ -131,7 +131,7 @@ impl<'a> Scene<'a> {
     }
 
     pub(super) async fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Result<Value> {
-        eventually(path, PATIENCE * 2, async || {
+        eventually(path, TIMEOUT * 2, async || {
             let object = self.host.get(path).await?.expect(200)?;
             ensure!(holds(&object), "{object}");
             Ok(Some(object))
@@ -155,7 +155,7 @@ impl<'a> Scene<'a> {
     /// Waits until the controller has lost a permission.
     pub(super) async fn is_denied(&self, verb: &str, resource: &str) -> Result<()> {
         let user = format!("--as=system:serviceaccount:{NAMESPACE}:drydock-controller");
-        eventually("the denial", PATIENCE, async || {
+        eventually("the denial", TIMEOUT, async || {
             let output = self
                 .plane
                 .kubectl(&["auth", "can-i", verb, resource, &user])
@@ -180,7 +180,7 @@ impl<'a> Scene<'a> {
 
     /// Starts pods until exactly these many exist, all ready, owned as usual and without a mark.
     pub(super) async fn settled(&self, replicas: usize) -> Result<Vec<Value>> {
-        eventually(&format!("{replicas} pods"), PATIENCE * 2, async || {
+        eventually(&format!("{replicas} pods"), TIMEOUT * 2, async || {
             let pods = self.start_pods().await?;
             let is_settled = |pod: &Value| {
                 let metadata = &pod["metadata"];
@@ -269,7 +269,7 @@ impl<'a> Scene<'a> {
 
     /// Starts pods until this one is evicted, with these words in its request.
     pub(super) async fn evicted(&self, pod: &Value, words: &str) -> Result<()> {
-        let status = eventually("the eviction", PATIENCE * 2, async || {
+        let status = eventually("the eviction", TIMEOUT * 2, async || {
             self.start_pods().await?;
             let request = self.host.get(&self.request_of(pod)?).await?.expect(200)?;
             ensure!(is_true(&request, "Evicted"), "{}", request["status"]);
@@ -285,7 +285,7 @@ impl<'a> Scene<'a> {
     pub(super) async fn ends(self, replicas: usize, bounds: RangeInclusive<usize>) -> Result<()> {
         self.settled(replicas).await?;
         let last = json!({"metadata": {"name": LAST}, "spec": workload(0)["spec"]["template"]["spec"]});
-        eventually("the last pod", PATIENCE, async || {
+        eventually("the last pod", TIMEOUT, async || {
             self.host
                 .post(&self.path("Pod", ""), &last)
                 .await?

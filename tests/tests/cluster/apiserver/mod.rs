@@ -1,0 +1,18 @@
+//! The API server behind a real kube-apiserver, and compared with it.
+
+mod abuse;
+mod admission;
+mod audit;
+mod conformance;
+mod durability;
+mod encryption;
+mod etcd;
+mod host_controllers;
+mod host_outage;
+mod invalid;
+mod oracle;
+mod policies;
+mod rbac;
+mod security;
+mod versions;
+mod watchers;

@@ -1,0 +1,11 @@
+//! Clients of the API: kubectl, Go, Python, Flux, Argo CD, Helm and the examples.
+
+mod connections;
+mod encodings;
+mod examples;
+mod generated;
+mod gitops;
+mod informers;
+mod kubectl;
+mod python;
+mod standalone;

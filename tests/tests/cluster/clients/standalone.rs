@@ -1,0 +1,169 @@
+//! Standalone mode with the real kubectl.
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::{Kubectl, Protocol, eventually};
+use drydock_tests::objects::{ROOT, idle_maintenance};
+use drydock_tests::standalone::Standalone;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::fixture::{Cluster, Shell, TIMEOUT, blocks, eviction_request, page, uid};
+
+/// A server and a shell for it.
+async fn start(home: &TempDir, flags: &[&str]) -> Result<(Standalone, Shell)> {
+    let cluster = Cluster::shared().await?;
+    let server = Standalone::start_with(flags).await?;
+    eventually("the kubeconfig", TIMEOUT, async || {
+        server.client().await.map(Some)
+    })
+    .await?;
+    let kubectl = Kubectl {
+        kubeconfig: server.kubeconfig(),
+        home: home.path().to_owned(),
+        ..cluster.kubectl()
+    };
+    Ok((server, Shell::with(kubectl).await?))
+}
+
+fn contains(text: &str, expected: &str) -> Result<()> {
+    ensure!(text.contains(expected), "{expected}: {text}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn kubectl_creates_objects_and_is_warned_of_those_without_effect() -> Result<()> {
+    let home = TempDir::new()?;
+    let (_server, shell) = start(&home, &[]).await?;
+    let labels = json!({"app": "a"});
+    let selector = json!({"matchLabels": labels});
+    let container =
+        json!({"name": "web", "image": "web", "command": ["run"], "ports": [{"containerPort": 80}]});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
+    for (arguments, spec) in [
+        (
+            "deployment a --image=web --replicas=0 --port=80 -- run",
+            json!({"replicas": 0, "selector": selector, "strategy": {}, "template": template}),
+        ),
+        (
+            "pdb a --selector=app=a --min-available=50%",
+            json!({"minAvailable": "50%", "selector": selector}),
+        ),
+        (
+            "pdb b --selector=app=a --max-unavailable=0",
+            json!({"maxUnavailable": 0, "selector": selector}),
+        ),
+    ] {
+        let script = format!("set -- {arguments}; kubectl create \"$@\" >&2; kubectl get $1 $2 -ojson");
+        let stored: Value = serde_json::from_str(&shell.run(&script).await?)?;
+        assert_eq!(stored["spec"], spec);
+    }
+    contains(
+        &shell.run("kubectl create deployment b --image=web 2>&1").await?,
+        "no workload controllers",
+    )?;
+    contains(
+        &shell.ends("kubectl create serviceaccount a 2>&1", 1).await?,
+        "standalone mode cannot read",
+    )?;
+
+    for (number, manager, warns) in [
+        (1, "mine", true),
+        (1, "mine", false),
+        (2, "drydock-controller", false),
+    ] {
+        let mut request = eviction_request("default", "web", &uid(0x57a0, number));
+        request["spec"]["requesters"] = json!([{"name": "nodemaintenance.k8s.io"}]);
+        let script =
+            format!("kubectl apply --server-side --field-manager={manager} -f - 2>&1 <<<'{request}'");
+        let printed = shell.run(&script).await?;
+        assert_eq!(printed.contains("Warning: requester"), warns, "{printed}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_interceptor_guide_runs_without_impersonation() -> Result<()> {
+    const AS: &str = "--as=system:serviceaccount:accounts:backup";
+    let home = TempDir::new()?;
+    let (server, shell) = start(&home, &[]).await?;
+    server.start_controller().await?;
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "ledger-0", "labels": {"app": "ledger"}},
+        "spec": {"containers": [{"name": "main", "image": "main"}]},
+    });
+    shell
+        .run(&format!(
+            "kubectl create namespace accounts; kubectl apply -n accounts -f - <<<'{pod}'"
+        ))
+        .await?;
+    let page = page("docs/guides/write-an-interceptor.md")?;
+    shell.write_files(&page)?;
+    let script = blocks(&page, "sh").join("\n").replace(AS, "");
+    let printed = shell.run(&format!("exec 2>&1\n{script}")).await?;
+    contains(&printed, "does not evaluate RBAC")?;
+    contains(&printed, "copying 12 GiB")?;
+    contains(
+        &shell
+            .ends(&format!("kubectl get --raw /api/v1/pods {AS} 2>&1"), 1)
+            .await?,
+        "omit --as",
+    )
+}
+
+#[tokio::test]
+async fn a_typo_in_a_rule_is_reported_and_an_object_without_its_key_can_be_deleted() -> Result<()> {
+    let home = TempDir::new()?;
+    let page = page("docs/operations/encryption.md")?;
+    let (encryption, audit) = (home.path().join("encryption"), home.path().join("audit"));
+    let encrypt = |resource: &str| {
+        let key = json!({"name": "k", "secret": "b2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2w="});
+        let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+            "resources": [{"resources": [resource], "providers": [{"secretbox": {"keys": [key]}}]}]});
+        std::fs::write(&encryption, file.to_string())
+    };
+    encrypt("nodemaintenances.coordination.k8s.io")?;
+    let resources = json!([{"group": "coordination.k8s.io", "resources": ["evacuations/status", "nm"]}]);
+    let policy = json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [{"level": "Metadata", "resources": resources}]});
+    std::fs::write(&audit, policy.to_string())?;
+    let flags = [
+        &format!("--encryption-provider-config={}", encryption.display()),
+        "--encryption-provider-config-automatic-reload",
+        &format!("--audit-policy-file={}", audit.display()),
+        "--audit-log-path=-",
+    ];
+    let (server, shell) = start(&home, &flags).await?;
+    let has_warnings = async |file: &str, count: u8| {
+        let metrics = server.caller(Protocol::Http2)?.get("/metrics").await?;
+        contains(
+            &metrics.text(),
+            &format!("drydock_configuration_warnings{{file=\"{file}\"}} {count}"),
+        )
+    };
+    has_warnings("audit", 1).await?;
+    has_warnings("encryption", 0).await?;
+    let path = format!("{ROOT}/nodemaintenances");
+    server
+        .caller(Protocol::Http2)?
+        .post(&path, &idle_maintenance("replace-disk", "a"))
+        .await?
+        .expect(201)?;
+
+    encrypt("nodemaintenances")?;
+    eventually("the reload", TIMEOUT, async || {
+        has_warnings("encryption", 1).await.map(Some)
+    })
+    .await?;
+    server.stop().await?;
+    server.start_again().await?;
+    has_warnings("encryption", 1).await?;
+    contains(&server.log()?, "nodemaintenances matches no stored resource")?;
+
+    let caller = server.caller(Protocol::Http2)?;
+    caller.get(&path).await?.expect(500)?;
+    let script = blocks(&page, "sh")
+        .into_iter()
+        .find(|script| script.contains("kubectl delete"));
+    shell.run(script.context("the command for a lost key")?).await?;
+    caller.get(&format!("{path}/replace-disk")).await?.expect(404)?;
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! The controller as a process: its Lease, its connections, its metrics, and faults around it.
+
+mod direct;
+mod faults;
+mod leases;
+mod metrics;
+pub(crate) mod monitoring;
+mod pdb_outage;

@@ -1,0 +1,5 @@
+//! EvictionRequests and their interceptors.
+
+mod cancellation;
+mod failures;
+mod requests;

@@ -1,0 +1,259 @@
+//! The chart and the kustomization, with the commands of `docs/install`. Pods are simulated here; the suite `nodes` runs them.
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::cluster::{ControlPlane, helm};
+use serde_json::json;
+
+use crate::fixture::{Cluster, Shell, blocks, install_section, page};
+use crate::install::pages::{bare_cluster, volume};
+
+const TEMPLATE: &str =
+    "helm template any deploy/chart --kube-version 1.32.0 --set uninstall.templateHooks=true";
+
+/// Values, what their manifests contain, and what they do not.
+const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
+    ("{}", &["[ReadWriteOnce]", "--certificates=self-managed", "--surge=all"], &["kind: PodDisruptionBudget", "cert-manager.io"]),
+    (
+        "{image: {registry: 'registry.example.com:5000/a', tag: '2', pullSecrets: [pull]}, storage: {backend: etcd, className: fast}}",
+        &["5000/a/drydock-apiserver:2", "5000/a/etcd:", "version: \"2\"", "--etcd-members=3", "kind: PodDisruptionBudget"],
+        &["image: \"drydock", "--data-dir=/var/lib/drydock"],
+    ),
+    ("{storage: {backend: etcd}, etcd: {members: 1}, apiserver: {replicas: 1}}", &["drydock-etcd-0"], &["drydock-etcd-1", "kind: PodDisruptionBudget"]),
+    (
+        "{storage: {backend: etcd}, etcd: {members: 5}, certificates: {mode: cert-manager}, bridge: {enabled: true},
+          monitoring: {enabled: true, serviceAccount: prometheus, labels: {release: main}},
+          networkPolicy: {enabled: true, controlPlane: {cidrs: ['2001:db8::/64'], konnectivity: true}}}",
+        &["- drydock-etcd-4.", "--certificates=external", "--eviction-bridge", "DrydockEtcdFull", "konnectivity-agent"],
+        &["inject-ca-from", "insecureSkipVerify"],
+    ),
+    (
+        "{storage: {backend: etcd}, etcd: {endpoints: ['https://etcd.example.com:12379']}, certificates: {mode: existing},
+          networkPolicy: {enabled: true, controlPlane: {cilium: true}, extraEgress: [{ports: [{port: 4317}]}]}}",
+        &["--etcd-servers=https://etcd.example.com:12379", "port: 12379", "port: 4317", "CiliumNetworkPolicy"],
+        &["kind: StatefulSet", "--etcd-members", "- from:\n    ports:"],
+    ),
+    (
+        "{backup: {enabled: true}, restore: {id: 20260101, backup: 1000000}, monitoring: {enabled: true}}",
+        &["kind: PersistentVolumeClaim", "--replace-once=20260101", "--backup=1000000", "DrydockBackupOverdue"],
+        &["DrydockEtcdFull"],
+    ),
+    (
+        "{backup: {enabled: true, existingClaim: mine}, restore: {id: a}, apiserver: {extraArgs: [--audit-log-path=-, --encryption-provider-config=/e]}}",
+        &["claimName: \"mine\"", "--replace-once=a\n        - \"--encryption-provider-config=/e\""],
+        &["kind: PersistentVolumeClaim"],
+    ),
+    ("{nodeAgent: null}", &[], &["hostPath"]),
+    (
+        "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true}}, admissionPolicies: {enabled: false}}",
+        &["--sentinel-file=/host/sentinel/reboot-required", "path: \"/var/run\"", "[Deny]"],
+        &["runAsUser: 0", "/host/dbus", "/host/manifests", "kind: Namespace"],
+    ),
+    ("{surge: {mode: off}}", &["- --surge=off"], &[]),
+    ("{surge: null}", &[], &["- --surge"]),
+    ("{admissionPolicies: {enabled: false}}", &[], &["kind: ValidatingAdmissionPolicy"]),
+    ("{admissionPolicies: {denyFaultyAnnotations: true, allowedReservedNames: [mine.k8s.io]}}", &["[Deny]", "[Warn]", "mine.k8s.io"], &[]),
+    (
+        "{tolerations: [{key: dedicated, operator: Exists}], nodeSelector: {pool: system}, priorityClassName: '',
+          uninstall: {returnNodes: true, force: true}, certificates: {lifetime: 1h30m, caLifetime: 24h}}",
+        &["key: dedicated", "pool: system", "--return-nodes", "--force", "--certificate-lifetime=1h30m"],
+        &["system-cluster-critical"],
+    ),
+];
+
+/// A value, and what its error names.
+const BAD_VALUES: &[(&str, &str)] = &[
+    ("brigde.enabled=true", "brigde"),
+    ("storage.class=fast", "class"),
+    ("storage.backend=sqlite", "backend"),
+    ("storage.accessMode=ReadWriteMany", "accessMode"),
+    ("storage.size=10", "size"),
+    ("image.registry=https://registry.example.com", "registry"),
+    ("certificates.lifetime=90d", "lifetime"),
+    (
+        "certificates.mode=existing,certificates.lifetime=1h",
+        "self-managed",
+    ),
+    ("apiserver.replicas=2", "storage.backend=etcd"),
+    ("etcd.members=2", "members"),
+    (
+        "etcd.endpoints={https://etcd.example.com:2379}",
+        "storage.backend=etcd",
+    ),
+    (
+        "storage.backend=etcd,etcd.endpoints={etcd.example.com}",
+        "endpoints",
+    ),
+    (
+        "storage.backend=etcd,backup.enabled=true",
+        "storage.backend=rocksdb",
+    ),
+    ("surge.mode=on", "mode"),
+    ("nodeAgent.enabled=true", "needs a duty"),
+    ("nodeAgent.sentinel.path=/reboot-required", "path"),
+    ("backup.keep=0", "keep"),
+    ("backup.interval=0s", "interval"),
+    ("restore.id=a", "backup.enabled"),
+    ("networkPolicy.enabled=true", "networkPolicy.controlPlane"),
+];
+
+async fn shell(plane: &ControlPlane) -> Result<Shell> {
+    let shell = Shell::new(plane).await?;
+    shell.link("helm", &helm().await?)?;
+    Ok(shell)
+}
+
+/// A cluster for one test, since the chart has cluster-wide objects.
+async fn own_cluster(access_mode: &str) -> Result<(ControlPlane, Shell)> {
+    let plane = bare_cluster(access_mode).await?;
+    let shell = shell(&plane).await?;
+    Ok((plane, shell))
+}
+
+/// Runs the first commands below a heading of a page.
+async fn follow(shell: &Shell, name: &str, heading: &str) -> Result<String> {
+    let section = install_section(name, heading)?;
+    shell
+        .run(blocks(&section, "sh").first().context("commands")?)
+        .await
+}
+
+async fn nothing_is_left(shell: &Shell) -> Result<()> {
+    let left = shell
+        .run("kubectl get -A -l app.kubernetes.io/part-of=drydock -o name clusterroles,clusterrolebindings,rolebindings,deploy,sts,jobs,validatingadmissionpolicies,validatingadmissionpolicybindings")
+        .await?;
+    ensure!(left.is_empty(), "{left}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn bad_values_are_rejected_by_name() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plane = cluster.control_plane();
+    let shell = shell(plane).await?;
+    for (value, expected) in BAD_VALUES {
+        let error = shell.ends(&format!("{TEMPLATE} --set '{value}' 2>&1"), 1).await?;
+        ensure!(error.contains(expected), "{value}: {error}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_generator_finds_and_repairs_drift() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plane = cluster.control_plane();
+    let shell = shell(plane).await?;
+    shell
+        .run("cp -rL deploy copy; echo '# drift' >>copy/rbac/people.yaml")
+        .await?;
+    let difference = shell.ends("copy/generate.sh --check", 1).await?;
+    ensure!(difference.contains("-# drift"), "{difference}");
+    shell
+        .run("copy/generate.sh; diff -r deploy/ copy")
+        .await
+        .map(drop)
+}
+
+#[tokio::test]
+async fn combinations_of_values_are_accepted_in_a_restricted_namespace() -> Result<()> {
+    let (_cluster, shell) = own_cluster("ReadWriteOnce").await?;
+    // A name that YAML reads as a number unless it is quoted.
+    shell.run("kubectl create namespace 42; kubectl label namespace 42 pod-security.kubernetes.io/warn=restricted").await?;
+    let pages = page("docs/install/helm.md")? + &page("docs/install/high-availability.md")?;
+    let examples = blocks(&pages, "yaml")
+        .into_iter()
+        .map(|values| (values, &[][..], &[][..]));
+    for (values, present, absent) in examples.chain(COMBINATIONS.iter().copied()) {
+        shell.write_files(&format!("```yaml\n# values.yaml\n{values}\n```"))?;
+        let script = format!(
+            "{TEMPLATE} -n 42 -f values.yaml | tee all.yaml
+             kubectl apply --server-side --dry-run=server --validate=strict --warnings-as-errors -f all.yaml >&2"
+        );
+        let manifests = shell.run(&script).await.context(values.to_owned())?;
+        for text in present {
+            ensure!(manifests.contains(text), "{values} lacks {text}");
+        }
+        for text in absent
+            .iter()
+            .chain(&["drydock-system", "kind: APIService", "kind: Secret"])
+        {
+            ensure!(!manifests.contains(text), "{values} has {text}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_installs_upgrades_and_uninstalls_both_layouts_on_three_nodes() -> Result<()> {
+    let (plane, shell) = own_cluster("ReadWriteOnce").await?;
+    plane.add_node("node-c", &[]).await?;
+    for member in 0..3 {
+        let volume = volume(&format!("data-drydock-etcd-{member}"), "ReadWriteOnce");
+        plane.admin().apply(&volume.to_string()).await?;
+    }
+    follow(&shell, "helm", "# Install with Helm").await?;
+    follow(&shell, "upgrade", "Helm").await?;
+    let refusal = shell.ends("deploy/uninstall.sh 2>&1", 1).await?;
+    ensure!(refusal.contains("helm uninstall drydock"), "{refusal}");
+    follow(&shell, "uninstall", "Helm").await?;
+    nothing_is_left(&shell).await?;
+
+    follow(&shell, "high-availability", "With the chart's etcd").await?;
+    shell
+        .run(
+            "helm upgrade drydock deploy/chart -n drydock-system --reuse-values --set image.tag=next,etcd.image=etcd:next --wait
+             kubectl cordon node-a node-b node-c",
+        )
+        .await?;
+    follow(&shell, "uninstall", "Helm").await?;
+    nothing_is_left(&shell).await
+}
+
+#[tokio::test]
+async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
+    let (_cluster, shell) = own_cluster("ReadWriteOncePod").await?;
+    // No server runs, so the APIServices are left out.
+    shell
+        .run("kubectl apply -f deploy/namespace.yaml -f deploy/rbac/ -f deploy/controller/ -f deploy/apiserver/service.yaml -f deploy/apiserver/statefulset.yaml")
+        .await?;
+    follow(&shell, "upgrade", "Plain manifests").await?;
+    let identities = "kubectl -n drydock-system get sts,pvc,services -o 'jsonpath={.items[*].metadata.uid}'";
+    let before = shell.run(identities).await?;
+    follow(&shell, "upgrade", "From plain manifests to Helm").await?;
+    follow(&shell, "upgrade", "Helm").await?;
+    assert_eq!(shell.run(identities).await?, before);
+    follow(&shell, "uninstall", "Helm").await?;
+    nothing_is_left(&shell).await
+}
+
+#[tokio::test]
+async fn the_kustomization_is_removed_with_and_without_its_script() -> Result<()> {
+    let (plane, shell) = own_cluster("ReadWriteOnce").await?;
+    shell.write_files(&install_section("manifests", "Kustomize")?)?;
+    let images = shell.run("kubectl kustomize . | grep ' image:'").await?;
+    ensure!(
+        images.lines().all(|line| line.contains("registry.example.com/")),
+        "{images}"
+    );
+    follow(&shell, "manifests", "Kustomize").await?;
+    follow(&shell, "uninstall", "Kustomize").await?;
+    nothing_is_left(&shell).await?;
+
+    // An APIService with the installer's owner and no server must not keep the namespace from being deleted.
+    follow(&shell, "manifests", "Kustomize").await?;
+    let owner = shell
+        .run("kubectl get clusterrole drydock-installer -o 'jsonpath={.metadata.uid}'")
+        .await?;
+    let api_service = json!({
+        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
+        "metadata": { "name": "v1alpha3.coordination.k8s.io", "ownerReferences": [
+            { "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "name": "drydock-installer", "uid": owner },
+        ] },
+        "spec": {
+            "group": "coordination.k8s.io", "version": "v1alpha3", "groupPriorityMinimum": 16000, "versionPriority": 10,
+            "service": { "namespace": "drydock-system", "name": "absent" },
+        },
+    });
+    plane.admin().apply(&api_service.to_string()).await?;
+    shell.run("kubectl delete -k deploy").await?;
+    nothing_is_left(&shell).await
+}

@@ -1,0 +1,530 @@
+//! `drydock-installer` with the shipped RBAC. Each test has a control plane of its own, since it unregisters the API.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use drydock_client::{nodeagent, noderollout};
+use drydock_tests::calls::{Caller, MERGE_PATCH};
+use drydock_tests::clients::eventually;
+use drydock_tests::cluster::pki::Authority;
+use drydock_tests::cluster::{
+    Component, ControlPlane, Drydock, Lifetime, NAMESPACE, Options, Part, Ports, Process, Road, own_binaries,
+};
+use drydock_tests::objects::paused_rollout;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+
+use crate::fixture::{ROOT, TIMEOUT, eviction_request, idle_maintenance, requests_of, text};
+
+const INSTALLER: &str = "drydock-installer";
+const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
+const OLDER: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.coordination.k8s.io";
+const WEBHOOK: &str =
+    "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
+const SECRETS: &str = "/api/v1/namespaces/drydock-system/secrets";
+const SERVING: &str = "/api/v1/namespaces/drydock-system/secrets/drydock-apiserver-serving";
+const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/drydock-system/leases/drydock-controller";
+const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/drydock-system/deployments/drydock-installer";
+const NODE: &str = "/api/v1/nodes/worker";
+const POD: &str = "/api/v1/namespaces/default/pods/app";
+const ROLLOUT: &str = "/apis/coordination.k8s.io/v1alpha3/noderollouts/pool";
+const AGENT: &str = "/apis/apps/v1/namespaces/default/daemonsets/drydock-node-agent";
+
+static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+
+/// A Drydock that was installed without the installer: its Secret has a certificate whose CA key is not in the cluster.
+struct Cluster<'a> {
+    drydock: Drydock<'a>,
+    host: Caller,
+    program: PathBuf,
+    kubeconfig: PathBuf,
+}
+
+struct Installer {
+    process: Process,
+    port: u16,
+}
+
+async fn with_cluster(test: impl AsyncFnOnce(&Cluster<'_>) -> Result<()>) -> Result<()> {
+    let _guard = ONE_AT_A_TIME.lock().await;
+    let plane = Box::pin(ControlPlane::start(Options::default())).await?;
+    let drydock = Drydock::start(&plane).await?;
+    for document in manifest("base/drydock.yaml")?.split("\n---\n") {
+        if serde_saphyr::from_str::<Value>(document)
+            .is_ok_and(|object| object["metadata"]["name"] == INSTALLER)
+        {
+            plane.admin().apply(document).await?;
+        }
+    }
+    // It has no Service here, so it is registered for calls that no test makes.
+    plane
+        .admin()
+        .apply(&manifest("bridge/webhook.yaml")?.replace("pods/eviction", "pods/attach"))
+        .await?;
+    let token = plane
+        .admin()
+        .ok(&["create", "token", INSTALLER, "-n", NAMESPACE])
+        .await?;
+    let host = Caller::new(plane.raw_client(Some(&plane.pki().admin))?);
+    let secret = json!({
+        "metadata": { "name": "drydock-apiserver-serving" },
+        "type": "kubernetes.io/tls",
+        "stringData": {
+            "ca.crt": plane.pki().drydock.certificate(),
+            "tls.crt": drydock.serving().certificate,
+            "tls.key": drydock.serving().key,
+        },
+    });
+    host.post(SECRETS, &secret).await?.expect(201)?;
+    let program = own_binaries().await?.join(INSTALLER);
+    let kubeconfig = plane.kubeconfig_with_token(INSTALLER, token.trim())?;
+    Box::pin(test(&Cluster {
+        drydock,
+        host,
+        program,
+        kubeconfig,
+    }))
+    .await
+}
+
+fn manifest(path: &str) -> Result<String> {
+    Ok(std::fs::read_to_string(
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(path),
+    )?)
+}
+
+fn decoded(value: &Value) -> Result<String> {
+    Ok(String::from_utf8(STANDARD.decode(text(value)?)?)?)
+}
+
+impl Installer {
+    async fn reports(&self, expected: &str) -> Result<()> {
+        eventually(expected, TIMEOUT, async || {
+            let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
+            stream
+                .write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                .await?;
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            ensure!(response.contains(expected), "{response}");
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    /// Waits until it is ready, then stops it.
+    async fn finish(self) -> Result<()> {
+        self.reports("200 OK").await?;
+        ensure!(self.process.terminate(TIMEOUT).await?.success());
+        Ok(())
+    }
+}
+
+impl Cluster<'_> {
+    fn command(&self, name: &str, flags: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command
+            .args([name, "--namespace", NAMESPACE, "--kubeconfig"])
+            .arg(&self.kubeconfig);
+        command.args(flags.split_whitespace());
+        command
+    }
+
+    fn run(&self, flags: &str) -> Result<Installer> {
+        let port = Ports::reserve(1)?.take()?.port();
+        let flags = format!(
+            "{flags} --health-port={port} --service-port={}",
+            self.drydock.address().port()
+        );
+        let directory = self.drydock.control_plane().folder().path();
+        let process = Process::spawn(
+            self.command("run", &flags),
+            &format!("installer-{port}"),
+            directory,
+            Lifetime::WithParent,
+        )?;
+        Ok(Installer { process, port })
+    }
+
+    async fn uninstall(&self, flags: &str, code: i32, expected: &str) -> Result<()> {
+        let output = tokio::process::Command::from(self.command("uninstall", flags))
+            .output()
+            .await?;
+        let log = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.code() == Some(code) && log.contains(expected),
+            "{}: {log}",
+            output.status
+        );
+        Ok(())
+    }
+
+    async fn get(&self, path: &str) -> Result<Value> {
+        self.host.get(path).await?.expect(200)
+    }
+
+    async fn patch(&self, path: &str, patch: Value) -> Result<Value> {
+        self.host.patch(path, MERGE_PATCH, &patch).await?.expect(200)
+    }
+
+    async fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
+        eventually(path, TIMEOUT, async || {
+            let object = self.host.get(path).await?.json()?;
+            ensure!(condition(&object), "{object}");
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    async fn are_gone(&self, paths: &[&str]) -> Result<()> {
+        for path in paths {
+            self.host.get(path).await?.expect(404)?;
+        }
+        Ok(())
+    }
+
+    /// Only the installer reads the endpoint: the aggregator follows the `ExternalName` of the Service.
+    async fn set_server_ready(&self, ready: bool) -> Result<()> {
+        let slice = json!({
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": { "name": "server", "namespace": NAMESPACE, "labels": { "kubernetes.io/service-name": "drydock-apiserver" } },
+            "addressType": "IPv4",
+            "endpoints": [{ "addresses": ["192.0.2.1"], "conditions": { "ready": ready } }],
+        });
+        self.drydock
+            .control_plane()
+            .admin()
+            .apply(&slice.to_string())
+            .await
+            .map(drop)
+    }
+
+    /// Starts a drain that a PDB blocks, of a pod that a user has also requested. Returns the path of the request.
+    async fn start_drain(&self) -> Result<String> {
+        let plane = self.drydock.control_plane();
+        plane.add_node("worker", &[]).await?;
+        plane
+            .admin()
+            .ok(&["create", "pdb", "app", "--selector=run=app", "--min-available=1"])
+            .await?;
+        plane.admin().ok(&["run", "app", "--image=app"]).await?;
+        plane
+            .admin()
+            .wait("pod/app", "default", "condition=Ready")
+            .await?;
+        let uid = text(&self.get(POD).await?["metadata"]["uid"])?;
+        self.host
+            .post(&requests_of("default"), &eviction_request("default", "app", &uid))
+            .await?
+            .expect(201)?;
+        let mut maintenance = idle_maintenance("kernel", "worker");
+        maintenance["spec"]["stage"] = json!("Drain");
+        for maintenance in [maintenance, idle_maintenance("planned", "worker")] {
+            self.host
+                .post(&format!("{ROOT}/nodemaintenances"), &maintenance)
+                .await?
+                .expect(201)?;
+        }
+        self.until(NODE, |node| node["spec"]["unschedulable"] == true)
+            .await?;
+        self.until(NODE, |node| node.to_string().contains("DrydockMaintenance"))
+            .await?;
+        self.until(POD, |pod| {
+            pod["metadata"]["annotations"]
+                .to_string()
+                .contains("eviction-in-progress")
+        })
+        .await?;
+        self.start_rollout().await?;
+        Ok(format!("{}/{uid}", requests_of("default")))
+    }
+
+    /// Starts a rollout that waits for the drain, beside a node agent whose pod has ended.
+    async fn start_rollout(&self) -> Result<()> {
+        let labels = json!({ "app": "agent" });
+        let agent = json!({
+            "metadata": { "name": "drydock-node-agent" },
+            "spec": { "selector": { "matchLabels": labels }, "template": {
+                "metadata": { "labels": labels },
+                "spec": { "nodeSelector": labels, "containers": [{ "name": "main", "image": "main" }] },
+            } },
+        });
+        let daemon_sets = "/apis/apps/v1/namespaces/default/daemonsets";
+        self.host.post(daemon_sets, &agent).await?.expect(201)?;
+        let marks = json!({ "metadata": {
+            "labels": { nodeagent::REBOOT_REQUIRED_LABEL: "true" },
+            "annotations": { nodeagent::DUTIES_ANNOTATION: "Reboot", nodeagent::POD_ANNOTATION: "default/agent" },
+        } });
+        self.patch(NODE, marks).await?;
+        let mut rollout = paused_rollout("pool", "worker");
+        rollout["spec"]["paused"] = json!(false);
+        self.host
+            .post(&format!("{ROOT}/noderollouts"), &rollout)
+            .await?
+            .expect(201)?;
+        self.until(ROLLOUT, |rollout| {
+            rollout["metadata"]["finalizers"][0] == noderollout::FINALIZER
+        })
+        .await?;
+        self.until(NODE, |node| {
+            node["spec"].to_string().contains(noderollout::PENDING_TAINT)
+        })
+        .await
+    }
+
+    async fn is_uninstalled(&self) -> Result<()> {
+        self.are_gone(&[CURRENT, OLDER, WEBHOOK, DEPLOYMENT, AGENT])
+            .await?;
+        let node = self.get(NODE).await?;
+        let marks = json!([
+            node["spec"],
+            node["metadata"]["labels"],
+            node["metadata"]["annotations"]
+        ]);
+        for key in [
+            "noderollout.",
+            nodeagent::DUTIES_ANNOTATION,
+            nodeagent::REBOOT_REQUIRED_LABEL,
+        ] {
+            ensure!(!marks.to_string().contains(key), "{marks}");
+        }
+        ensure!(node["spec"]["unschedulable"].is_null(), "{node}");
+        ensure!(!node["status"].to_string().contains("DrydockMaintenance"));
+        ensure!(node["metadata"]["annotations"]["nodemaintenance.coordination.k8s.io/status"].is_null());
+        ensure!(
+            !self.get(POD).await?["metadata"]["annotations"]
+                .to_string()
+                .contains("descheduler")
+        );
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn two_instances_take_over_a_certificate_without_a_failed_request() -> Result<()> {
+    with_cluster(async |cluster| {
+        let uid = cluster.get(CURRENT).await?["metadata"]["uid"].clone();
+        let plane = cluster.drydock.control_plane();
+        let flags = "--bridge --etcd-members=3 --certificate-lifetime=60s";
+        let installers = [cluster.run(flags)?, cluster.run(flags)?];
+        let mut failures = Vec::new();
+        eventually("the old CA to be dropped", 2 * TIMEOUT, async || {
+            // The kubelet's part.
+            let secret = cluster.get(SERVING).await?;
+            for suffix in ["crt", "key"] {
+                let staged = plane.folder().path().join("staged");
+                plane
+                    .folder()
+                    .write("staged", decoded(&secret["data"][format!("tls.{suffix}")])?)?;
+                std::fs::rename(
+                    &staged,
+                    staged.with_file_name(format!("drydock-serving.{suffix}")),
+                )?;
+            }
+            failures.extend(cluster.get(&format!("{ROOT}/nodemaintenances")).await.err());
+            Ok(
+                (!decoded(&secret["data"]["ca.crt"])?.contains(&plane.pki().drydock.certificate()))
+                    .then_some(()),
+            )
+        })
+        .await?;
+        ensure!(failures.is_empty(), "{failures:?}");
+        cluster.get(&format!("{ROOT}/nodemaintenances")).await?;
+        let service = cluster.get(CURRENT).await?;
+        ensure!(
+            service["metadata"]["uid"] == uid
+                && service["metadata"]["ownerReferences"][0]["name"] == INSTALLER
+        );
+        ensure!(service["spec"]["caBundle"] == cluster.get(SERVING).await?["data"]["ca.crt"]);
+
+        let bridge = format!("{SECRETS}/drydock-controller-serving");
+        let ca = cluster.get(WEBHOOK).await?["webhooks"][0]["clientConfig"]["caBundle"].clone();
+        cluster
+            .patch(
+                &bridge,
+                json!({ "data": { "tls.key": "AAAA", "ca.crt": "AAAA" } }),
+            )
+            .await?;
+        cluster
+            .until(&bridge, |secret| {
+                secret["data"]["tls.key"] != "AAAA" && secret["data"]["ca.crt"] == ca
+            })
+            .await?;
+        let mut logs = String::new();
+        for installer in installers {
+            logs += &std::fs::read_to_string(installer.process.log())?;
+            installer.finish().await?;
+        }
+        ensure!(logs.matches("created a CA").count() == 3, "{logs}");
+        cluster
+            .uninstall("", 0, "deleted Secret drydock-etcd-client")
+            .await?;
+        ensure!(cluster.get(SECRETS).await?["items"] == json!([]));
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn only_a_server_that_works_stays_registered() -> Result<()> {
+    with_cluster(async |cluster| {
+        let shipped = cluster.get(CURRENT).await?["spec"].clone();
+        cluster.host.delete(CURRENT).await?.expect(200)?;
+        let foreign = cluster
+            .patch(OLDER, json!({ "spec": { "service": { "name": "other" } } }))
+            .await?;
+        let wrong = json!({
+            "metadata": { "annotations": { "cert-manager.io/certificate-name": "drydock-apiserver" } },
+            "stringData": { "ca.crt": Authority::new("wrong")?.certificate() },
+        });
+        let secret = cluster.patch(SERVING, wrong).await?;
+        cluster.set_server_ready(false).await?;
+        let installer = cluster.run("--registration-timeout=4s")?;
+        installer.reports("waiting for a ready pod").await?;
+        installer
+            .reports("served by the Service drydock-system/other")
+            .await?;
+        cluster.are_gone(&[CURRENT]).await?;
+
+        cluster.set_server_ready(true).await?;
+        installer.reports("withdrew the APIService").await?;
+        cluster.until(CURRENT, |status| status["code"] == 404).await?;
+        cluster
+            .until("/api/v1/namespaces/drydock-system/events", |events| {
+                events.to_string().contains("x509")
+            })
+            .await?;
+        ensure!(
+            cluster.get(SERVING).await? == secret,
+            "cert-manager's Secret was changed"
+        );
+        ensure!(cluster.get(OLDER).await?["spec"] == foreign["spec"]);
+
+        cluster
+            .patch(SERVING, json!({ "data": { "ca.crt": shipped["caBundle"] } }))
+            .await?;
+        cluster.host.delete(OLDER).await?.expect(200)?;
+        installer.finish().await?;
+        let service = cluster.get(CURRENT).await?;
+        ensure!(
+            service["spec"] == shipped && service["metadata"]["annotations"].is_null(),
+            "{service}"
+        );
+
+        cluster
+            .host
+            .delete("/apis/rbac.authorization.k8s.io/v1/clusterroles/drydock-installer")
+            .await?
+            .expect(200)?;
+        cluster.until(CURRENT, |status| status["code"] == 404).await?;
+        cluster.until(OLDER, |status| status["code"] == 404).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
+    with_cluster(async |cluster| {
+        let request = cluster.start_drain().await?;
+        let maintenance = format!("{ROOT}/nodemaintenances/kernel");
+        cluster
+            .uninstall("", 1, "Unfinished rollouts: pool. Active maintenances: kernel. ")
+            .await?;
+        ensure!(cluster.get(&maintenance).await?["spec"]["stage"] == "Drain");
+        cluster.drydock.stop_part(Part::Controller).await?;
+        cluster
+            .uninstall("--return-nodes --timeout=1s", 1, "still installed")
+            .await?;
+        for path in [CURRENT, OLDER, WEBHOOK, DEPLOYMENT, &request] {
+            cluster.get(path).await?;
+        }
+        cluster.drydock.start_part(Part::Controller).await?;
+        cluster
+            .uninstall("--return-nodes", 0, "deleted EvictionRequest")
+            .await?;
+        cluster.is_uninstalled().await?;
+
+        // The Secret was not generated, so it is still there.
+        cluster.set_server_ready(true).await?;
+        cluster.run("--certificates=external")?.finish().await?;
+        let maintenance = cluster.get(&maintenance).await?;
+        ensure!(
+            maintenance["spec"]["stage"] == "Complete" && maintenance["metadata"]["finalizers"].is_null()
+        );
+        cluster.are_gone(&[&request, ROLLOUT]).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
+    with_cluster(async |cluster| {
+        let request = cluster.start_drain().await?;
+        let changes = crate::surge::Changes::make(cluster.drydock.control_plane()).await?;
+        cluster.drydock.kill_part(Part::Controller);
+        cluster.drydock.kill_part(Part::ApiServer);
+        cluster
+            .uninstall("--return-nodes", 1, "The server is unavailable")
+            .await?;
+        cluster.uninstall("--force", 0, "released Node worker").await?;
+        cluster.is_uninstalled().await?;
+        changes.are_undone().await?;
+        // As if the server had never started: no registration, no Lease, no node to release.
+        cluster.host.delete(LEASE).await?.expect(200)?;
+        cluster
+            .uninstall("", 0, "The Lease drydock-controller stays")
+            .await?;
+
+        cluster
+            .host
+            .delete("/apis/policy/v1/namespaces/default/poddisruptionbudgets/app")
+            .await?
+            .expect(200)?;
+        cluster.drydock.start_part(Part::ApiServer).await?;
+        cluster.drydock.start_controller(Road::Direct).await?;
+        cluster.set_server_ready(true).await?;
+        cluster.run("--certificates=external")?.finish().await?;
+        cluster
+            .until(LEASE, |lease| {
+                lease["spec"]["holderIdentity"]
+                    .as_str()
+                    .is_some_and(|holder| holder != "drydock-uninstall")
+            })
+            .await?;
+        cluster
+            .are_gone(&[&request, ROLLOUT, &format!("{ROOT}/nodemaintenances/kernel")])
+            .await?;
+        cluster.get(&format!("{ROOT}/nodemaintenances/planned")).await?;
+        ensure!(cluster.get(POD).await?["metadata"]["deletionTimestamp"].is_null());
+        ensure!(cluster.get(NODE).await?["spec"]["unschedulable"].is_null());
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn deleting_the_namespace_unregisters_the_api() -> Result<()> {
+    with_cluster(async |cluster| {
+        let installer = cluster.run("--certificates=external")?;
+        installer.reports("200 OK").await?;
+        // Ordered namespace deletion keeps the account until the pod is gone; this process has no pod.
+        cluster
+            .drydock
+            .control_plane()
+            .kill_component(Component::ControllerManager);
+        cluster
+            .host
+            .delete("/api/v1/namespaces/drydock-system")
+            .await?
+            .expect(200)?;
+        installer.finish().await?;
+        cluster.are_gone(&[CURRENT, OLDER]).await
+    })
+    .await
+}

@@ -1,0 +1,8 @@
+//! What is shipped in `deploy/`, the installer, and the pages that describe them.
+
+mod chart;
+mod installer;
+mod least_privilege;
+mod manifests;
+mod pages;
+mod policies;

@@ -1,0 +1,342 @@
+//! The pages for people: their commands are run, their manifests and files are used. `plugin::page` and `bridge` follow two more.
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::Kubectl;
+use drydock_tests::cluster::{ControlPlane, Drydock, Options, Part, Server};
+use serde_json::{Value, json};
+
+use crate::fixture::{Cluster, Shell, blocks, install_section, is_true, page, requests_of, section};
+
+#[tokio::test]
+async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let page = page("docs/guides/write-an-interceptor.md")?;
+    let namespace = cluster.namespace("accounts").await?;
+    let ledger = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": { "name": "ledger-0", "namespace": namespace, "labels": { "app": "ledger" } },
+        "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
+    });
+    cluster.kubectl().apply(&ledger.to_string()).await?;
+    let shell = Shell::new(cluster.control_plane()).await?;
+    shell.write_files(&page)?;
+    let mut printed = String::new();
+    let scripts = blocks(&page, "sh");
+    ensure!(scripts.len() == 6, "{scripts:?}");
+    for script in scripts {
+        printed.push_str(&shell.run(script).await?);
+    }
+    for expected in ["backup.example.com", "copying 12 GiB", "condition met"] {
+        ensure!(printed.contains(expected), "{expected}: {printed}");
+    }
+    let requests = cluster.host()?.get(&requests_of(&namespace)).await?.expect(200)?;
+    let request = &requests["items"][0];
+    ensure!(is_true(request, "Evicted"), "{request}");
+    assert_eq!(
+        request["status"]["processedInterceptors"],
+        json!(["backup.example.com", "imperative-eviction.k8s.io"]),
+        "{request}"
+    );
+    shell.run("kubectl delete ei backup.example.com").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_worked_examples_of_the_kinds_can_be_followed() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let pod = |namespace: &str, name: &str, app: &str, node: Option<&str>| {
+        let mut pod = json!({
+            "apiVersion": "v1", "kind": "Pod",
+            "metadata": { "name": name, "namespace": namespace, "labels": { "app": app } },
+            "spec": {
+                "schedulerName": "nobody", "terminationGracePeriodSeconds": 1,
+                "containers": [{ "name": "main", "image": "main" }],
+            },
+        });
+        if let Some(node) = node {
+            pod["spec"]["nodeName"] = json!(node);
+        }
+        pod
+    };
+    for namespace in ["carts", "orders", "racks"] {
+        cluster.namespace(namespace).await?;
+    }
+    for node in ["rack-1", "rack-2"] {
+        cluster.control_plane().add_node(node, &[("rack", "r7")]).await?;
+    }
+    let mut cart = pod("carts", "cart-0", "cart", None);
+    cart["metadata"]["annotations"] =
+        json!({ "evictionrequest.coordination.k8s.io/interceptors": "backup.example.com" });
+    let pods = json!({ "apiVersion": "v1", "kind": "List", "items": [
+        cart, pod("orders", "orders-0", "orders", None),
+        pod("racks", "web-0", "web", Some("rack-1")), pod("racks", "database-0", "database", Some("rack-2")),
+    ] });
+    cluster.kubectl().apply(&pods.to_string()).await?;
+    let shell = Shell::new(cluster.control_plane()).await?;
+    for (name, count) in [
+        ("evictionrequest", 3),
+        ("evictioninterceptor", 2),
+        ("nodemaintenance", 3),
+    ] {
+        let page = page(&format!("docs/reference/kinds/{name}.md"))?;
+        let scripts = blocks(&page, "sh");
+        ensure!(scripts.len() == count, "{name}: {scripts:?}");
+        let mut printed = String::new();
+        for script in scripts {
+            printed.push_str(&shell.run(script).await?);
+        }
+        // What the page shows of the output.
+        for line in blocks(&page, "text").iter().flat_map(|block| block.lines()) {
+            ensure!(
+                printed.lines().any(|printed| printed.trim_end() == line),
+                "{line:?} of {name}: {printed}"
+            );
+        }
+    }
+    let left = shell
+        .run("kubectl get pods -n racks -o name; kubectl get nodes rack-1 rack-2 --no-headers")
+        .await?;
+    ensure!(
+        !left.contains("pod/") && !left.contains("SchedulingDisabled"),
+        "{left}"
+    );
+    shell.run("kubectl delete node rack-1 rack-2").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let admission = page("docs/reference/admission.md")?;
+    let (files, manifests): (Vec<_>, Vec<_>) = blocks(&admission, "yaml")
+        .into_iter()
+        .partition(|block| block.contains("kind: AdmissionConfiguration"));
+    for manifest in manifests {
+        let arguments = ["create", "--dry-run=server", "--validate=strict", "-f", "-"];
+        let output = cluster.kubectl().run_with_input(&arguments, manifest).await?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{error}");
+    }
+    let folder = tempfile::tempdir().context("a folder")?;
+    let mut flags = vec![format!(
+        "--audit-log-path={}",
+        folder.path().join("audit.log").display()
+    )];
+    for (name, flag) in [
+        ("docs/operations/audit.md", "audit-policy-file"),
+        ("docs/operations/tracing.md", "tracing-config-file"),
+    ] {
+        let page = page(name)?;
+        let files = blocks(&page, "yaml");
+        let path = folder.path().join(flag);
+        std::fs::write(&path, files.first().context("a file")?)?;
+        ensure!(files.len() == 1 && page.contains(&format!("--{flag}")), "{name}");
+        flags.push(format!("--{flag}={}", path.display()));
+    }
+    let path = folder.path().join("admission.yaml");
+    let kubeconfig = cluster.control_plane().somebody_kubeconfig();
+    let file = files.first().context("a file")?;
+    let shown = "/etc/drydock/webhooks.kubeconfig";
+    ensure!(files.len() == 1 && file.contains(shown), "{files:?}");
+    std::fs::write(&path, file.replace(shown, &kubeconfig.display().to_string()))?;
+    flags.push(format!("--admission-control-config-file={}", path.display()));
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    // It does not become ready with a file that it does not understand.
+    Server::start_with(&cluster.drydock, "files-of-the-pages", &flags)
+        .await
+        .map(drop)
+}
+
+/// Serves kinds of other programs, without a schema: enough for their manifests to be accepted.
+async fn serve_foreign_kinds(kubectl: &Kubectl) -> Result<()> {
+    for (group, version, plural, kind) in [
+        ("cert-manager.io", "v1", "certificates", "Certificate"),
+        ("cert-manager.io", "v1", "issuers", "Issuer"),
+        ("cilium.io", "v2", "ciliumnetworkpolicies", "CiliumNetworkPolicy"),
+        ("monitoring.coreos.com", "v1", "prometheusrules", "PrometheusRule"),
+        ("monitoring.coreos.com", "v1", "servicemonitors", "ServiceMonitor"),
+    ] {
+        let any = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
+        let definition = json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": { "name": format!("{plural}.{group}") },
+            "spec": {
+                "group": group, "scope": "Namespaced",
+                "names": { "plural": plural, "singular": kind.to_lowercase(), "kind": kind },
+                "versions": [{ "name": version, "served": true, "storage": true, "schema": { "openAPIV3Schema": any } }],
+            },
+        });
+        kubectl.apply(&definition.to_string()).await?;
+        kubectl
+            .wait(&format!("crd/{plural}.{group}"), "", "condition=Established")
+            .await?;
+    }
+    Ok(())
+}
+
+/// The volume of a claim, for which this cluster has no provisioner.
+pub(crate) fn volume(claim: &str, access_mode: &str) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": claim },
+        "spec": {
+            "capacity": { "storage": "100Gi" }, "accessModes": [access_mode],
+            "hostPath": { "path": "/var/lib/drydock" },
+            "claimRef": { "namespace": "drydock-system", "name": claim },
+        },
+    })
+}
+
+/// The commands of `docs/getting-started.md` for its application, with the plugin and without it.
+async fn get_started(shell: &Shell) -> Result<()> {
+    shell
+        .run(
+            "kubectl apply -f deploy/demo/application.yaml
+             kubectl wait --for=condition=Ready --timeout=50s pod/web-1 pod/web-2 pod/web-3 pod/database-0",
+        )
+        .await?;
+    let page = page("docs/getting-started.md")?;
+    let scripts = blocks(&page, "sh");
+    let with_plugin = scripts
+        .iter()
+        .find(|script| script.contains("kubectl drydock drain"));
+    let lines: Vec<&str> = with_plugin.context("commands of the plugin")?.lines().collect();
+    let [preflight, drain, explain, annotate, delete, complete] = lines.as_slice() else {
+        anyhow::bail!("{lines:?}");
+    };
+    shell.ends(preflight, 8).await?;
+    let beside = async {
+        let explained = shell.run(explain).await?;
+        ensure!(explained.contains("database-0"), "{explained}");
+        shell.run(annotate).await?;
+        shell.run(delete).await
+    };
+    tokio::try_join!(shell.run(drain), beside)?;
+    shell.run(complete).await?;
+    let without = scripts
+        .iter()
+        .find(|script| script.contains("deploy/demo/maintenance.yaml"));
+    shell.run(without.context("commands of kubectl")?).await?;
+    Ok(())
+}
+
+/// A control plane with what the pages take for granted: two nodes, cert-manager, and a volume.
+pub(crate) async fn bare_cluster(access_mode: &str) -> Result<ControlPlane> {
+    let plane = ControlPlane::start(Options::default()).await?;
+    for node in ["node-a", "node-b"] {
+        plane.add_node(node, &[]).await?;
+    }
+    let kubectl = plane.admin();
+    serve_foreign_kinds(&kubectl).await?;
+    kubectl
+        .apply(&volume("data-drydock-apiserver-0", access_mode).to_string())
+        .await?;
+    Ok(plane)
+}
+
+/// Installs Drydock from the plain manifests, in every way.
+async fn install<'a>(shell: &Shell, plane: &'a ControlPlane) -> Result<Drydock<'a>> {
+    let page = install_section("manifests", "Plain manifests")?;
+    let scripts = blocks(&page, "sh");
+    let [
+        with_manager,
+        without_manager,
+        check,
+        several,
+        bridge,
+        bridge_without_manager,
+    ] = scripts.as_slice()
+    else {
+        anyhow::bail!("{scripts:?}");
+    };
+    // The workloads do not run here: the simulated kubelets say that they do.
+    for script in [
+        with_manager,
+        without_manager,
+        several,
+        bridge,
+        bridge_without_manager,
+    ] {
+        shell.run(script).await?;
+    }
+    // From here on, as processes on this machine, they do.
+    shell
+        .run(
+            "kubectl delete -f deploy/apiserver/apiservice.yaml -f deploy/apiserver/service.yaml -f deploy/etcd/
+             kubectl delete -f deploy/rbac/ -f deploy/bridge/rbac.yaml
+             kubectl apply -f deploy/apiserver/statefulset.yaml",
+        )
+        .await?;
+    let drydock = Drydock::start(plane).await?;
+    shell.run(check).await?;
+    Ok(drydock)
+}
+
+/// Operates, upgrades and removes it as the pages say. Returns what the commands printed.
+async fn operate(shell: &mut Shell, drydock: &Drydock<'_>) -> Result<String> {
+    let plane = drydock.control_plane();
+    let authority = plane.pki().drydock.certificate();
+    std::fs::write(shell.folder.path().join("ca.crt"), authority)?;
+    let port = drydock.address().port().to_string();
+    let create = ["create", "token", "default", "-n", "default"];
+    let token = plane.admin().ok(&create).await?;
+    shell
+        .variables
+        .push(("TOKEN".to_owned(), token.trim().to_owned()));
+    // The server is on this machine already.
+    let here = |script: &str| {
+        let lines = script.lines().filter(|line| !line.contains("port-forward"));
+        let lines: Vec<String> = lines.map(|line| line.replace("8443", &port)).collect();
+        lines.join("\n")
+    };
+    let storage = page("docs/operations/storage.md")?;
+    let operating = [
+        page("docs/operations/monitoring.md")?,
+        page("docs/operations/rbac.md")?,
+        section("docs/operations/backup-restore.md", "Back up on demand")?,
+        install_section("upgrade", "Plain manifests")?,
+        install_section("uninstall", "Plain manifests")?,
+    ]
+    .concat();
+    let scripts = blocks(&operating, "sh");
+    ensure!(scripts.len() == 6, "{scripts:?}");
+    let mut printed = String::new();
+    for script in &scripts {
+        if script.contains("kubectl delete apiservice") {
+            drydock.stop_part(Part::Controller).await?;
+        }
+        printed.push_str(&shell.run(&here(script)).await?);
+        if script.contains("/storage/backups") {
+            let scripts = blocks(&storage, "sh");
+            printed.push_str(&shell.run(&here(scripts.first().context("a backup")?)).await?);
+        }
+    }
+    Ok(printed)
+}
+
+#[tokio::test]
+async fn drydock_is_installed_operated_and_removed_as_the_pages_say() -> Result<()> {
+    let plane = bare_cluster("ReadWriteOncePod").await?;
+    let mut shell = Shell::new(&plane).await?;
+    let drydock = install(&shell, &plane).await?;
+    get_started(&shell).await?;
+    let printed = operate(&mut shell, &drydock).await?;
+    for expected in [
+        "v1alpha3.coordination.k8s.io",
+        "\"revision\"",
+        "yes\nyes",
+        "successfully rolled out",
+    ] {
+        ensure!(printed.contains(expected), "{expected}: {printed}");
+    }
+    // Nothing of it is left, and namespaces can be deleted.
+    let left = shell
+        .run(
+            "kubectl get apiservices,clusterroles,clusterrolebindings,validatingwebhookconfigurations \
+             -l app.kubernetes.io/part-of=drydock -o name
+             kubectl create namespace afterwards >&2
+             kubectl delete namespace afterwards --timeout=50s >&2",
+        )
+        .await?;
+    ensure!(left.is_empty(), "{left}");
+    Ok(())
+}

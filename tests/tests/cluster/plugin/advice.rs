@@ -1,0 +1,184 @@
+//! The commands that `explain` prints are run in a shell, and end the drain.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::eventually;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::fixture::{Cluster, TIMEOUT};
+use crate::plugin::Plugin;
+use crate::plugin::scene::{SURGE, Scene, has};
+
+/// The scene, words of its explanation, and words of the command that helps.
+const CASES: [(&str, &str, &str); 7] = [
+    ("deadlock", "deadlock", "entryTimeoutSeconds"),
+    ("single", "its only pod", "scale deployment/a"),
+    ("no-room", "cannot be scheduled", "patch pdb"),
+    ("sync-failed", "BudgetNotComputable", "patch pdb"),
+    ("two-pdbs", "MultipleBudgets", "delete pdb"),
+    ("unmanaged", "UnmanagedPod", "unmanagedPods"),
+    ("surge", "replacement a-", "skipInterceptorsAfterSeconds"),
+];
+
+fn build(scene: &mut Scene<'_>, case: &str) {
+    let (plain, pinned) = (json!({}), json!({"nodeSelector": {"spare": "false"}}));
+    let annotations = json!({SURGE: (case == "surge").to_string()});
+    let (kind, replicas, spec) = match case {
+        "comes-back" => {
+            let tolerations = json!([{"key": "scene", "operator": "Exists"}, {"operator": "Exists"}]);
+            (
+                "Deployment",
+                1,
+                json!({"nodeName": scene.name, "tolerations": tolerations}),
+            )
+        }
+        "no-room" => ("Deployment", 2, pinned),
+        "surge" => ("Deployment", 1, pinned),
+        "sync-failed" => ("DaemonSet", 1, pinned),
+        "unmanaged" => ("Pod", 1, plain),
+        "two-pdbs" => ("Deployment", 2, plain),
+        _ => ("Deployment", 1, plain),
+    };
+    scene.workload(kind, "a", replicas, &annotations, &spec);
+    if ["deadlock", "single", "no-room", "two-pdbs"].contains(&case) {
+        scene.pdb("a", "minAvailable", 1);
+    }
+    if ["sync-failed", "two-pdbs"].contains(&case) {
+        scene.pdb("a", "maxUnavailable", 1);
+    }
+    if case == "deadlock" {
+        scene.workload(
+            "Deployment",
+            "b",
+            1,
+            &annotations,
+            &json!({"priorityClassName": "system-cluster-critical"}),
+        );
+    }
+}
+
+async fn shows(plugin: &Plugin, line: &str, words: &[&str]) -> Result<String> {
+    eventually(&format!("{line} to show {words:?}"), TIMEOUT, async || {
+        let text = plugin.ok(line).await?;
+        ensure!(words.iter().all(|word| text.contains(word)), "{text}");
+        Ok(Some(text))
+    })
+    .await
+}
+
+async fn run(plugin: &Plugin, command: &str) -> Result<()> {
+    let output = timeout(
+        TIMEOUT,
+        plugin
+            .program(Path::new("/bin/sh"))
+            .args(["-c", command])
+            .output(),
+    )
+    .await??;
+    ensure!(
+        output.status.success(),
+        "{command}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(())
+}
+
+async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &str, &str)) -> Result<()> {
+    let mut scene = Scene::new(cluster, format!("advice-{case}"));
+    build(&mut scene, case);
+    scene.start().await?;
+    let name = &scene.name;
+    plugin
+        .ok(&format!("drain {name} --name {name} --unmanaged-pods=block"))
+        .await?;
+    let text = shows(plugin, &format!("explain node/{name}"), &[words, cure]).await?;
+    if case == "surge" {
+        shows(
+            plugin,
+            &format!("status {name} -o wide"),
+            &[words, "to be scheduled"],
+        )
+        .await?;
+    }
+    let mut commands = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.starts_with("kubectl "));
+    for command in commands.clone().filter(|line| {
+        [" get ", " describe ", " status"]
+            .iter()
+            .any(|verb| line.contains(verb))
+    }) {
+        run(plugin, command).await?;
+    }
+    run(
+        plugin,
+        commands.find(|line| line.contains(cure)).context("a command")?,
+    )
+    .await?;
+    if case == "two-pdbs" {
+        // Kubernetes kept only one of the two up to date, and syncs the other at its next change.
+        run(
+            plugin,
+            &format!("kubectl annotate pdb --all -n {name} synced=true"),
+        )
+        .await?;
+    }
+    // The storage of the deadlock would open its PDB once its user is gone.
+    let stays = usize::from(case == "deadlock");
+    eventually(&format!("the advice to work:\n{text}"), TIMEOUT, async || {
+        let pods = scene.settled_pods().await?;
+        let left = pods.iter().filter(|pod| pod["spec"]["nodeName"] == *name).count();
+        Ok(
+            (left == stays && (stays > 0 || has(&scene.maintenance().await?, "Drained", "True")))
+                .then_some(()),
+        )
+    })
+    .await?;
+    if case == "unmanaged" {
+        for subject in [format!("{name}/a-0"), format!("a-0 -n {name}")] {
+            shows(plugin, &format!("explain {subject}"), &["gone", "Evicted"]).await?;
+        }
+    }
+    if case == "single" {
+        let pods = scene.settled_pods().await?;
+        let pod = pods[0]["metadata"]["name"].as_str().context("a pod")?;
+        run(
+            plugin,
+            &format!("kubectl create rolebinding view -n {name} --clusterrole=view --user=tenant"),
+        )
+        .await?;
+        shows(
+            plugin,
+            &format!("interceptors {pod} -n {name} --as tenant"),
+            &["imperative-eviction"],
+        )
+        .await?;
+        plugin
+            .ends(&format!("explain {pod} -n {name} --as nobody"), 4)
+            .await?;
+    }
+    scene.remove().await
+}
+
+#[tokio::test]
+async fn the_advice_of_explain_works_as_printed() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plugin = Plugin::new(&cluster).await?;
+    stream::iter(CASES)
+        .map(|case| check(&cluster, &plugin, case))
+        .buffer_unordered(4)
+        .try_collect()
+        .await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_advice_for_a_pod_that_comes_back_works_as_printed() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let case = ("comes-back", "deployment/a recreates", "patch deployment/a");
+    check(&cluster, &Plugin::new(&cluster).await?, case).await
+}

@@ -1,0 +1,163 @@
+//! What `preflight` predicts for a generated scene is what the drain then does.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::eventually;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::{Value, json};
+
+use crate::fixture::{Cluster, TIMEOUT};
+use crate::plugin::scene::{APPS, SURGE, Scene, has};
+use crate::plugin::{NODE_ADMIN, Plugin};
+
+const OPTIONS: [&str; 6] = [
+    "--only-pods=app!=a",
+    "--daemonset-pods=ignore",
+    "--unmanaged-pods=block",
+    "--emptydir-pods=block",
+    "--entry-timeout=1s",
+    "--ignore-pdbs-after=0s",
+];
+
+/// Returns the options of the drain.
+fn generate(scene: &mut Scene<'_>, seed: u64) -> String {
+    let mut random = fastrand::Rng::with_seed(seed);
+    for app in APPS {
+        let kind =
+            ["Deployment", "Deployment", "ReplicaSet", "DaemonSet", "Pod"][usize::from(random.u8(..5))];
+        let is_surged = kind == "Deployment" && random.bool();
+        let (mut annotations, mut spec) = (json!({SURGE: is_surged.to_string()}), json!({}));
+        let room = random.u8(..4);
+        if room == 0 || kind == "DaemonSet" {
+            spec["nodeSelector"]["spare"] = json!("false");
+            annotations[format!("{SURGE}-timeout")] = json!("1s");
+        } else if room == 1 && !is_surged {
+            spec["containers"] = json!([{"name": "main", "image": "main", "resources": {"limits": {format!("example.com/{app}"): "1"}}}]);
+        }
+        if random.u8(..4) == 0 {
+            spec["priorityClassName"] = json!("system-cluster-critical");
+        }
+        if random.u8(..4) == 0 {
+            spec["volumes"] = json!([{"name": "scratch", "emptyDir": {}}]);
+        }
+        let replicas = if kind == "DaemonSet" {
+            1
+        } else {
+            random.u8(1..4).into()
+        };
+        scene.workload(kind, app, replicas, &annotations, &spec);
+        let budgets = random.u8(..14);
+        if budgets <= 3 {
+            scene.pdb(app, "minAvailable", 1);
+        }
+        if (3..=7).contains(&budgets) {
+            scene.pdb(app, "maxUnavailable", (budgets < 7).into());
+        }
+    }
+    OPTIONS
+        .into_iter()
+        .filter(|_| random.u8(..4) == 0)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// The workload of each pod: which of its replicas goes first is chance.
+fn apps<'a>(pods: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    pods.collect::<BTreeSet<_>>()
+        .into_iter()
+        .filter_map(|name| name.split('-').next())
+        .collect()
+}
+
+async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
+    let mut scene = Scene::new(cluster, format!("predict-{seed}"));
+    let options = generate(&mut scene, seed);
+    scene.start().await?;
+    let name = &scene.name;
+    let output = tokio::time::timeout(
+        TIMEOUT,
+        plugin
+            .command(&format!("preflight {name} {options} -o json"))
+            .output(),
+    )
+    .await??;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(errors.is_empty(), "the operator can check everything: {errors}");
+    let findings: Vec<Value> = serde_json::from_slice(&output.stdout)?;
+    let predicted = |words: &[&str]| {
+        let found = findings.iter().filter(|one| {
+            words
+                .iter()
+                .any(|word| one["severity"] == *word || one["check"] == *word)
+        });
+        let pods = found.filter_map(|one| one["pods"].as_array()).flatten();
+        apps(pods.filter_map(|pod| pod.as_str()?.strip_prefix(&format!("{name}/"))))
+    };
+    let finishes = output.status.success();
+    plugin
+        .ok(&format!("drain {name} --name {name} {options} --as {NODE_ADMIN}"))
+        .await?;
+    eventually(
+        &format!("the prediction for {name} {options}"),
+        // A drain has many steps in a row. A stalled surge still fails: its timeout is longer.
+        TIMEOUT * 4,
+        async || {
+            let (maintenance, pods) = (scene.maintenance().await?, scene.settled_pods().await?);
+            let status = &maintenance["status"];
+            let on = |node: Value| {
+                apps(
+                    pods.iter()
+                        .filter(|pod| pod["spec"]["nodeName"] == node)
+                        .filter_map(|pod| pod["metadata"]["name"].as_str()),
+                )
+            };
+            let left = on(json!(name));
+            ensure!(
+                left == predicted(&["Blocks", "NotReached", "NotSelected", "DaemonSetPod"]),
+                "left: {left:?}: {status}"
+            );
+            ensure!(has(&maintenance, "Drained", "True") == finishes, "{status}");
+            if finishes {
+                let pending = on(Value::Null);
+                ensure!(pending == predicted(&["NoRoom"]), "pending: {pending:?}");
+            } else {
+                let blockers = status["blockers"].as_array().context("no blocker")?;
+                let stuck = blockers.iter().filter(|one| one["request"].is_string()).count();
+                ensure!(
+                    status["drainStatus"]["activeEvictionRequests"]
+                        .as_u64()
+                        .unwrap_or_default()
+                        <= stuck as u64,
+                    "still moving: {status}"
+                );
+            }
+            Ok(Some(()))
+        },
+    )
+    .await
+    .with_context(|| format!("{}\n{}", json!(findings), json!(scene.objects)))?;
+    scene.remove().await?;
+    Ok(finishes)
+}
+
+async fn check_all(seeds: Range<u64>) -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plugin = Plugin::new(&cluster).await?;
+    let checks = stream::iter(seeds).map(|seed| check(&cluster, &plugin, seed));
+    let outcomes: BTreeSet<bool> = checks.buffer_unordered(4).try_collect().await?;
+    ensure!(outcomes.len() == 2, "some drains finish, and some block");
+    Ok(())
+}
+
+#[tokio::test]
+async fn preflight_predicts_generated_drains() -> Result<()> {
+    check_all(0..8).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn preflight_predicts_many_generated_drains() -> Result<()> {
+    check_all(8..48).await
+}

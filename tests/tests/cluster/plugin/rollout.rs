@@ -1,0 +1,242 @@
+//! `kubectl drydock rollout` under the shipped roles, with a local command that succeeds, fails and is interrupted.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::eventually;
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::fixture::{Cluster, TIMEOUT};
+use crate::plugin::pool::Pool;
+use crate::plugin::{COMMAND_DEADLINE, Plugin};
+
+/// Node 1 fails once, node 2 always, and node 3 runs until Ctrl-C, which it turns into a success.
+const SCRIPT: &str = r#"
+cd "$(dirname "$0")"
+trap 'exit 0' INT
+echo "$DRYDOCK_ROLLOUT $NODE" >> log
+case $NODE in
+*-1) test "$(grep -c -- -1 log)" = 2 ;;
+*-2) exit 3 ;;
+*-3) for _ in $(seq 600); do sleep 0.1; done ;;
+esac
+"#;
+
+struct Scene<'a> {
+    plugin: &'a Plugin,
+    directory: &'a Path,
+}
+
+#[tokio::test]
+async fn a_local_command_runs_once_an_attempt_and_only_its_success_returns_a_node() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plugin = Plugin::new(&cluster).await?;
+    Pool::new(&cluster, "exec", &["app", "", "", ""]).await?;
+    let directory = tempfile::tempdir()?;
+    std::fs::write(directory.path().join("script"), SCRIPT)?;
+    let scene = Scene {
+        plugin: &plugin,
+        directory: directory.path(),
+    };
+    scene.a_dry_run_creates_nothing().await?;
+    scene.it_is_paused_and_resumed().await?;
+    scene.failures_are_retried_and_skipped().await?;
+    scene.an_interrupt_fails_the_node().await?;
+    scene.it_is_canceled().await
+}
+
+impl Scene<'_> {
+    fn start(&self) -> String {
+        let script = self.directory.join("script");
+        format!(
+            "rollout start -l pool=exec --name exec --exec 'exec sh {}'",
+            script.display()
+        )
+    }
+
+    /// The numbers of the nodes for which the command has started.
+    fn ran(&self) -> Result<String> {
+        let log = std::fs::read_to_string(self.directory.join("log"))?;
+        Ok(log.replace("exec exec-", "").replace('\n', ""))
+    }
+
+    async fn cordoned(&self) -> Result<String> {
+        let line = "get nodes -l pool=exec -o jsonpath={.items[?(@.spec.unschedulable)].metadata.name}";
+        Ok(self.plugin.kubectl_ends(line, 0).await?.0)
+    }
+
+    /// Waits until `explain` advises a command with these words, and runs it as printed.
+    async fn follow_advice(&self, words: &str) -> Result<()> {
+        let command = eventually(words, TIMEOUT, async || {
+            let text = self.plugin.ok("explain exec").await?;
+            let line = text
+                .lines()
+                .find(|line| line.contains(words))
+                .with_context(|| text.clone())?;
+            Ok(line.trim().strip_prefix("kubectl ").map(str::to_owned))
+        })
+        .await?;
+        self.plugin.kubectl_ends(&command, 0).await.map(drop)
+    }
+
+    async fn a_dry_run_creates_nothing(&self) -> Result<()> {
+        for (line, code, words) in [
+            (
+                "rollout start -l pool=exec --reboot --dry-run=server",
+                0,
+                "4       exec-3",
+            ),
+            (
+                "rollout start -l pool=exec --reboot --dry-run -o yaml",
+                0,
+                "kind: NodeRollout",
+            ),
+            (
+                "rollout start -l pool=no-such-pool --reboot",
+                3,
+                "matches no node",
+            ),
+            (
+                "rollout start -l pool=exec --as nobody",
+                4,
+                "drydock-node-operator",
+            ),
+            ("drain -l pool=exec --dry-run", 0, "rollout start -l 'pool=exec'"),
+        ] {
+            self.plugin.prints(line, code, words).await?;
+        }
+        ensure!(
+            !self
+                .plugin
+                .ok("rollout status -o json")
+                .await?
+                .contains("\"exec\"")
+        );
+        Ok(())
+    }
+
+    async fn it_is_paused_and_resumed(&self) -> Result<()> {
+        for (line, code, words) in [
+            (
+                "rollout start -l pool=exec --name exec --before-gate never=false",
+                0,
+                "noderollout/exec created",
+            ),
+            (
+                "rollout start -l pool=exec --name exec --reboot",
+                7,
+                "another action",
+            ),
+            ("rollout pause nr/exec", 0, "noderollout/exec paused"),
+            ("rollout status exec --watch --timeout 1s", 6, "explain nr/exec"),
+            ("rollout status exec", 0, "exec (Paused"),
+            ("rollout retry exec", 7, "no node of exec has failed"),
+            ("rollout skip exec exec-9", 3, "not found"),
+        ] {
+            self.plugin.prints(line, code, words).await?;
+        }
+        self.follow_advice("rollout resume").await?;
+        ensure!(self.cordoned().await?.is_empty());
+        self.follow_advice("kubectl patch").await
+    }
+
+    async fn failures_are_retried_and_skipped(&self) -> Result<()> {
+        let start = self.start();
+        // Two plugins compete for each node.
+        let stops = || self.plugin.prints(&start, 9, "exec has stopped: exec-1 failed");
+        tokio::try_join!(stops(), stops())?;
+        stops().await?;
+        assert_eq!(
+            (self.ran()?, self.cordoned().await?),
+            ("01".into(), "exec-1".into())
+        );
+
+        self.follow_advice("rollout retry exec exec-1").await?;
+        self.plugin
+            .prints(
+                &start,
+                9,
+                "ActionFailed: The action failed: the command ended with exit status: 3",
+            )
+            .await?;
+        assert_eq!(
+            (self.ran()?, self.cordoned().await?),
+            ("0112".into(), "exec-2".into())
+        );
+        self.follow_advice("rollout skip exec exec-2").await
+    }
+
+    async fn an_interrupt_fails_the_node(&self) -> Result<()> {
+        let mut command = self.plugin.command(&self.start());
+        let mut child = command
+            .process_group(0)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        eventually("the command of node 3", TIMEOUT, async || {
+            Ok(self.ran()?.ends_with('3').then_some(()))
+        })
+        .await?;
+        // As a terminal does.
+        let group = Pid::from_raw(child.id().context("a process")?.try_into()?).context("a process")?;
+        kill_process_group(group, Signal::INT)?;
+        assert_eq!(timeout(COMMAND_DEADLINE, child.wait()).await??.code(), Some(130));
+
+        self.plugin
+            .prints(&self.start(), 9, "the command was interrupted")
+            .await?;
+        assert_eq!(self.ran()?, "01123");
+        let explained: Value = serde_json::from_str(&self.plugin.ok("explain nr/exec -o json").await?)?;
+        assert_eq!(explained["state"], "Stopped");
+        assert_eq!(
+            explained["counts"],
+            json!({"total": 4, "done": 2, "skipped": 1, "failed": 1, "active": 0, "pending": 0, "gone": 0})
+        );
+        Ok(())
+    }
+
+    async fn it_is_canceled(&self) -> Result<()> {
+        self.plugin
+            .prints("rollout cancel exec --wait", 0, "exec-3 stays cordoned")
+            .await?;
+        self.plugin.prints("rollout status exec", 3, "not found").await?;
+        assert_eq!(self.cordoned().await?, "exec-2 exec-3");
+        self.plugin.ok("complete exec-2 exec-3 --wait").await?;
+        assert_eq!(self.cordoned().await?, "");
+
+        // A repeated command does not start a complete rollout over.
+        let last = "rollout start exec-0 --name exec --exec true";
+        self.plugin
+            .prints(last, 0, "exec Complete: 1 of 1 node done")
+            .await?;
+        self.plugin.prints(last, 7, "is complete").await?;
+        self.plugin
+            .prints("rollout start exec-0 --name exec --wait", 7, "is complete")
+            .await?;
+
+        // A node whose command has not started does not keep a canceled rollout.
+        self.plugin.ok("rollout start exec-0 --name exec").await?;
+        eventually("exec-0 to be drained", TIMEOUT, async || {
+            self.plugin
+                .prints("rollout status exec", 0, "Acting")
+                .await
+                .map(Some)
+        })
+        .await?;
+        self.plugin
+            .prints(
+                "rollout cancel exec",
+                0,
+                "kubectl drydock complete nm/exec-exec-0",
+            )
+            .await?;
+        self.follow_advice("drydock complete").await?;
+        self.plugin
+            .kubectl_ends("wait --for=delete noderollout/exec --timeout=1m", 0)
+            .await
+            .map(drop)
+    }
+}
