@@ -1,5 +1,6 @@
 //! The reference tables of the manual are generated from the code: `make docs`.
 
+mod alerts;
 mod fields;
 mod flags;
 mod metrics;
