@@ -14,6 +14,7 @@
 //! standalone              the server without a cluster, and the controller
 //! ledger                  a record of all writes, which checks every list and watch
 //! lines                   the lines of a watch's body
+//! manual                  the labeled code blocks of the manual
 //! abuse                   what users can do to each other, and a client that must not notice
 //! faults                  several servers over one etcd, checked while parts of both fail
 //! soak                    hours of load, checked while it runs
@@ -36,6 +37,7 @@ pub mod files;
 pub mod ledger;
 pub mod lines;
 pub mod load;
+pub mod manual;
 pub mod objects;
 pub mod pseudo_terminal;
 pub mod soak;

@@ -17,17 +17,9 @@ use tokio::process::Command;
 const TIMEOUT: Duration = Duration::from_mins(2);
 /// What must not be on any disk.
 const MARKER: &str = "qZx9vKw2-marker-7Hd3pLs8";
-const PAGE: &str = include_str!("../../../../docs/operations/encryption.md");
 
-/// The code block of the page that begins with this comment.
-fn block(comment: &str) -> Result<String> {
-    let start = PAGE.find(comment).with_context(|| comment.to_owned())?;
-    let rest = PAGE.get(start..).unwrap_or_default();
-    let end = rest.find("```").context("the end of the block")?;
-    let lines = rest.get(..end).unwrap_or_default().lines();
-    // Blocks in a list are indented by three.
-    let lines = lines.map(|line| line.strip_prefix("   ").unwrap_or(line));
-    Ok(lines.collect::<Vec<_>>().join("\n"))
+fn block(label: &str) -> Result<String> {
+    drydock_tests::manual::block("docs/operations/encryption.md", label)
 }
 
 async fn run(script: &str, folder: &Path, kubeconfig: &Path, kubectl: &Path) -> Result<Output> {
@@ -103,7 +95,7 @@ async fn in_force(server: &Caller, times: u64) -> Result<()> {
 #[ignore = "slow: make test-all"]
 async fn the_runbook_replaces_a_key() -> Result<()> {
     let file = File(TempDir::new()?);
-    file.put("# step 1")?;
+    file.put("step-1")?;
     // A control plane of its own, since the values of this one need the key from now on.
     let options = Options {
         server_flags: vec![
@@ -127,10 +119,10 @@ async fn the_runbook_replaces_a_key() -> Result<()> {
     all_are_read(&host).await?;
     ensure!(files_with(&data, MARKER)?.is_empty(), "in clear");
     ensure!(!sealed_with("old")?.is_empty() && sealed_with("new")?.is_empty());
-    file.put("# step 2")?;
+    file.put("step-2")?;
     in_force(&direct, 1).await?;
     let output = run(
-        &block("# rewrite: while the servers run")?,
+        &block("rewrite")?,
         file.0.path(),
         &control_plane.admin_kubeconfig(),
         &control_plane.admin().binary,
@@ -139,7 +131,7 @@ async fn the_runbook_replaces_a_key() -> Result<()> {
     let text = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{text}");
     ensure!(!sealed_with("new")?.is_empty());
-    file.put("# step 4")?;
+    file.put("step-4")?;
     in_force(&direct, 2).await?;
     drydock.stop_part(Part::ApiServer).await?;
     drydock.start_part(Part::ApiServer).await?;

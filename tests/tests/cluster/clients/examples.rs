@@ -10,6 +10,7 @@ use drydock_client::interceptor::{self, End};
 use drydock_client::requester::{Outcome, Requester};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Lifetime, Process, own_binaries};
+use drydock_tests::manual;
 use futures_util::future::try_join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams};
@@ -18,7 +19,7 @@ use kube::{Api, Client, Config, ResourceExt};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::fixture::{Cluster, TIMEOUT, blocks, go_client, page, repository};
+use crate::fixture::{Cluster, TIMEOUT, go_client, page, repository};
 
 const GUIDE: &str = "docs/guides/write-an-interceptor.md";
 const NAME: &str = "backup.example.com";
@@ -34,10 +35,7 @@ struct Scene<'a> {
 impl<'a> Scene<'a> {
     async fn new(cluster: &'a Cluster, name: &str) -> Result<Self> {
         let (namespace, kubectl) = (cluster.namespace(name).await?, cluster.kubectl());
-        let guide = page(GUIDE)?;
-        let mut manifests = blocks(&guide, "yaml").into_iter();
-        let permissions = manifests.find(|block| block.starts_with("# permissions.yaml"));
-        let permissions = permissions.context("the permissions of the guide")?;
+        let permissions = manual::block(GUIDE, "permissions")?;
         kubectl
             .apply(
                 &permissions
@@ -253,7 +251,6 @@ async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden(
 
 #[test]
 fn the_guide_quotes_the_rust_example() -> Result<()> {
-    let (guide, example) = (page(GUIDE)?, page("examples/rust/src/main.rs")?);
-    ensure!(matches!(blocks(&guide, "rust")[..], [quote] if example.ends_with(quote)));
+    ensure!(page("examples/rust/src/main.rs")?.ends_with(&manual::block(GUIDE, "program")?));
     Ok(())
 }

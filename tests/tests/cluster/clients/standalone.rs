@@ -1,13 +1,14 @@
 //! Standalone mode with the real kubectl.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use drydock_tests::clients::{Kubectl, Protocol, eventually};
+use drydock_tests::manual;
 use drydock_tests::objects::{ROOT, idle_maintenance};
 use drydock_tests::standalone::Standalone;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::fixture::{Cluster, Shell, TIMEOUT, blocks, eviction_request, page, uid};
+use crate::fixture::{Cluster, Shell, TIMEOUT, eviction_request, uid};
 
 /// A server and a shell for it.
 async fn start(home: &TempDir, flags: &[&str]) -> Result<(Standalone, Shell)> {
@@ -96,9 +97,7 @@ async fn the_interceptor_guide_runs_without_impersonation() -> Result<()> {
             "kubectl create namespace accounts; kubectl apply -n accounts -f - <<<'{pod}'"
         ))
         .await?;
-    let page = page("docs/guides/write-an-interceptor.md")?;
-    shell.write_files(&page)?;
-    let script = blocks(&page, "sh").join("\n").replace(AS, "");
+    let script = shell.interceptor_guide()?.join("\n").replace(AS, "");
     let printed = shell.run(&format!("exec 2>&1\n{script}")).await?;
     contains(&printed, "does not evaluate RBAC")?;
     contains(&printed, "copying 12 GiB")?;
@@ -113,7 +112,6 @@ async fn the_interceptor_guide_runs_without_impersonation() -> Result<()> {
 #[tokio::test]
 async fn a_typo_in_a_rule_is_reported_and_an_object_without_its_key_can_be_deleted() -> Result<()> {
     let home = TempDir::new()?;
-    let page = page("docs/operations/encryption.md")?;
     let (encryption, audit) = (home.path().join("encryption"), home.path().join("audit"));
     let encrypt = |resource: &str| {
         let key = json!({"name": "k", "secret": "b2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2w="});
@@ -160,10 +158,9 @@ async fn a_typo_in_a_rule_is_reported_and_an_object_without_its_key_can_be_delet
 
     let caller = server.caller(Protocol::Http2)?;
     caller.get(&path).await?.expect(500)?;
-    let script = blocks(&page, "sh")
-        .into_iter()
-        .find(|script| script.contains("kubectl delete"));
-    shell.run(script.context("the command for a lost key")?).await?;
+    shell
+        .run(&manual::block("docs/operations/encryption.md", "lost-key")?)
+        .await?;
     caller.get(&format!("{path}/replace-disk")).await?.expect(404)?;
     Ok(())
 }

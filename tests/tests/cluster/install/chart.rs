@@ -2,9 +2,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::{ControlPlane, helm};
+use drydock_tests::manual;
 use serde_json::json;
 
-use crate::fixture::{Cluster, Shell, blocks, install_section, page};
+use crate::fixture::{Cluster, Shell};
 use crate::install::pages::{bare_cluster, volume};
 
 const TEMPLATE: &str =
@@ -41,6 +42,22 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         "{backup: {enabled: true, existingClaim: mine}, restore: {id: a}, apiserver: {extraArgs: [--audit-log-path=-, --encryption-provider-config=/e]}}",
         &["claimName: \"mine\"", "--replace-once=a\n        - \"--encryption-provider-config=/e\""],
         &["kind: PersistentVolumeClaim"],
+    ),
+    (
+        "{restore: {id: a, from: /var/lib/drydock/data/backups/backup-1}}",
+        &["--from=/var/lib/drydock/data/backups/backup-1"],
+        &["name: backups"],
+    ),
+    (
+        "{apiserver: {port: 10250}, controller: {port: 9443}, priorityClassQuota: false,
+          networkPolicy: {enabled: true, controlPlane: {cilium: true, konnectivity: true}}}",
+        &["port: 10250}", "port: \"9443\"}"],
+        &["8443}", "10258", "kind: ResourceQuota"],
+    ),
+    (
+        "{monitoring: {enabled: true, runbookUrl: 'https://example.com/alerts'}}",
+        &["runbook_url: https://example.com/alerts#drydockserverdown"],
+        &["runbook_url: docs/"],
     ),
     ("{nodeAgent: null}", &[], &["hostPath"]),
     (
@@ -93,10 +110,25 @@ const BAD_VALUES: &[(&str, &str)] = &[
     ("backup.keep=0", "keep"),
     ("backup.interval=0s", "interval"),
     ("restore.id=a", "backup.enabled"),
+    ("restore.id=a,restore.from=/a,restore.backup=1", "only one"),
+    (
+        "restore.id=a,restore.from=/a,storage.backend=etcd",
+        "storage.backend=rocksdb",
+    ),
+    ("apiserver.port=443", "port"),
+    ("controller.hostNetwork=true,controller.port=10250", "kubelet"),
+    (
+        "apiserver.hostNetwork=true,controller.hostNetwork=true,controller.port=8443",
+        "must differ",
+    ),
+    (
+        "apiserver.hostNetwork=true,networkPolicy.enabled=true,networkPolicy.controlPlane.cilium=true",
+        "hostNetwork",
+    ),
     ("networkPolicy.enabled=true", "networkPolicy.controlPlane"),
 ];
 
-async fn shell(plane: &ControlPlane) -> Result<Shell> {
+pub(super) async fn shell(plane: &ControlPlane) -> Result<Shell> {
     let shell = Shell::new(plane).await?;
     shell.link("helm", &helm().await?)?;
     Ok(shell)
@@ -109,12 +141,10 @@ async fn own_cluster(access_mode: &str) -> Result<(ControlPlane, Shell)> {
     Ok((plane, shell))
 }
 
-/// Runs the first commands below a heading of a page.
-async fn follow(shell: &Shell, name: &str, heading: &str) -> Result<String> {
-    let section = install_section(name, heading)?;
-    shell
-        .run(blocks(&section, "sh").first().context("commands")?)
-        .await
+/// Runs the commands with this label of a page in `docs/install`.
+async fn follow(shell: &Shell, name: &str, label: &str) -> Result<String> {
+    let script = manual::block(&format!("docs/install/{name}.md"), label)?;
+    shell.run(&script).await
 }
 
 async fn nothing_is_left(shell: &Shell) -> Result<()> {
@@ -158,12 +188,11 @@ async fn combinations_of_values_are_accepted_in_a_restricted_namespace() -> Resu
     let (_cluster, shell) = own_cluster("ReadWriteOnce").await?;
     // A name that YAML reads as a number unless it is quoted.
     shell.run("kubectl create namespace 42; kubectl label namespace 42 pod-security.kubernetes.io/warn=restricted").await?;
-    let pages = page("docs/install/helm.md")? + &page("docs/install/high-availability.md")?;
-    let examples = blocks(&pages, "yaml")
-        .into_iter()
-        .map(|values| (values, &[][..], &[][..]));
+    let mut examples = manual::blocks("docs/install/helm.md", "values")?;
+    examples.extend(manual::blocks("docs/install/high-availability.md", "values")?);
+    let examples = examples.iter().map(|values| (values.as_str(), &[][..], &[][..]));
     for (values, present, absent) in examples.chain(COMBINATIONS.iter().copied()) {
-        shell.write_files(&format!("```yaml\n# values.yaml\n{values}\n```"))?;
+        shell.write("values.yaml", values)?;
         let script = format!(
             "{TEMPLATE} -n 42 -f values.yaml | tee all.yaml
              kubectl apply --server-side --dry-run=server --validate=strict --warnings-as-errors -f all.yaml >&2"
@@ -190,21 +219,21 @@ async fn helm_installs_upgrades_and_uninstalls_both_layouts_on_three_nodes() -> 
         let volume = volume(&format!("data-drydock-etcd-{member}"), "ReadWriteOnce");
         plane.admin().apply(&volume.to_string()).await?;
     }
-    follow(&shell, "helm", "# Install with Helm").await?;
-    follow(&shell, "upgrade", "Helm").await?;
+    follow(&shell, "helm", "install").await?;
+    follow(&shell, "upgrade", "helm").await?;
     let refusal = shell.ends("deploy/uninstall.sh 2>&1", 1).await?;
     ensure!(refusal.contains("helm uninstall drydock"), "{refusal}");
-    follow(&shell, "uninstall", "Helm").await?;
+    follow(&shell, "uninstall", "helm").await?;
     nothing_is_left(&shell).await?;
 
-    follow(&shell, "high-availability", "With the chart's etcd").await?;
+    follow(&shell, "high-availability", "install").await?;
     shell
         .run(
             "helm upgrade drydock deploy/chart -n drydock-system --reuse-values --set image.tag=next,etcd.image=etcd:next --wait
              kubectl cordon node-a node-b node-c",
         )
         .await?;
-    follow(&shell, "uninstall", "Helm").await?;
+    follow(&shell, "uninstall", "helm").await?;
     nothing_is_left(&shell).await
 }
 
@@ -215,31 +244,32 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
     shell
         .run("kubectl apply -f deploy/namespace.yaml -f deploy/rbac/ -f deploy/controller/ -f deploy/apiserver/service.yaml -f deploy/apiserver/statefulset.yaml")
         .await?;
-    follow(&shell, "upgrade", "Plain manifests").await?;
+    follow(&shell, "upgrade", "plain").await?;
     let identities = "kubectl -n drydock-system get sts,pvc,services -o 'jsonpath={.items[*].metadata.uid}'";
     let before = shell.run(identities).await?;
-    follow(&shell, "upgrade", "From plain manifests to Helm").await?;
-    follow(&shell, "upgrade", "Helm").await?;
+    follow(&shell, "upgrade", "adopt").await?;
+    follow(&shell, "upgrade", "helm").await?;
     assert_eq!(shell.run(identities).await?, before);
-    follow(&shell, "uninstall", "Helm").await?;
+    follow(&shell, "uninstall", "helm").await?;
     nothing_is_left(&shell).await
 }
 
 #[tokio::test]
 async fn the_kustomization_is_removed_with_and_without_its_script() -> Result<()> {
     let (plane, shell) = own_cluster("ReadWriteOnce").await?;
-    shell.write_files(&install_section("manifests", "Kustomize")?)?;
+    let overlay = manual::block("docs/install/manifests.md", "overlay")?;
+    shell.write("kustomization.yaml", &overlay)?;
     let images = shell.run("kubectl kustomize . | grep ' image:'").await?;
     ensure!(
         images.lines().all(|line| line.contains("registry.example.com/")),
         "{images}"
     );
-    follow(&shell, "manifests", "Kustomize").await?;
-    follow(&shell, "uninstall", "Kustomize").await?;
+    follow(&shell, "manifests", "kustomize").await?;
+    follow(&shell, "uninstall", "kustomize").await?;
     nothing_is_left(&shell).await?;
 
     // An APIService with the installer's owner and no server must not keep the namespace from being deleted.
-    follow(&shell, "manifests", "Kustomize").await?;
+    follow(&shell, "manifests", "kustomize").await?;
     let owner = shell
         .run("kubectl get clusterrole drydock-installer -o 'jsonpath={.metadata.uid}'")
         .await?;

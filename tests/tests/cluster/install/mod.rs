@@ -3,6 +3,7 @@
 mod chart;
 mod installer;
 mod least_privilege;
+mod managed;
 mod manifests;
 mod pages;
 mod policies;

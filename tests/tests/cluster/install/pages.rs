@@ -3,14 +3,14 @@
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::Kubectl;
 use drydock_tests::cluster::{ControlPlane, Drydock, Options, Part, Server};
+use drydock_tests::manual;
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, Shell, blocks, install_section, is_true, page, requests_of, section};
+use crate::fixture::{Cluster, Shell, is_true, page, requests_of};
 
 #[tokio::test]
 async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let page = page("docs/guides/write-an-interceptor.md")?;
     let namespace = cluster.namespace("accounts").await?;
     let ledger = json!({
         "apiVersion": "v1", "kind": "Pod",
@@ -19,12 +19,9 @@ async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
     });
     cluster.kubectl().apply(&ledger.to_string()).await?;
     let shell = Shell::new(cluster.control_plane()).await?;
-    shell.write_files(&page)?;
     let mut printed = String::new();
-    let scripts = blocks(&page, "sh");
-    ensure!(scripts.len() == 6, "{scripts:?}");
-    for script in scripts {
-        printed.push_str(&shell.run(script).await?);
+    for script in shell.interceptor_guide()? {
+        printed.push_str(&shell.run(&script).await?);
     }
     for expected in ["backup.example.com", "copying 12 GiB", "condition met"] {
         ensure!(printed.contains(expected), "{expected}: {printed}");
@@ -73,20 +70,20 @@ async fn the_worked_examples_of_the_kinds_can_be_followed() -> Result<()> {
     ] });
     cluster.kubectl().apply(&pods.to_string()).await?;
     let shell = Shell::new(cluster.control_plane()).await?;
-    for (name, count) in [
-        ("evictionrequest", 3),
-        ("evictioninterceptor", 2),
-        ("nodemaintenance", 3),
+    for (name, shows_output) in [
+        ("evictionrequest", true),
+        ("evictioninterceptor", true),
+        ("nodemaintenance", false),
     ] {
-        let page = page(&format!("docs/reference/kinds/{name}.md"))?;
-        let scripts = blocks(&page, "sh");
-        ensure!(scripts.len() == count, "{name}: {scripts:?}");
+        let page = format!("docs/reference/kinds/{name}.md");
         let mut printed = String::new();
-        for script in scripts {
-            printed.push_str(&shell.run(script).await?);
+        for script in manual::blocks(&page, "example")? {
+            printed.push_str(&shell.run(&script).await?);
         }
-        // What the page shows of the output.
-        for line in blocks(&page, "text").iter().flat_map(|block| block.lines()) {
+        if !shows_output {
+            continue;
+        }
+        for line in manual::block(&page, "output")?.lines() {
             ensure!(
                 printed.lines().any(|printed| printed.trim_end() == line),
                 "{line:?} of {name}: {printed}"
@@ -107,16 +104,14 @@ async fn the_worked_examples_of_the_kinds_can_be_followed() -> Result<()> {
 #[tokio::test]
 async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let admission = page("docs/reference/admission.md")?;
-    let (files, manifests): (Vec<_>, Vec<_>) = blocks(&admission, "yaml")
-        .into_iter()
-        .partition(|block| block.contains("kind: AdmissionConfiguration"));
-    for manifest in manifests {
-        let arguments = ["create", "--dry-run=server", "--validate=strict", "-f", "-"];
-        let output = cluster.kubectl().run_with_input(&arguments, manifest).await?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{error}");
-    }
+    let role = manual::block("docs/reference/admission.md", "role")?;
+    let arguments = ["create", "--dry-run=server", "--validate=strict", "-f", "-"];
+    let output = cluster.kubectl().run_with_input(&arguments, &role).await?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let folder = tempfile::tempdir().context("a folder")?;
     let mut flags = vec![format!(
         "--audit-log-path={}",
@@ -126,18 +121,16 @@ async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
         ("docs/operations/audit.md", "audit-policy-file"),
         ("docs/operations/tracing.md", "tracing-config-file"),
     ] {
-        let page = page(name)?;
-        let files = blocks(&page, "yaml");
         let path = folder.path().join(flag);
-        std::fs::write(&path, files.first().context("a file")?)?;
-        ensure!(files.len() == 1 && page.contains(&format!("--{flag}")), "{name}");
+        std::fs::write(&path, manual::block(name, "file")?)?;
+        ensure!(page(name)?.contains(&format!("--{flag}")), "{name}");
         flags.push(format!("--{flag}={}", path.display()));
     }
     let path = folder.path().join("admission.yaml");
     let kubeconfig = cluster.control_plane().somebody_kubeconfig();
-    let file = files.first().context("a file")?;
+    let file = manual::block("docs/reference/admission.md", "file")?;
     let shown = "/etc/drydock/webhooks.kubeconfig";
-    ensure!(files.len() == 1 && file.contains(shown), "{files:?}");
+    ensure!(file.contains(shown), "{file}");
     std::fs::write(&path, file.replace(shown, &kubeconfig.display().to_string()))?;
     flags.push(format!("--admission-control-config-file={}", path.display()));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -149,28 +142,36 @@ async fn files_and_manifests_of_the_pages_are_accepted() -> Result<()> {
 
 /// Serves kinds of other programs, without a schema: enough for their manifests to be accepted.
 async fn serve_foreign_kinds(kubectl: &Kubectl) -> Result<()> {
-    for (group, version, plural, kind) in [
+    for kind in [
         ("cert-manager.io", "v1", "certificates", "Certificate"),
         ("cert-manager.io", "v1", "issuers", "Issuer"),
         ("cilium.io", "v2", "ciliumnetworkpolicies", "CiliumNetworkPolicy"),
         ("monitoring.coreos.com", "v1", "prometheusrules", "PrometheusRule"),
         ("monitoring.coreos.com", "v1", "servicemonitors", "ServiceMonitor"),
     ] {
-        let any = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
-        let definition = json!({
-            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-            "metadata": { "name": format!("{plural}.{group}") },
-            "spec": {
-                "group": group, "scope": "Namespaced",
-                "names": { "plural": plural, "singular": kind.to_lowercase(), "kind": kind },
-                "versions": [{ "name": version, "served": true, "storage": true, "schema": { "openAPIV3Schema": any } }],
-            },
-        });
-        kubectl.apply(&definition.to_string()).await?;
-        kubectl
-            .wait(&format!("crd/{plural}.{group}"), "", "condition=Established")
-            .await?;
+        serve_kind(kubectl, kind).await?;
     }
+    Ok(())
+}
+
+pub(super) async fn serve_kind(
+    kubectl: &Kubectl,
+    (group, version, plural, kind): (&str, &str, &str, &str),
+) -> Result<()> {
+    let any = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
+    let definition = json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": { "name": format!("{plural}.{group}") },
+        "spec": {
+            "group": group, "scope": "Namespaced",
+            "names": { "plural": plural, "singular": kind.to_lowercase(), "kind": kind },
+            "versions": [{ "name": version, "served": true, "storage": true, "schema": { "openAPIV3Schema": any } }],
+        },
+    });
+    kubectl.apply(&definition.to_string()).await?;
+    kubectl
+        .wait(&format!("crd/{plural}.{group}"), "", "condition=Established")
+        .await?;
     Ok(())
 }
 
@@ -194,12 +195,8 @@ async fn get_started(shell: &Shell) -> Result<()> {
              kubectl wait --for=condition=Ready --timeout=50s pod/web-1 pod/web-2 pod/web-3 pod/database-0",
         )
         .await?;
-    let page = page("docs/getting-started.md")?;
-    let scripts = blocks(&page, "sh");
-    let with_plugin = scripts
-        .iter()
-        .find(|script| script.contains("kubectl drydock drain"));
-    let lines: Vec<&str> = with_plugin.context("commands of the plugin")?.lines().collect();
+    let with_plugin = manual::block("docs/getting-started.md", "plugin")?;
+    let lines: Vec<&str> = with_plugin.lines().collect();
     let [preflight, drain, explain, annotate, delete, complete] = lines.as_slice() else {
         anyhow::bail!("{lines:?}");
     };
@@ -212,10 +209,9 @@ async fn get_started(shell: &Shell) -> Result<()> {
     };
     tokio::try_join!(shell.run(drain), beside)?;
     shell.run(complete).await?;
-    let without = scripts
-        .iter()
-        .find(|script| script.contains("deploy/demo/maintenance.yaml"));
-    shell.run(without.context("commands of kubectl")?).await?;
+    shell
+        .run(&manual::block("docs/getting-started.md", "kubectl")?)
+        .await?;
     Ok(())
 }
 
@@ -235,28 +231,9 @@ pub(crate) async fn bare_cluster(access_mode: &str) -> Result<ControlPlane> {
 
 /// Installs Drydock from the plain manifests, in every way.
 async fn install<'a>(shell: &Shell, plane: &'a ControlPlane) -> Result<Drydock<'a>> {
-    let page = install_section("manifests", "Plain manifests")?;
-    let scripts = blocks(&page, "sh");
-    let [
-        with_manager,
-        without_manager,
-        check,
-        several,
-        bridge,
-        bridge_without_manager,
-    ] = scripts.as_slice()
-    else {
-        anyhow::bail!("{scripts:?}");
-    };
     // The workloads do not run here: the simulated kubelets say that they do.
-    for script in [
-        with_manager,
-        without_manager,
-        several,
-        bridge,
-        bridge_without_manager,
-    ] {
-        shell.run(script).await?;
+    for script in manual::blocks("docs/install/manifests.md", "plain")? {
+        shell.run(&script).await?;
     }
     // From here on, as processes on this machine, they do.
     shell
@@ -267,59 +244,48 @@ async fn install<'a>(shell: &Shell, plane: &'a ControlPlane) -> Result<Drydock<'
         )
         .await?;
     let drydock = Drydock::start(plane).await?;
-    shell.run(check).await?;
+    shell
+        .run(&manual::block("docs/install/manifests.md", "wait")?)
+        .await?;
     Ok(drydock)
 }
 
 /// Operates, upgrades and removes it as the pages say. Returns what the commands printed.
-async fn operate(shell: &mut Shell, drydock: &Drydock<'_>) -> Result<String> {
+async fn operate(shell: &Shell, drydock: &Drydock<'_>) -> Result<String> {
     let plane = drydock.control_plane();
     let authority = plane.pki().drydock.certificate();
-    std::fs::write(shell.folder.path().join("ca.crt"), authority)?;
+    shell.write("ca.crt", &authority)?;
     let port = drydock.address().port().to_string();
-    let create = ["create", "token", "default", "-n", "default"];
-    let token = plane.admin().ok(&create).await?;
-    shell
-        .variables
-        .push(("TOKEN".to_owned(), token.trim().to_owned()));
     // The server is on this machine already.
     let here = |script: &str| {
         let lines = script.lines().filter(|line| !line.contains("port-forward"));
         let lines: Vec<String> = lines.map(|line| line.replace("8443", &port)).collect();
         lines.join("\n")
     };
-    let storage = page("docs/operations/storage.md")?;
-    let operating = [
-        page("docs/operations/monitoring.md")?,
-        page("docs/operations/rbac.md")?,
-        section("docs/operations/backup-restore.md", "Back up on demand")?,
-        install_section("upgrade", "Plain manifests")?,
-        install_section("uninstall", "Plain manifests")?,
-    ]
-    .concat();
-    let scripts = blocks(&operating, "sh");
-    ensure!(scripts.len() == 6, "{scripts:?}");
     let mut printed = String::new();
-    for script in &scripts {
-        if script.contains("kubectl delete apiservice") {
-            drydock.stop_part(Part::Controller).await?;
-        }
-        printed.push_str(&shell.run(&here(script)).await?);
-        if script.contains("/storage/backups") {
-            let scripts = blocks(&storage, "sh");
-            printed.push_str(&shell.run(&here(scripts.first().context("a backup")?)).await?);
-        }
+    for (page, label) in [
+        ("docs/operations/monitoring.md", "health"),
+        ("docs/operations/rbac.md", "bindings"),
+        ("docs/operations/backup-restore.md", "on-demand"),
+        ("docs/install/upgrade.md", "plain"),
+        ("docs/install/uninstall.md", "objects"),
+    ] {
+        printed.push_str(&shell.run(&here(&manual::block(page, label)?)).await?);
     }
+    drydock.stop_part(Part::Controller).await?;
+    shell
+        .run(&manual::block("docs/install/uninstall.md", "plain")?)
+        .await?;
     Ok(printed)
 }
 
 #[tokio::test]
 async fn drydock_is_installed_operated_and_removed_as_the_pages_say() -> Result<()> {
     let plane = bare_cluster("ReadWriteOncePod").await?;
-    let mut shell = Shell::new(&plane).await?;
+    let shell = Shell::new(&plane).await?;
     let drydock = install(&shell, &plane).await?;
     get_started(&shell).await?;
-    let printed = operate(&mut shell, &drydock).await?;
+    let printed = operate(&shell, &drydock).await?;
     for expected in [
         "v1alpha3.coordination.k8s.io",
         "\"revision\"",

@@ -17,24 +17,8 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_mins(1);
 const NO_WAIT: &str = "--unsafe-no-fsync";
 
-/// The shell commands below a heading of the page, block by block.
-fn blocks<const N: usize>(heading: &str) -> Result<[String; N]> {
-    let page = include_str!("../../../../docs/operations/etcd.md");
-    let (_, section) = page
-        .split_once(&format!("\n{heading}\n"))
-        .with_context(|| format!("the page has no {heading}"))?;
-    // To the next heading, of any level.
-    let (section, _) = section.split_once("\n#").unwrap_or((section, ""));
-    let blocks = section.split("```sh\n").skip(1);
-    let blocks: Vec<String> = blocks
-        .filter_map(|block| block.split_once("```"))
-        .map(|(block, _)| block.to_owned())
-        .collect();
-    let count = blocks.len();
-    blocks
-        .try_into()
-        .ok()
-        .with_context(|| format!("{heading} has {count} blocks"))
+fn block(label: &str) -> Result<String> {
+    drydock_tests::manual::block("docs/operations/etcd.md", label)
 }
 
 /// Runs a block as an operator at the machine of a member.
@@ -126,8 +110,8 @@ async fn on_etcd(members: &EtcdMembers) -> Result<Standalone> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_move_to_etcd_and_back_as_the_page_says() -> Result<()> {
-    let [export, snapshot, raise, import] = blocks("### To etcd")?;
-    let [back] = blocks("### Back to the embedded store")?;
+    let (export, snapshot, raise) = (block("export")?, block("snapshot")?, block("raise")?);
+    let (import, back) = (block("import")?, block("back")?);
     let folder = tempfile::tempdir()?;
     let members = EtcdMembers::start(1, &[NO_WAIT]).await?;
     let source = Standalone::start().await?;
@@ -167,7 +151,7 @@ async fn objects_move_to_etcd_and_back_as_the_page_says() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_restored_as_the_page_says() -> Result<()> {
-    let [save, restore] = blocks("## Backups")?;
+    let (save, restore) = (block("save")?, block("restore")?);
     let folder = tempfile::tempdir()?;
     let members = EtcdMembers::start(3, &[NO_WAIT]).await?;
     let servers = [on_etcd(&members).await?, on_etcd(&members).await?];
