@@ -1,4 +1,4 @@
-# The images of `make images`, built with Docker:
+# The images of `make images PROFILE=dist`, built with Docker:
 #
 #   docker build --target drydock-apiserver --tag drydock-apiserver:0.1.1 .
 #   docker build --target drydock-controller --tag drydock-controller:0.1.1 .

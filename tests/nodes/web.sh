@@ -9,8 +9,10 @@ only_on() {
   kubectl uncordon -l kubernetes.io/hostname >/dev/null
 }
 
-# start_web NAME REPLICAS
+# start_web NAME REPLICAS: PRE_STOP_SECONDS=0 leaves the hook out, and MAX_SURGE sets that annotation.
 start_web() {
+  local lifecycle="preStop: {sleep: {seconds: ${PRE_STOP_SECONDS:-3}}}"
+  [ "${PRE_STOP_SECONDS:-}" != 0 ] || lifecycle=
   kubectl apply -f - <<YAML
 apiVersion: apps/v1
 kind: Deployment
@@ -28,10 +30,11 @@ spec:
         image: busybox:1
         args: [sh, -c, "trap exit TERM; busybox sleep 8; echo ok >/www/index.html; busybox httpd -f -p 8080 -h /www & wait"]
         readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1, timeoutSeconds: 5}
-        lifecycle: {preStop: {sleep: {seconds: ${PRE_STOP_SECONDS:-3}}}}
+        lifecycle: {$lifecycle}
         volumeMounts: [{name: www, mountPath: /www}]
       volumes: [{name: www, emptyDir: {}}]
 YAML
+  [ -z "${MAX_SURGE:-}" ] || kubectl annotate deployment "$1" "evictionrequest.coordination.k8s.io/max-surge=$MAX_SURGE"
   kubectl expose deployment "$1" --port 80 --target-port 8080
   eventually 120 is_settled "$1"
   eventually 60 request "$(url_of "$1")"

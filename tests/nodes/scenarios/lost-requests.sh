@@ -19,7 +19,7 @@ client() {
 
 # measure ROW REPLICAS NODES COMMAND...: from the start of the command until the Deployment has settled.
 measure() {
-  local start outcome="" milliseconds
+  local start outcome="" milliseconds settled
   step "$1"
   only_on "$3" start_web web "$2"
   touch "$CLUSTER/load.on"
@@ -29,16 +29,17 @@ measure() {
   milliseconds=$(((${EPOCHREALTIME/./} - start) / 1000))
   milliseconds_of[$1]=$milliseconds
   eventually 120 is_settled web
+  settled=$(((${EPOCHREALTIME/./} - start) / 1000))
   rm "$CLUSTER/load.on"
   wait $!
-  printf '%-58s %3d of %4d failed, %5.1f s%s\n' "$1" "$(grep -c failed "$CLUSTER/load.log")" "$(wc -l <"$CLUSTER/load.log")" \
-    "${milliseconds}e-3" "$outcome" | tee -a "$CLUSTER/report"
+  printf '%-58s %3d of %4d failed, %5.1f s, all ready after %5.1f s%s\n' "$1" "$(grep -c failed "$CLUSTER/load.log")" "$(wc -l <"$CLUSTER/load.log")" \
+    "${milliseconds}e-3" "${settled}e-3" "$outcome" | tee -a "$CLUSTER/report"
   kubectl delete nodemaintenances --all
   kubectl delete deployments,services,pods -l app=web
   kubectl uncordon n1 n2
 }
 
-# ratio WORKLOAD RESTART: Drydock's time divided by that of the restart.
+# ratio WORKLOAD COMMAND: Drydock's time divided by that of the other command.
 ratio() {
   printf '%s: Drydock takes %.2f times as long as %s\n' "$1" \
     "$((1000 * ${milliseconds_of["$1: Drydock"]} / ${milliseconds_of["$1: $2"]}))e-3" "$2"
@@ -85,6 +86,10 @@ measure "four replicas on two nodes: kubectl rollout restart" 4 n1,n2 restart
 measure "four replicas on two nodes: restart with maxUnavailable 0" 4 n1,n2 restart_at_full_capacity
 measure "four replicas on two nodes: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
 measure "four replicas on two nodes: Drydock" 4 n1,n2 drain n1 n2
+PRE_STOP_SECONDS=0 measure "four replicas without preStop: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
+PRE_STOP_SECONDS=0 measure "four replicas without preStop: Drydock" 4 n1,n2 drain n1 n2
+MAX_SURGE=100% measure "four replicas, max-surge 100%: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
+MAX_SURGE=100% measure "four replicas, max-surge 100%: Drydock" 4 n1,n2 drain n1 n2
 kubectl create pdb web --selector app=web --min-available 1
 measure "one replica, minAvailable 1: kubectl drain" 1 n1 kubectl_drain n1 --timeout 30s
 measure "one replica, minAvailable 1: Drydock" 1 n1 drain n1
@@ -98,7 +103,8 @@ cat "$CLUSTER/report"
 ratio "one replica" "kubectl rollout restart"
 ratio "four replicas on two nodes" "kubectl rollout restart"
 ratio "four replicas on two nodes" "restart with maxUnavailable 0"
+ratio "four replicas, max-surge 100%" "kubectl drain"
 
 step "Drydock and the bridge finish without a failed request"
 grep -E 'Drydock|bridge' "$CLUSTER/report" >"$CLUSTER/drydock-rows"
-fails grep -vE ' 0 of +[1-9][0-9]* failed, +[0-9.]+ s$' "$CLUSTER/drydock-rows"
+fails grep -vE ' 0 of +[1-9][0-9]* failed, .* s$' "$CLUSTER/drydock-rows"

@@ -7,19 +7,38 @@ export PRE_STOP_SECONDS=6
 step "Install Drydock with its default values"
 only_on n3 install_drydock
 
-step "One replica, one replica under a PDB, and two replicas on two nodes"
+step "One replica, one replica under a PDB, two replicas on two nodes, and one without preStop"
 only_on n1 start_web single 1
 only_on n1 start_web guarded 1
 kubectl create pdb guarded --selector app=guarded --min-available 1
 only_on n1,n2 start_web pair 2
+PRE_STOP_SECONDS=0 only_on n1 start_web abrupt 1
+kubectl create pdb abrupt --selector app=abrupt --min-available 1
 start_load request --fail-early "$(url_of single)" "$(url_of guarded)" "$(url_of pair)"
 
 step "Drain both nodes at once"
 mentions surged kubectl drydock preflight n1 n2
+kubectl get pods --watch-only --no-headers \
+  -o 'custom-columns=:.metadata.labels.app,:.status.conditions[?(@.type=="Ready")].reason,:.metadata.deletionTimestamp' >"$CLUSTER/pods.log" &
 drain n1 n2 --name both
+kill $!
 is_empty n1
 is_empty n2
 complete_drain both
+
+step "Only the pod without preStop left its Service before its eviction"
+marked() { awk '$2 == "EvictionPending" && $3 == "<none>" { print $1 }' "$CLUSTER/pods.log" | sort -u; }
+prints abrupt marked
+
+step "The controller can change nothing else in a pod's status"
+pod=$(kubectl get pods -l app=abrupt -o name)
+is_denied() {
+  mentions "may only set" fails kubectl patch "$pod" --subresource status --patch "$1" --as system:serviceaccount:drydock-system:drydock-controller
+}
+is_denied '{"status": {"message": "changed"}}'
+is_denied '{"status": {"conditions": [{"type": "example.com/gate", "status": "True"}]}}'
+is_denied '{"metadata": {"labels": {"app": "other"}}, "status": {"conditions": [{"type": "Ready", "status": "False"}]}}'
+kubectl delete deployments,services,pods -l app=abrupt
 
 step "kubectl drain, through the bridge"
 upgrade_drydock --set bridge.enabled=true

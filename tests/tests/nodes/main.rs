@@ -1,7 +1,7 @@
 //! Drydock installed as users install it, on real kubelets. Each test runs a script of `tests/nodes/scenarios` on a cluster
 //! of its own.
 //!
-//! The suite needs root. Without it, or with `DRYDOCK_TEST_CLUSTER=skip`, each test says that it is skipped; in CI it fails.
+//! The suite needs root. Without it each test says that it is skipped; in CI it fails.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -31,16 +31,12 @@ async fn run(command: &mut Command) -> Result<String> {
 }
 
 fn is_skipped() -> Result<bool> {
-    let reason = if !rustix::process::geteuid().is_root() {
-        "real nodes need root"
-    } else if std::env::var("DRYDOCK_TEST_CLUSTER").is_ok_and(|value| value == "skip") {
-        "DRYDOCK_TEST_CLUSTER=skip"
-    } else {
+    if rustix::process::geteuid().is_root() {
         return Ok(false);
-    };
-    ensure!(std::env::var_os("CI").is_none(), "not skipped in CI: {reason}");
+    }
+    ensure!(std::env::var_os("CI").is_none(), "real nodes need root, and CI skips no suite");
     // Unlike `eprintln!`, this is not captured.
-    writeln!(std::io::stderr(), "skipped: {reason}")?;
+    writeln!(std::io::stderr(), "skipped: real nodes need root")?;
     Ok(true)
 }
 
@@ -65,6 +61,7 @@ async fn scenario(name: &str, nodes: u8, arguments: &[&str]) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn every_node_is_drained_under_load_and_no_request_fails() -> Result<()> {
     scenario("demo", 3, &[]).await
 }
@@ -75,6 +72,7 @@ async fn single_replicas_move_without_a_failed_request() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_pinned_server_survives_its_drain_and_a_power_cut() -> Result<()> {
     scenario("pinned-volume", 2, &[]).await
 }
@@ -86,26 +84,31 @@ async fn a_movable_server_moves_unless_all_nodes_are_drained() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_kustomization_drains_and_returns_the_only_node() -> Result<()> {
     scenario("one-node", 1, &[]).await
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn etcd_keeps_its_quorum_through_drains() -> Result<()> {
     scenario("etcd", 3, &[]).await
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn certificates_rotate_without_a_failed_request() -> Result<()> {
     scenario("rotation", 1, &[]).await
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_failed_installation_blocks_no_namespace_deletion() -> Result<()> {
     scenario("failed-install", 1, &[]).await
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn uninstalling_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
     scenario("uninstall", 2, &[]).await
 }
@@ -117,7 +120,6 @@ async fn a_restored_backup_drains_nothing_unasked() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "slow: make test-all"]
 async fn a_rollout_reboots_every_node_and_no_request_fails() -> Result<()> {
     scenario("rollout-reboot", 3, &[]).await
 }
