@@ -16,12 +16,18 @@ use tokio::sync::watch;
 
 use crate::record::Record;
 
-/// What the agent can do at the moment.
+/// What the agent publishes on its Node.
 #[derive(Debug, Default)]
 pub(crate) struct Offer {
     pub(crate) duties: BTreeSet<String>,
     /// Mirror pods, as `NAMESPACE/NAME`.
     pub(crate) static_pods: BTreeSet<String>,
+    /// The inhibitor that blocks a reboot.
+    pub(crate) inhibitor: Option<String>,
+    /// Why logind rejected the reboot that is still wanted.
+    pub(crate) rejection: Option<String>,
+    /// When the userspace started, in microseconds since the kernel did.
+    pub(crate) userspace_start: Option<u64>,
 }
 
 pub(crate) struct Agent {
@@ -73,6 +79,14 @@ impl Agent {
                 .is_some_and(|one| holds(&one))
         };
         node.wait_for(holds).await.ok();
+    }
+
+    /// Sets a field of the offer, and returns whether that changed it.
+    pub(crate) fn publish<T: PartialEq>(&self, field: fn(&mut Offer) -> &mut T, value: T) -> bool {
+        self.offer.send_if_modified(|offer| {
+            let field = field(offer);
+            std::mem::replace(field, value) != *field
+        })
     }
 
     pub(crate) fn set_duty(&self, duty: &Duty, is_on: bool) {

@@ -30,6 +30,12 @@ pub enum Error {
     /// A maintenance asks for a reboot that its rollout does not confirm.
     #[error("{0}")]
     Unconfirmed(&'static str),
+    /// An inhibitor blocks a reboot.
+    #[error("{0}")]
+    Inhibited(String),
+    /// logind has rejected a reboot.
+    #[error("logind rejected the reboot: {0}")]
+    Rejected(String),
     /// A call to the API has failed.
     #[error("cannot {0}: {1}")]
     Api(&'static str, String),

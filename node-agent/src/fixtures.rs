@@ -1,6 +1,6 @@
 //! An API and a logind for tests.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::agent::Agent;
 use crate::error::Error;
+use crate::inhibitors::Inhibitor;
 use crate::logind::Logind;
 
 pub(crate) const BOOT_ID: &str = "this-boot";
@@ -120,6 +121,8 @@ pub(crate) struct FakeLogind {
     pub(crate) is_shutting_down: watch::Sender<bool>,
     pub(crate) reboots: Cell<usize>,
     pub(crate) rejects: Cell<bool>,
+    /// The inhibitors of other programs.
+    pub(crate) others: RefCell<Vec<Inhibitor>>,
     inhibitors: Rc<()>,
 }
 
@@ -130,7 +133,7 @@ impl FakeLogind {
 }
 
 impl Logind for FakeLogind {
-    type Inhibitor = Rc<()>;
+    type Lock = Rc<()>;
 
     async fn inhibit(&self) -> Result<Rc<()>, Error> {
         Ok(Rc::clone(&self.inhibitors))
@@ -140,8 +143,12 @@ impl Logind for FakeLogind {
         Ok(Duration::from_mins(10))
     }
 
-    async fn is_inhibited_by(&self, _: &str) -> Result<bool, Error> {
-        Ok(false)
+    async fn inhibitors(&self) -> Result<Vec<Inhibitor>, Error> {
+        Ok(self.others.borrow().clone())
+    }
+
+    async fn systemd_version(&self) -> Result<Option<u32>, Error> {
+        Ok(None)
     }
 
     async fn is_shutting_down(&self) -> Result<bool, Error> {

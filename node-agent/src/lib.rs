@@ -8,6 +8,7 @@ mod args;
 mod error;
 #[cfg(test)]
 mod fixtures;
+mod inhibitors;
 mod logind;
 mod publish;
 mod reboot;
@@ -86,7 +87,7 @@ pub async fn execute(arguments: &Arguments) -> Result<(), Error> {
     Ok(())
 }
 
-/// The Node's status is no source: after a reboot it shows the old ID for a while.
+/// Reads the kernel's file, because the Node's status shows the old ID for a while after a reboot.
 fn boot_id(path: &Path) -> Result<String, Error> {
     let text = std::fs::read_to_string(path).map_err(Error::file("read", path))?;
     match text.trim() {
@@ -108,12 +109,13 @@ async fn with_logind(
     loop {
         let Err(error) = async {
             let bus = Bus::connect(socket).await?;
+            agent.publish(|offer| &mut offer.userspace_start, bus.userspace_start().await?);
             agent.set_duty(&duty, true);
             run(&bus).await
         }
         .await;
         agent.set_duty(&duty, false);
-        tracing::warn!(duty = duty.as_str(), %error, "retrying");
+        tracing::warn!(duty = duty.as_str(), %error, "the duty is unavailable; retrying");
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }

@@ -1,4 +1,4 @@
-//! systemd-logind, over the D-Bus socket that the command line names.
+//! systemd-logind, and two properties of systemd itself, over the D-Bus socket that the command line names.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,22 +12,27 @@ use zbus::connection::Builder;
 use zbus::{Connection, DynamicType, Message, MessageStream, OwnedFd, OwnedVariant};
 
 use crate::error::Error;
+use crate::inhibitors::Inhibitor;
 
 const NAME: &str = "org.freedesktop.login1";
 const PATH: &str = "/org/freedesktop/login1";
 const MANAGER: &str = "org.freedesktop.login1.Manager";
+const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
+const SYSTEMD: &str = "org.freedesktop.systemd1";
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How soon a logind that has stopped responding is noticed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) trait Logind {
     /// Delays shutdowns until it is dropped.
-    type Inhibitor;
+    type Lock;
 
-    async fn inhibit(&self) -> Result<Self::Inhibitor, Error>;
+    async fn inhibit(&self) -> Result<Self::Lock, Error>;
     /// How long an inhibitor can delay a shutdown.
     async fn max_delay(&self) -> Result<Duration, Error>;
-    async fn is_inhibited_by(&self, who: &str) -> Result<bool, Error>;
+    async fn inhibitors(&self) -> Result<Vec<Inhibitor>, Error>;
+    /// The major version; `None` on a node without systemd.
+    async fn systemd_version(&self) -> Result<Option<u32>, Error>;
     async fn is_shutting_down(&self) -> Result<bool, Error>;
     /// Waits until [`Self::is_shutting_down`] has this value.
     async fn until_shutting_down(&self, wanted: bool) -> Result<(), Error>;
@@ -61,6 +66,45 @@ impl Bus {
         Ok(bus)
     }
 
+    /// When the userspace last started, in microseconds since the kernel did; `None` on a node without systemd.
+    ///
+    /// Every soft reboot passes through sysinit.target again. `SoftRebootsCount` would miss systemd 254 and 255.
+    pub(crate) async fn userspace_start(&self) -> Result<Option<u64>, Error> {
+        self.systemd_property("/unit/sysinit_2etarget", "Unit", "ActiveEnterTimestampMonotonic")
+            .await
+    }
+
+    async fn systemd_property<T>(
+        &self,
+        path: &str,
+        interface: &str,
+        name: &'static str,
+    ) -> Result<Option<T>, Error>
+    where
+        T: TryFrom<OwnedVariant, Error: Into<zbus::Error>>,
+    {
+        let path = format!("/org/freedesktop/systemd1{path}");
+        let interface = format!("{SYSTEMD}.{interface}");
+        within(name, async {
+            let arguments = (interface.as_str(), name);
+            let call = self.connection.call_method(
+                Some(SYSTEMD),
+                path.as_str(),
+                Some(PROPERTIES),
+                "Get",
+                &arguments,
+            );
+            match call.await {
+                Err(error @ (zbus::Error::MethodError(..) | zbus::Error::FDO(_))) => {
+                    tracing::warn!(%error, "cannot read {name} from systemd");
+                    Ok(None)
+                }
+                reply => variant(&reply?).map(Some),
+            }
+        })
+        .await
+    }
+
     async fn call(
         &self,
         interface: &str,
@@ -77,17 +121,14 @@ impl Bus {
         T: TryFrom<OwnedVariant, Error: Into<zbus::Error>>,
     {
         within(name, async {
-            let reply = self
-                .call("org.freedesktop.DBus.Properties", "Get", &(MANAGER, name))
-                .await?;
-            T::try_from(reply.body().deserialize::<OwnedVariant>()?).map_err(Into::into)
+            variant(&self.call(PROPERTIES, "Get", &(MANAGER, name)).await?)
         })
         .await
     }
 }
 
 impl Logind for Bus {
-    type Inhibitor = OwnedFd;
+    type Lock = OwnedFd;
 
     async fn inhibit(&self) -> Result<OwnedFd, Error> {
         let arguments = ("shutdown", "drydock-node-agent", "Drain the node", "delay");
@@ -106,15 +147,27 @@ impl Logind for Bus {
             .map(Duration::from_micros)
     }
 
-    async fn is_inhibited_by(&self, who: &str) -> Result<bool, Error> {
-        let inhibitors: Vec<(String, String, String, String, u32, u32)> = within("ListInhibitors", async {
+    async fn inhibitors(&self) -> Result<Vec<Inhibitor>, Error> {
+        let rows: Vec<(String, String, String, String, u32, u32)> = within("ListInhibitors", async {
             self.call(MANAGER, "ListInhibitors", &())
                 .await?
                 .body()
                 .deserialize()
         })
         .await?;
-        Ok(inhibitors.iter().any(|one| one.1 == who))
+        let inhibitor = |(what, who, why, mode, _uid, pid)| Inhibitor {
+            what,
+            who,
+            why,
+            mode,
+            pid,
+        };
+        Ok(rows.into_iter().map(inhibitor).collect())
+    }
+
+    async fn systemd_version(&self) -> Result<Option<u32>, Error> {
+        let version: Option<String> = self.systemd_property("", "Manager", "Version").await?;
+        Ok(version.and_then(|text| major_version(&text)))
     }
 
     async fn is_shutting_down(&self) -> Result<bool, Error> {
@@ -141,6 +194,19 @@ impl Logind for Bus {
             .await
             .map(drop)
     }
+}
+
+/// Distributions decorate the version, as in `249.11-0ubuntu3.12` and `v245.4-1.fc32`.
+fn major_version(text: &str) -> Option<u32> {
+    let mut numbers = text.split(|one: char| !one.is_ascii_digit());
+    numbers.find_map(|number| number.parse().ok())
+}
+
+fn variant<T>(reply: &Message) -> zbus::Result<T>
+where
+    T: TryFrom<OwnedVariant, Error: Into<zbus::Error>>,
+{
+    T::try_from(reply.body().deserialize::<OwnedVariant>()?).map_err(Into::into)
 }
 
 fn within<T>(

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use drydock_client::nodeagent::{
-    DUTIES_ANNOTATION, POD_ANNOTATION, REBOOT_REQUIRED_LABEL, STATIC_PODS_ANNOTATION,
+    DUTIES_ANNOTATION, Duty, POD_ANNOTATION, REBOOT_REQUIRED_LABEL, STATIC_PODS_ANNOTATION,
 };
+use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION, Boot};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
@@ -26,9 +27,15 @@ pub(crate) async fn run(agent: &Agent, pod: &str, sentinel: Option<&Path>) -> In
     let (mut nodes, mut offers) = (agent.node.subscribe(), agent.offer.subscribe());
     loop {
         let is_required = sentinel.and_then(exists);
-        let change = agent
-            .node()
-            .and_then(|node| patch(&node, Some(pod), &agent.offer.borrow(), is_required));
+        let change = agent.node().and_then(|node| {
+            patch(
+                &node,
+                &agent.boot_id,
+                Some(pod),
+                &agent.offer.borrow(),
+                is_required,
+            )
+        });
         if let Some(change) = change {
             write(agent, change).await;
             sleep(PAUSE).await;
@@ -41,7 +48,7 @@ pub(crate) async fn run(agent: &Agent, pod: &str, sentinel: Option<&Path>) -> In
     }
 }
 
-/// Removes the annotations, unless a successor has written its own. The label stays: it is still true.
+/// Removes the annotations, unless a successor has written its own. The label and the boot stay: they are still true.
 pub(crate) async fn withdraw(agent: &Agent, pod: &str) {
     let change = agent
         .node()
@@ -50,7 +57,7 @@ pub(crate) async fn withdraw(agent: &Agent, pod: &str) {
                 .get(POD_ANNOTATION)
                 .is_some_and(|named| named == pod)
         })
-        .and_then(|node| patch(&node, None, &Offer::default(), None));
+        .and_then(|node| patch(&node, &agent.boot_id, None, &Offer::default(), None));
     if let Some(change) = change {
         write(agent, change).await;
     }
@@ -63,7 +70,7 @@ async fn write(agent: &Agent, change: Value) {
     }
 }
 
-/// `None` if that cannot be told.
+/// `None` if the file cannot be checked.
 fn exists(sentinel: &Path) -> Option<bool> {
     match sentinel.symlink_metadata() {
         Ok(_) => Some(true),
@@ -76,19 +83,30 @@ fn exists(sentinel: &Path) -> Option<bool> {
 }
 
 /// The merge patch of the Node, if anything changes. Without `is_reboot_required` the label is left to others.
-fn patch(node: &Node, pod: Option<&str>, offer: &Offer, is_reboot_required: Option<bool>) -> Option<Value> {
+fn patch(
+    node: &Node,
+    boot_id: &str,
+    pod: Option<&str>,
+    offer: &Offer,
+    is_reboot_required: Option<bool>,
+) -> Option<Value> {
     let list = |items: &BTreeSet<String>| {
         let items: Vec<&str> = items.iter().map(String::as_str).collect();
         (!items.is_empty()).then(|| items.join(","))
     };
-    let annotations = changes(
-        node.annotations(),
-        [
-            (POD_ANNOTATION, pod.map(str::to_owned)),
-            (DUTIES_ANNOTATION, list(&offer.duties)),
-            (STATIC_PODS_ANNOTATION, list(&offer.static_pods)),
-        ],
-    );
+    let blocker = offer.inhibitor.as_ref().or(offer.rejection.as_ref());
+    let blocker = blocker.filter(|_| offer.duties.contains(Duty::Reboot.as_str()));
+    let boot = offer.userspace_start.map(|start| {
+        let boot = Boot::observe(node, boot_id, start);
+        (BOOT_ANNOTATION, Some(json!(boot).to_string()))
+    });
+    let wanted = [
+        (POD_ANNOTATION, pod.map(str::to_owned)),
+        (DUTIES_ANNOTATION, list(&offer.duties)),
+        (STATIC_PODS_ANNOTATION, list(&offer.static_pods)),
+        (BLOCKED_ANNOTATION, blocker.cloned()),
+    ];
+    let annotations = changes(node.annotations(), wanted.into_iter().chain(boot));
     let label = is_reboot_required.map(|is_set| (REBOOT_REQUIRED_LABEL, is_set.then(|| "true".to_owned())));
     let labels = changes(node.labels(), label);
     (!annotations.is_empty() || !labels.is_empty())
@@ -108,7 +126,7 @@ fn changes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::object;
+    use crate::fixtures::{BOOT_ID, object};
 
     #[test]
     fn only_what_differs_is_written() {
@@ -120,16 +138,38 @@ mod tests {
             duties: ["Shutdown".to_owned(), "Reboot".to_owned()].into(),
             ..Offer::default()
         };
-        assert_eq!(patch(&node, Some("agents/a"), &offer, Some(true)), None);
-        assert_eq!(patch(&node, Some("agents/a"), &offer, None), None);
+        assert_eq!(patch(&node, BOOT_ID, Some("agents/a"), &offer, Some(true)), None);
+        assert_eq!(patch(&node, BOOT_ID, Some("agents/a"), &offer, None), None);
         assert_eq!(
-            patch(&node, Some("agents/a"), &offer, Some(false)).unwrap()["metadata"],
+            patch(&node, BOOT_ID, Some("agents/a"), &offer, Some(false)).unwrap()["metadata"],
             json!({"annotations": {}, "labels": {REBOOT_REQUIRED_LABEL: null}})
         );
         assert_eq!(
-            patch(&node, None, &Offer::default(), None).unwrap()["metadata"],
+            patch(&node, BOOT_ID, None, &Offer::default(), None).unwrap()["metadata"],
             json!({"annotations": {POD_ANNOTATION: null, DUTIES_ANNOTATION: null}, "labels": {}})
         );
+    }
+
+    #[test]
+    fn a_blocker_ends_with_the_duty_and_the_boot_outlasts_the_agent() {
+        let mut offer = Offer {
+            duties: ["Reboot".to_owned()].into(),
+            inhibitor: Some("APT".to_owned()),
+            rejection: Some("denied".to_owned()),
+            userspace_start: Some(900),
+            ..Offer::default()
+        };
+        let node: Node = object(patch(&Node::default(), BOOT_ID, None, &offer, None).unwrap());
+        assert_eq!(drydock_drain::reboots::blocker(&node), Some("APT"));
+        assert!(node.annotations().contains_key(BOOT_ANNOTATION));
+        assert_eq!(patch(&node, BOOT_ID, None, &offer, None), None);
+        offer.duties.clear();
+        for offer in [offer, Offer::default()] {
+            assert_eq!(
+                patch(&node, BOOT_ID, None, &offer, None).unwrap()["metadata"]["annotations"],
+                json!({DUTIES_ANNOTATION: null, BLOCKED_ANNOTATION: null})
+            );
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reboots the node when a rollout has drained it for that.
+//! Reboots the node when a rollout has drained it for that, and no inhibitor blocks it.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -15,9 +15,11 @@ use kube::{Api, ResourceExt};
 
 use crate::agent::{Agent, by_name};
 use crate::error::{Error, call};
+use crate::inhibitors::{blocker, printable};
 use crate::logind::Logind;
 use crate::record::{Holder, Record};
 
+const INHIBITOR_INTERVAL: Duration = Duration::from_secs(2);
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
@@ -31,8 +33,23 @@ pub(crate) async fn run(agent: &Agent, logind: &impl Logind) -> Result<Infallibl
     };
     tokio::select! {
         result = responds => result,
+        result = publish_inhibitors(agent, logind) => result,
         never = follow_drains(agent, logind) => match never {},
     }
+}
+
+/// Also runs before any drain, so that a rollout leaves a node in service while it could not be rebooted.
+async fn publish_inhibitors(agent: &Agent, logind: &impl Logind) -> Result<Infallible, Error> {
+    loop {
+        check_inhibitors(agent, logind).await?;
+        tokio::time::sleep(INHIBITOR_INTERVAL).await;
+    }
+}
+
+async fn check_inhibitors(agent: &Agent, logind: &impl Logind) -> Result<Option<String>, Error> {
+    let blocker = blocker(&logind.inhibitors().await?);
+    agent.publish(|offer| &mut offer.inhibitor, blocker.clone());
+    Ok(blocker)
 }
 
 async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
@@ -44,6 +61,7 @@ async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
             .collect()
     };
     loop {
+        agent.publish(|offer| &mut offer.rejection, None);
         let holders = agent.record().as_ref().map(drained_by).unwrap_or_default();
         let follow_all = async {
             join_all(holders.iter().map(|one| follow(agent, logind, &one.name))).await;
@@ -64,16 +82,32 @@ async fn follow(agent: &Agent, logind: &impl Logind, name: &str) {
         .boxed();
     while let Some(version) = versions.next().await {
         match version {
-            Ok(child) if asks(&child, &agent.boot_id) => {
-                let mut backoff = FIRST_BACKOFF;
-                while let Err(error) = attempt(agent, logind, name).await {
-                    tracing::warn!(maintenance = name, %error, "not rebooting");
-                    tokio::time::sleep(backoff).await;
-                    backoff = MAX_BACKOFF.min(backoff * 2);
-                }
-            }
+            Ok(child) if asks(&child, &agent.boot_id) => reboot(agent, logind, name).await,
             Ok(_) => {}
             Err(error) => tracing::warn!(maintenance = name, %error, "the watch failed; retrying"),
+        }
+    }
+}
+
+/// Tries until logind has accepted the reboot, or the maintenance no longer asks for it.
+async fn reboot(agent: &Agent, logind: &impl Logind, name: &str) {
+    let mut backoff = FIRST_BACKOFF;
+    loop {
+        let error = attempt(agent, logind, name).await.err();
+        let rejection = error.as_ref().filter(|error| matches!(error, Error::Rejected(_)));
+        agent.publish(|offer| &mut offer.rejection, rejection.map(Error::to_string));
+        match error {
+            None => return,
+            Some(Error::Inhibited(blocker)) => {
+                tracing::info!(maintenance = name, "the reboot waits for the {blocker}");
+                let mut offers = agent.offer.subscribe();
+                offers.wait_for(|offer| offer.inhibitor.is_none()).await.ok();
+            }
+            Some(error) => {
+                tracing::warn!(maintenance = name, %error, "not rebooting");
+                tokio::time::sleep(backoff).await;
+                backoff = MAX_BACKOFF.min(backoff * 2);
+            }
         }
     }
 }
@@ -92,10 +126,17 @@ async fn attempt(agent: &Agent, logind: &impl Logind, name: &str) -> Result<(), 
     let rollout = call("read the NodeRollout", rollouts.get(owner)).await?;
     let node = call("read the Node", agent.nodes().get(&agent.node_name)).await?;
     verify(&node, &agent.boot_id, &child, &rollout).map_err(Error::Unconfirmed)?;
+    if let Some(blocker) = check_inhibitors(agent, logind).await? {
+        return Err(Error::Inhibited(blocker));
+    }
     tracing::info!(rollout = owner, maintenance = name, "rebooting");
     agent.rebooting_for.send_replace(child.uid());
-    logind.reboot().await.inspect_err(|_| {
+    logind.reboot().await.map_err(|error| {
         agent.rebooting_for.send_replace(None);
+        match error {
+            Error::Logind(_, cause) => Error::Rejected(printable(&cause)),
+            other => other,
+        }
     })
 }
 
@@ -154,7 +195,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::fixtures::{BOOT_ID, FakeApi, FakeLogind, drain, node};
+    use crate::fixtures::{BOOT_ID, FakeApi, FakeLogind, drain, node, settle};
+    use crate::inhibitors::Inhibitor;
 
     /// A cluster that wants the reboot, by resource.
     fn objects() -> Value {
@@ -188,14 +230,70 @@ mod tests {
         assert_eq!(logind.reboots.get(), 1);
     }
 
+    /// Runs the steps while the agent tries to reboot.
+    async fn while_rebooting(agent: &Agent, logind: &FakeLogind, steps: impl AsyncFnOnce()) {
+        tokio::select! {
+            result = publish_inhibitors(agent, logind) => panic!("{result:?}"),
+            ((), ()) = Box::pin(futures_util::future::join(reboot(agent, logind, "m"), steps())) => {}
+        }
+    }
+
+    fn apt() -> Inhibitor {
+        Inhibitor {
+            what: "shutdown".to_owned(),
+            who: "APT".to_owned(),
+            why: String::new(),
+            mode: "block".to_owned(),
+            pid: 412,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reboot_waits_for_an_inhibitor_and_is_confirmed_again_after_it() {
+        for is_still_wanted in [true, false] {
+            let (api, logind) = (FakeApi::with(&objects()), FakeLogind::default());
+            let agent = api.agent();
+            logind.others.replace(vec![apt()]);
+            while_rebooting(&agent, &logind, async || {
+                settle(600).await;
+                assert_eq!(logind.reboots.get(), 0);
+                assert!(agent.offer.borrow().inhibitor.as_ref().unwrap().contains("APT"));
+                if !is_still_wanted {
+                    api.put(
+                        "nodemaintenances/m",
+                        json!({"metadata": {"uid": "m-uid"}, "spec": {"stage": "Complete"}}),
+                    );
+                }
+                logind.others.take();
+                settle(INHIBITOR_INTERVAL.as_secs() + 1).await;
+                assert_eq!(logind.reboots.get(), usize::from(is_still_wanted));
+                assert_eq!(agent.offer.borrow().inhibitor, None);
+            })
+            .await;
+        }
+    }
+
     #[tokio::test]
-    async fn a_reboot_that_logind_rejects_is_tried_again() {
+    async fn an_inhibitor_that_is_not_published_yet_blocks_too() {
+        let (agent, logind) = (FakeApi::with(&objects()).agent(), FakeLogind::default());
+        logind.others.replace(vec![apt()]);
+        attempt(&agent, &logind, "m").await.unwrap_err();
+        assert_eq!(logind.reboots.get(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reboot_that_logind_rejects_is_published_and_tried_again() {
         let (agent, logind) = (FakeApi::with(&objects()).agent(), FakeLogind::default());
         logind.rejects.set(true);
-        attempt(&agent, &logind, "m").await.unwrap_err();
-        logind.rejects.set(false);
-        attempt(&agent, &logind, "m").await.unwrap();
+        while_rebooting(&agent, &logind, async || {
+            settle(600).await;
+            let rejection = agent.offer.borrow().rejection.clone();
+            assert_eq!(rejection.unwrap(), "logind rejected the reboot: access denied");
+            logind.rejects.set(false);
+        })
+        .await;
         assert_eq!(logind.reboots.get(), 1);
+        assert_eq!(agent.offer.borrow().rejection, None);
     }
 
     #[tokio::test]

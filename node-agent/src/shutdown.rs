@@ -6,6 +6,7 @@ use std::time::Duration;
 use drydock_client::nodeagent::{SHUTDOWN_ANNOTATION, SHUTDOWN_CONDITION};
 use drydock_client::nodemaintenance::{DRAINED, Escalation, NodeMaintenance, NodeMaintenanceSpec, Stage};
 use drydock_client::noderollout::MaintenanceTemplate;
+use drydock_drain::agent::NODE_UID_ANNOTATION;
 use drydock_machinery::node_conditions::{REASON, find, is_ours};
 use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::rollout::child_spec;
@@ -25,6 +26,8 @@ use crate::logind::Logind;
 const NAME_PREFIX: &str = "shutdown-";
 /// Below this, a pod with the default grace period cannot end in time.
 const USEFUL_DELAY: Duration = Duration::from_mins(1);
+/// Before this version, root's `reboot`, `poweroff` and `shutdown now` bypass logind.
+const SYSTEMD_WITHOUT_BYPASS: u32 = 251;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a drain that has started may go without the API. Drydock's own server may be moving off this node.
@@ -45,7 +48,9 @@ pub(crate) async fn run(
         logind.until_shutting_down(false).await?;
         let inhibitor = logind.inhibit().await?;
         let delay = logind.max_delay().await?;
-        warn_about_setup(logind, delay).await;
+        if let Err(error) = warn_about_setup(logind, delay).await {
+            tracing::warn!("{error}");
+        }
         tokio::select! {
             result = logind.until_shutting_down(true) => result?,
             never = keep_tidy(agent, completion) => match never {},
@@ -61,7 +66,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn warn_about_setup(logind: &impl Logind, delay: Duration) {
+async fn warn_about_setup(logind: &impl Logind, delay: Duration) -> Result<(), Error> {
     let seconds = delay.as_secs();
     if delay < USEFUL_DELAY {
         tracing::warn!(
@@ -70,14 +75,19 @@ async fn warn_about_setup(logind: &impl Logind, delay: Duration) {
     } else {
         tracing::info!("a shutdown waits up to {seconds} s for the drain");
     }
-    match logind.is_inhibited_by("kubelet").await {
-        Ok(true) => tracing::warn!(
+    if logind.inhibitors().await?.iter().any(|one| one.who == "kubelet") {
+        tracing::warn!(
             "the kubelet's graceful node shutdown is on too, and ends pods without their interceptors: \
              unset shutdownGracePeriod and shutdownGracePeriodByPodPriority"
-        ),
-        Ok(false) => {}
-        Err(error) => tracing::warn!("{error}"),
+        );
     }
+    if let Some(version @ ..SYSTEMD_WITHOUT_BYPASS) = logind.systemd_version().await? {
+        tracing::warn!(
+            "with systemd {version}, the commands reboot, poweroff and 'shutdown now' bypass logind, and the node is \
+             not drained: use systemctl reboot or systemctl poweroff"
+        );
+    }
+    Ok(())
 }
 
 /// Returns why the shutdown need not wait any longer.
@@ -95,7 +105,13 @@ async fn drain(agent: &Agent, delay: Duration) -> Result<&'static str, Error> {
         return Ok("the node was drained before");
     }
     let (maintenances, options) = (agent.maintenances(), PostParams::default());
-    let wanted = maintenance(&agent.node_name, &agent.boot_id, delay);
+    let node = match agent.node() {
+        Some(node) => node,
+        None => call("read the Node", agent.nodes().get(&agent.node_name))
+            .await?
+            .into(),
+    };
+    let wanted = maintenance(&node, &agent.boot_id, delay);
     let create = call("create a NodeMaintenance", maintenances.create(&options, &wanted));
     let (created, announced) = tokio::join!(create, write_condition(agent, condition()));
     if let Err(error) = announced {
@@ -122,7 +138,9 @@ fn is_drained(maintenance: &NodeMaintenance) -> bool {
 }
 
 /// Interceptors and PDBs get the first half of the delay, and the pods that they held the second to terminate.
-fn maintenance(node: &str, boot_id: &str, delay: Duration) -> NodeMaintenance {
+///
+/// The machine may never boot again, and another may get its name, so the maintenance is bound to the Node's UID.
+fn maintenance(node: &Node, boot_id: &str, delay: Duration) -> NodeMaintenance {
     let part = |divisor: u64| {
         Some(
             i32::try_from(delay.as_secs() / divisor)
@@ -130,15 +148,20 @@ fn maintenance(node: &str, boot_id: &str, delay: Duration) -> NodeMaintenance {
                 .max(1),
         )
     };
-    let host = node.split('.').next().unwrap_or_default();
+    let name = node.name_any();
+    let host = name.split('.').next().unwrap_or_default();
+    let annotations = [
+        (SHUTDOWN_ANNOTATION.to_owned(), boot_id.to_owned()),
+        (NODE_UID_ANNOTATION.to_owned(), node.uid().unwrap_or_default()),
+    ];
     NodeMaintenance {
         metadata: ObjectMeta {
             generate_name: Some(format!("{NAME_PREFIX}{host:.47}-")),
-            annotations: Some([(SHUTDOWN_ANNOTATION.to_owned(), boot_id.to_owned())].into()),
+            annotations: Some(annotations.into()),
             ..ObjectMeta::default()
         },
         spec: NodeMaintenanceSpec {
-            node_selector: child_spec(&MaintenanceTemplate::default(), node).node_selector,
+            node_selector: child_spec(&MaintenanceTemplate::default(), &name).node_selector,
             stage: Stage::Drain,
             reason: "The node is shutting down".to_owned(),
             escalation: Some(Escalation {
@@ -182,12 +205,14 @@ impl Completion {
         // A Ready condition counts only if the kubelet of this boot has reported it.
         let mut info = node.status.iter().flat_map(|status| &status.node_info);
         let is_back = is_node_ready(node) && info.any(|info| info.boot_id == boot_id);
+        // A soft reboot keeps the boot ID. The shutdown is over all the same, or logind would still report it.
+        let is_over =
+            |id: &String| (self.after_boot && is_back) || (self.after_cancellation && id == boot_id);
         maintenance.spec.stage == Stage::Drain
-            && match maintenance.annotations().get(SHUTDOWN_ANNOTATION) {
-                Some(id) if id == boot_id => self.after_cancellation,
-                Some(_) => self.after_boot && is_back,
-                None => false,
-            }
+            && maintenance
+                .annotations()
+                .get(SHUTDOWN_ANNOTATION)
+                .is_some_and(is_over)
     }
 }
 
@@ -290,6 +315,41 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_maintenance_is_bound_to_the_node_also_before_the_watch_has_delivered_it() {
+        for is_watched in [true, false] {
+            let api = cluster(&json!({}));
+            let agent = api.agent();
+            if !is_watched {
+                agent.node.send_replace(None);
+            }
+            during_shutdown(&agent, async |_| {}).await;
+            assert_eq!(
+                api.bodies(CREATE)[0]["metadata"]["annotations"][NODE_UID_ANNOTATION],
+                "n1-uid"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_agent_that_restarts_during_a_shutdown_completes_nothing() {
+        let mut node = node(&json!({"maintenances": [{"name": "shutdown-n1-abcde", "stage": "Drain"}]}));
+        node["status"] =
+            json!({"nodeInfo": {"bootID": BOOT_ID}, "conditions": [{"type": "Ready", "status": "True"}]});
+        let api = FakeApi::with(&json!({"nodes/n1": node, STORED: stored(BOOT_ID, "False")}));
+        for is_shutting_down in [true, false] {
+            let logind = FakeLogind::default();
+            logind.is_shutting_down.send_replace(is_shutting_down);
+            timeout(USEFUL_DELAY, Box::pin(run(&api.agent(), &logind, true)))
+                .await
+                .unwrap_err();
+            assert_eq!(
+                api.bodies(&format!("PATCH {STORED}")).is_empty(),
+                is_shutting_down
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_shutdown_does_not_wait_for_an_unreachable_api() {
         let api = cluster(&json!({}));
         during_shutdown(&api.agent(), async |logind| {
@@ -352,7 +412,10 @@ mod tests {
         assert!(!applies(false, earlier(), BOOT_ID, "True"));
         assert!(!applies(true, earlier(), "earlier", "True"));
         assert!(!applies(true, earlier(), BOOT_ID, "False"));
-        assert!(!applies(true, stored(BOOT_ID, "True"), BOOT_ID, "True"));
+        let before_soft_reboot = || stored(BOOT_ID, "True");
+        assert!(applies(true, before_soft_reboot(), BOOT_ID, "True"));
+        assert!(!applies(false, before_soft_reboot(), BOOT_ID, "True"));
+        assert!(!applies(true, before_soft_reboot(), BOOT_ID, "False"));
         assert!(!applies(
             true,
             json!({"spec": {"stage": "Drain"}}),
@@ -364,7 +427,8 @@ mod tests {
     #[test]
     fn any_delay_and_node_name_give_a_valid_maintenance() {
         for (delay, seconds) in [(Duration::ZERO, 1), (Duration::from_micros(u64::MAX), i32::MAX)] {
-            let one = maintenance(&format!("{}.example.com", "n".repeat(63)), BOOT_ID, delay);
+            let node = object(json!({"metadata": {"name": format!("{}.example.com", "n".repeat(63))}}));
+            let one = maintenance(&node, BOOT_ID, delay);
             assert_eq!(
                 one.spec.escalation.unwrap().ignore_budgets_after_seconds,
                 Some(seconds)

@@ -74,15 +74,15 @@ affinity:
 {{- end }}
 {{- end }}
 
-{{/* What all containers share. Takes (list ROOT COMPONENT-VALUES). */}}
+{{/* What all containers share. Takes (list ROOT COMPONENT-VALUES [CAPABILITY...]). */}}
 {{- define "drydock.container" -}}
 imagePullPolicy: {{ (first .).Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
-resources: {{- toYaml (last .).resources | nindent 2 }}
+resources: {{- toYaml (index . 1).resources | nindent 2 }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+  capabilities: {drop: [ALL]{{ with slice . 2 }}, add: {{ toJson . }}{{ end }}}
 {{- end }}
 
 {{/* Takes (list ROOT SIZE). A claim template is immutable: any change here, even a label, breaks upgrades. */}}

@@ -6,6 +6,7 @@ use std::time::Duration;
 use drydock_client::nodeagent::{
     DUTIES_ANNOTATION, POD_ANNOTATION, REBOOT_REQUIRED_LABEL, STATIC_PODS_ANNOTATION,
 };
+use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_machinery::names::dns_label_errors;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -20,7 +21,13 @@ use crate::host::{self, Host};
 const DAEMON_SET: &str = "drydock-node-agent";
 /// How long agents get to put the manifests of static pods back.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
-const ANNOTATIONS: [&str; 3] = [DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION];
+const ANNOTATIONS: [&str; 5] = [
+    DUTIES_ANNOTATION,
+    POD_ANNOTATION,
+    STATIC_PODS_ANNOTATION,
+    BLOCKED_ANNOTATION,
+    BOOT_ANNOTATION,
+];
 
 /// Pods by namespace and name.
 type Pods = BTreeSet<(String, String)>;

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use drydock_machinery::codec::yaml;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with};
 use serde_json::Value;
 
 use crate::args::is_name;
@@ -50,7 +50,12 @@ impl Manifests {
     }
 
     /// The mirror pods that may be stopped or have been, as `NAMESPACE/NAME`.
+    ///
+    /// Fails if the directory is not writable: a drain would wait for its pods in vain.
     pub(super) fn pods(&self) -> Result<BTreeSet<String>, Error> {
+        access(&self.directory, Access::WRITE_OK | Access::EXEC_OK)
+            .map_err(io::Error::from)
+            .map_err(Error::file("write to", &self.directory))?;
         let files = self.files()?.into_iter();
         let manifests = files.filter(|file| !file.starts_with('.') || file.starts_with(STOPPED));
         Ok(manifests.filter_map(|file| self.pod_in(&file)).collect())
@@ -80,7 +85,9 @@ impl Manifests {
         let stopped = format!("{STOPPED}{file}");
         match self.rename(&stopped, file, RenameFlags::NOREPLACE) {
             Err(Error::File(.., error)) if error.kind() == io::ErrorKind::AlreadyExists => {
-                tracing::warn!("{file} was written anew; the former manifest is {REPLACED}{file}");
+                tracing::warn!(
+                    "{file} was recreated during the drain; the old manifest is now {REPLACED}{file}"
+                );
                 self.rename(&stopped, &format!("{REPLACED}{file}"), RenameFlags::empty())
             }
             result => result,

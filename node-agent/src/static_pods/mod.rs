@@ -28,13 +28,12 @@ use crate::record::Record;
 const MAX_OUTAGE: Duration = Duration::from_mins(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
-/// While a targeted pod is there. Pods are polled by name: a watch would need the right to list all pods of the cluster.
+/// While a targeted pod is there. Pods are polled by name: a watch would need permission to list all pods of the cluster.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(agent: &Arc<Agent>, manifests: Manifests) -> Infallible {
     let (feed, manifests) = (Feed::new(STATIC_POD_INTERCEPTOR), Arc::new(manifests));
-    agent.set_duty(&Duty::StaticPods, true);
     let turns = feed.run(agent.client.clone(), None, {
         let (agent, manifests) = (Arc::clone(agent), Arc::clone(&manifests));
         move |turn| intercept(Arc::clone(&agent), Arc::clone(&manifests), turn)
@@ -65,7 +64,7 @@ async fn stop(agent: &Agent, manifests: &Manifests, turn: &Turn, pod: &str) -> R
     {
         for file in manifests.running(pod)? {
             manifests.stop(&file)?;
-            tracing::info!(pod, file, "moved the manifest aside");
+            tracing::info!(pod, file, "renamed the manifest to stop the pod");
         }
     }
     Ok(())
@@ -141,11 +140,18 @@ async fn read_request(agent: &Agent, record: &Record, pod: &str) -> Result<Targe
 async fn keep_directory(agent: &Agent, manifests: &Manifests) -> Infallible {
     let mut nodes = agent.node.subscribe();
     let mut last_contact = Instant::now();
+    let mut last_scan = None;
     loop {
-        let pods = manifests.pods().unwrap_or_default();
-        agent
-            .offer
-            .send_if_modified(|offer| std::mem::replace(&mut offer.static_pods, pods) != offer.static_pods);
+        let pods = manifests.pods().map_err(|error| error.to_string());
+        if last_scan.as_ref() != Some(&pods) {
+            match &pods {
+                Ok(pods) => tracing::info!(?pods, "static pods that a drain stops"),
+                Err(error) => tracing::warn!("drains do not stop static pods: {error}"),
+            }
+            agent.set_duty(&Duty::StaticPods, pods.is_ok());
+            agent.publish(|offer| &mut offer.static_pods, pods.clone().unwrap_or_default());
+            last_scan = Some(pods);
+        }
         if let Err(error) = put_back_if_due(agent, manifests, &mut last_contact).await {
             tracing::warn!("{error}");
         }
@@ -174,7 +180,7 @@ async fn put_back_if_due(
     };
     for file in stopped {
         match manifests.put_back(&file) {
-            Ok(()) => tracing::info!(file, "put the manifest back: {cause}"),
+            Ok(()) => tracing::info!(file, "restored the manifest: {cause}"),
             Err(error) => tracing::warn!("{error}"),
         }
     }

@@ -1,7 +1,11 @@
 //! The duty against a fake API, on a paused clock.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
 use drydock_drain::pods::MIRROR_ANNOTATION;
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -119,4 +123,24 @@ async fn a_manifest_that_cannot_be_moved_blocks_the_request_with_the_cause() {
     let condition = &reports.last().unwrap()["status"]["conditions"][0];
     assert_eq!(condition["reason"], "StaticPod");
     assert!(condition["message"].as_str().unwrap().contains("cannot move"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_that_is_not_writable_offers_neither_pods_nor_the_duty() {
+    // Capabilities belong to a thread. Without them the mode applies to root too.
+    let mut sets = capabilities(None).unwrap();
+    (sets.effective, sets.permitted) = (CapabilitySet::empty(), CapabilitySet::empty());
+    set_capabilities(None, sets).unwrap();
+    let machine = Machine::new(&json!({}), STATIC_POD_INTERCEPTOR);
+    let agent = machine.api.agent();
+    for (mode, offered) in [(0o755, 1), (0o555, 0), (0o755, 1)] {
+        std::fs::set_permissions(machine.directory.path(), Permissions::from_mode(mode)).unwrap();
+        assert!(machine.runs_pod_after(&agent, 1).await);
+        let offer = agent.offer.borrow();
+        assert_eq!(
+            (offer.duties.len(), offer.static_pods.len()),
+            (offered, offered),
+            "{mode:o}"
+        );
+    }
 }

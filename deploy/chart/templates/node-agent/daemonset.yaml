@@ -40,7 +40,7 @@ spec:
       {{- end }}
       securityContext:
         {{- if or $usesBus $agent.staticPods.enabled }}
-        # Root owns the manifests, and logind obeys it. It needs no capability.
+        # logind obeys only root, and only root can use a capability.
         runAsUser: 0
         {{- else }}
         runAsNonRoot: true
@@ -87,7 +87,12 @@ spec:
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- if $agent.staticPods.enabled }}
+        {{- /* Some installers, such as Kubespray, give the manifest directory to another user. */}}
+        {{- include "drydock.container" (list . $agent "DAC_OVERRIDE") | nindent 8 }}
+        {{- else }}
         {{- include "drydock.container" (list . $agent) | nindent 8 }}
+        {{- end }}
         volumeMounts:
         {{- if $agent.staticPods.enabled }}
         - {name: manifests, mountPath: /host/manifests}
@@ -99,19 +104,20 @@ spec:
         - {name: sentinel, mountPath: /host/sentinel, readOnly: true}
         {{- end }}
         {{- with $agent.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
-      # Directories, since the socket and the sentinel file come and go.
+      # Directories, since the socket and the sentinel file come and go. A missing one is created, so that the agent starts, performs
+      # its other duties and logs why this one is unavailable.
       volumes:
       {{- if $agent.staticPods.enabled }}
       - name: manifests
-        hostPath: {path: {{ quote $agent.staticPods.manifestDir }}, type: Directory}
+        hostPath: {path: {{ quote $agent.staticPods.manifestDir }}, type: DirectoryOrCreate}
       {{- end }}
       {{- if $usesBus }}
       - name: dbus
-        hostPath: {path: {{ dir $agent.dbusSocket | quote }}, type: Directory}
+        hostPath: {path: {{ dir $agent.dbusSocket | quote }}, type: DirectoryOrCreate}
       {{- end }}
       {{- if $agent.sentinel.enabled }}
       - name: sentinel
-        hostPath: {path: {{ dir $agent.sentinel.path | quote }}, type: Directory}
+        hostPath: {path: {{ dir $agent.sentinel.path | quote }}, type: DirectoryOrCreate}
       {{- end }}
       {{- with $agent.extraVolumes }}{{ toYaml . | nindent 6 }}{{ end }}
 {{- end }}

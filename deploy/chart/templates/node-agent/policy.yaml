@@ -21,7 +21,8 @@ spec:
     expression: >-
       {'labels': ['nodemaintenance.coordination.k8s.io/reboot-required'],
        'annotations': ['nodemaintenance.coordination.k8s.io/agent', 'nodemaintenance.coordination.k8s.io/agent-pod',
-                       'nodemaintenance.coordination.k8s.io/agent-static-pods']}
+                       'nodemaintenance.coordination.k8s.io/agent-static-pods', 'nodemaintenance.coordination.k8s.io/agent-boot',
+                       'nodemaintenance.coordination.k8s.io/agent-reboot-blocked']}
   # As maps, so that fields of later Kubernetes versions are compared too.
   - {name: metadata, expression: '[dyn(oldObject.metadata), dyn(object.metadata)]'}
   - {name: status, expression: '[dyn(oldObject.status), dyn(object.status)]'}
