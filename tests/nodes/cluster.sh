@@ -5,7 +5,7 @@
 #   cluster.sh run DIRECTORY COMMAND...     runs a command on the control plane's host, with kubectl and helm set up
 #   cluster.sh load DIRECTORY ARCHIVE...    imports images on every node
 #   cluster.sh off|on DIRECTORY NODE        cuts a node's power; boots it with a new boot ID
-#   cluster.sh logind DIRECTORY NODE        gives a node a private system bus, with a logind that reboots it
+#   cluster.sh logind DIRECTORY NODE        gives a node a private system bus, with a systemd-logind that reboots it
 #   cluster.sh down DIRECTORY               ends the cluster, and keeps the directory with its logs
 #
 # The cluster has network, mount and PID namespaces of its own and no link to the machine's network. When its first process

@@ -115,14 +115,17 @@ shut_down() {
   if [ "$2" = reboot ] && [ ! -e "$CLUSTER/$1.broken" ]; then sleep 3; on "$1"; fi
 }
 
-# logind NODE [INHIBIT-DELAY-SECONDS]: both processes run outside the node, and outlast its reboots.
+# logind NODE [INHIBIT-DELAY-SECONDS]: the bus, logind and the mock of PID 1 run outside the node, and outlast its reboots.
 logind() {
   # Relative, since the path of a socket has at most 99 bytes.
   local bus=unix:path=$1/dbus/system_bus_socket
   cd "$CLUSTER"
   start "$1-bus" dbus-daemon --nofork --nosyslog --config-file "$here/bus.conf" --address "$bus"
   eventually 30 test -S "${bus#*=}"
-  start "$1-logind" /usr/bin/python3 "$here/logind.py" "$bus" "${2:-120}" "$here/hosts.sh" shut_down "$1"
+  start "$1-systemd" /usr/bin/python3 "$here/systemd.py" "$bus" "$1" "$here/hosts.sh" shut_down "$1"
+  eventually 30 dbus-send --bus="$bus" --print-reply --dest=org.freedesktop.systemd1 /org/freedesktop/systemd1 \
+    org.freedesktop.systemd1.Manager.Subscribe
+  start "$1-logind" unshare --mount --pid --net --ipc --uts --fork --kill-child --mount-proc "$here/logind.sh" "$1" "${2:-120}"
   eventually 30 call_logind "$1" ListInhibitors
 }
 
@@ -131,6 +134,13 @@ call_logind() {
   cd "$CLUSTER"
   dbus-send --bus="unix:path=$1/dbus/system_bus_socket" --print-reply --dest=org.freedesktop.login1 /org/freedesktop/login1 \
     "org.freedesktop.login1.Manager.$2" "${@:3}"
+}
+
+# inhibit NODE WHO block|delay: holds a shutdown inhibitor on the node's bus, until this process is killed.
+inhibit() {
+  cd "$CLUSTER"
+  DBUS_SYSTEM_BUS_ADDRESS=unix:path=$1/dbus/system_bus_socket \
+    exec systemd-inhibit --what=shutdown --who="$2" --why="$2 is busy" --mode="$3" sleep infinity
 }
 
 # Lets the control plane's host reach Services by itself, as a load balancer would. Otherwise it does so through n1.

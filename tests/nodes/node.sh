@@ -34,9 +34,10 @@ cover /proc/sys/kernel/panic 10
 cover /proc/sys/kernel/panic_on_oops 1
 cover /proc/sys/kernel/keys/root_maxkeys 1000000
 cover /proc/sys/kernel/keys/root_maxbytes 25000000
-cover /proc/sys/kernel/random/boot_id "$(cat /proc/sys/kernel/random/uuid)"
-# For the node agent: a container's /proc has the machine's boot ID.
-cat /proc/sys/kernel/random/boot_id >/run/dbus/boot_id
+# The node agent reads this file, since a container's /proc has the machine's boot ID. While the file NODE.soft exists, a boot keeps
+# the ID, as a soft reboot does.
+[ -e "$home.soft" ] || cat /proc/sys/kernel/random/uuid >/run/dbus/boot_id
+cover /proc/sys/kernel/random/boot_id "$(cat /run/dbus/boot_id)"
 # With systemd-resolved it is a link into /run, which is empty here.
 if [ -e /etc/resolv.conf ]; then cover /etc/resolv.conf ""; else install -D /dev/null "$(realpath -m /etc/resolv.conf)"; fi
 mount --make-rshared /

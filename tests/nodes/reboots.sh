@@ -6,37 +6,63 @@ export PRE_STOP_SECONDS=6
 
 agents() { kubectl -n drydock-node-agent "$@"; }
 agent_of() { agents get pods --field-selector "spec.nodeName=$1" -o 'jsonpath={.items[0].metadata.name}'; }
+agent_log() { agents logs "$(agent_of "$1")"; }
 duties_of() { kubectl get node "$1" -o 'jsonpath={.metadata.annotations.nodemaintenance\.coordination\.k8s\.io/agent}'; }
 boot_of() { kubectl get node "$1" -o 'jsonpath={.status.nodeInfo.bootID}'; }
 on_node() { nsenter --mount --target "$(cat "$CLUSTER/$1.pid")" "${@:2}"; }
 rollout() { show kubectl drydock rollout "$@"; }
+rollout_status() { kubectl get noderollout "$1" -o "jsonpath={.status${2:-}}"; }
 
-# logged NODE PATTERN: prints how often the node's logind has logged this.
-logged() { grep -c "$2" "$CLUSTER/$1-logind.log" || true; }
+# reboots_of NODE: prints how often logind has told the node's PID 1 to reboot.
+reboots_of() { grep -c "starting reboot.target" "$CLUSTER/$1-systemd.log" || true; }
+
+# is_inhibited NODE WHO
+is_inhibited() { mentions "string \"$2\"" hosts call_logind "$1" ListInhibitors; }
+
+# inhibit NODE WHO block|delay: holds a shutdown inhibitor until `kill "$inhibitor"`.
+inhibit() {
+  tests/nodes/hosts.sh inhibit "$@" &>>"$CLUSTER/inhibitor.log" &
+  # shellcheck disable=SC2034
+  inhibitor=$!
+  eventually 30 is_inhibited "$1" "$2"
+}
 
 # has_rebooted NODE OLD-BOOT-ID
 has_rebooted() { [ "$(boot_of "$1")" != "$2" ] && kubectl wait "node/$1" --for=condition=Ready --timeout=0; }
 
+# all_succeed PID...
+all_succeed() {
+  local pid
+  for pid in "$@"; do wait "$pid"; done
+}
+
 # install_with_agent HELM-ARGUMENT...: with the duty Reboot, and a logind on every node.
 install_with_agent() {
-  local node nodes
+  local node nodes starts=()
   read -ra nodes <<<"$(kubectl get nodes -o 'jsonpath={.items[*].metadata.name}')"
   for node in "${nodes[@]}"; do
     # An agent is about to ask for reboots: its node must see no bus but the one that is started here.
     prints boot_id on_node "$node" ls /var/run/dbus/
-    hosts logind "$node" 300
+    hosts logind "$node" 300 &
+    starts+=($!)
   done
+  all_succeed "${starts[@]}"
   install_drydock --set nodeAgent.enabled=true,nodeAgent.reboot.enabled=true \
     --set 'nodeAgent.extraArgs={--boot-id-file=/host/dbus/boot_id}' "$@"
   for node in "${nodes[@]}"; do eventually 120 mentions Reboot duties_of "$node"; done
 }
 
-# Deployments of one and of three replicas. Each gets 20 requests a second, until no_client_failed.
+# Deployments of one and of three replicas.
+start_servers() {
+  hosts proxy
+  start_web single 1 &
+  start_web triple 3
+  wait $!
+}
+
+# Each Deployment gets 20 requests a second, until no_client_failed.
 start_clients() {
   local log
-  hosts proxy
-  start_web single 1
-  start_web triple 3
   clients=()
   # Several, since each waits for its response.
   for log in {single,triple}-{1..4}; do

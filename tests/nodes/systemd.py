@@ -1,16 +1,16 @@
-"""A stand-in for systemd-logind on the private bus of one test node. hosts.sh starts it.
+"""A mock of systemd's PID 1, for the real systemd-logind on the private bus of one test node. hosts.sh starts it.
 
-    logind.py BUS-ADDRESS DELAY-SECONDS COMMAND...
+    systemd.py BUS-ADDRESS NODE COMMAND...
 
-A shutdown waits for the delay inhibitors, and then runs COMMAND with `reboot` or `off` appended. Nothing else here can stop anything.
+When logind starts a shutdown target, the mock runs COMMAND with `reboot` or `off` appended. Nothing else here can stop anything.
+While the file NODE.masked exists, the targets are masked, and logind rejects a shutdown.
 """
 
 import logging
-import os
-import select
 import subprocess
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
 from jeepney import (
@@ -24,76 +24,59 @@ from jeepney import (
 from jeepney.bus_messages import message_bus
 from jeepney.io.blocking import open_dbus_connection
 
-NAME = "org.freedesktop.login1"
-MANAGER = DBusAddress("/org/freedesktop/login1", interface=f"{NAME}.Manager")
-PROPERTIES = "org.freedesktop.DBus.Properties"
-POLL_SECONDS = 0.1
+NAME = "org.freedesktop.systemd1"
+MANAGER = DBusAddress("/org/freedesktop/systemd1", interface=f"{NAME}.Manager")
+SYSINIT = f"{MANAGER.object_path}/unit/sysinit_2etarget"
+JOB = f"{MANAGER.object_path}/job/1"
+TARGETS = {"reboot.target": "reboot", "poweroff.target": "off"}
+# The version of Ubuntu 22.04, about which the agent warns.
+VERSION = "249.11-0ubuntu3"
 
-log = logging.getLogger("logind")
+log = logging.getLogger("systemd")
 
 
-class Logind:
-    """The part of org.freedesktop.login1.Manager that shuts a machine down."""
+class Systemd:
+    """The calls that logind and the node agent make to PID 1."""
 
-    def __init__(self, address: str, delay_seconds: int, command: list[str]) -> None:
-        self.bus = open_dbus_connection(address, enable_fds=True)
-        self.delay_seconds = delay_seconds
+    def __init__(self, address: str, node: str, command: list[str]) -> None:
+        self.bus = open_dbus_connection(address)
+        self.masked = Path(f"{node}.masked")
         self.command = command
-        # The read ends of pipes. An inhibitor lasts until every copy of its write end is closed.
-        self.inhibitors: dict[int, tuple[str, ...]] = {}
-        self.shutdown: str | None = None
-        self.deadline = 0.0
+        self.userspace_start = time.monotonic_ns() // 1000
 
     def serve(self) -> None:
         self.bus.send(message_bus.RequestName(NAME))
         while True:
-            try:
-                message = self.bus.receive(timeout=POLL_SECONDS)
-                if message.header.message_type == MessageType.method_call:
-                    self.answer(message)
-            except TimeoutError:
-                pass
-            for released in select.select(self.inhibitors, [], [], 0)[0]:
-                log.info("released")
-                del self.inhibitors[released]
-                os.close(released)
-            if self.shutdown and (not self.inhibitors or time.monotonic() >= self.deadline):
-                log.info("%s %s", self.shutdown, "after the delay ran out" if self.inhibitors else "without inhibitors")
-                subprocess.run([*self.command, self.shutdown], check=True)
-                self.shutdown = None
+            message = self.bus.receive()
+            if message.header.message_type == MessageType.method_call:
+                self.respond(message)
 
-    def answer(self, call: Any) -> None:
-        fields = call.header.fields
-        properties = {
-            "InhibitDelayMaxUSec": ("t", self.delay_seconds * 1_000_000),
-            "PreparingForShutdown": ("b", self.shutdown is not None),
-        }
-        method = fields[HeaderFields.member]
-        interface = fields.get(HeaderFields.interface) if fields[HeaderFields.path] == MANAGER.object_path else None
-        match interface, method, call.body:
-            case MANAGER.interface, "Inhibit" | "Reboot" | "PowerOff", _ if self.shutdown:
-                self.bus.send(new_error(call, f"{NAME}.OperationInProgress", "s", ("A shutdown is in progress",)))
-            case MANAGER.interface, "Inhibit", ("shutdown", who, _, "delay"):
-                log.info("inhibited by %s", who)
-                ours, theirs = os.pipe()
-                self.inhibitors[ours] = call.body
-                self.bus.send(new_method_return(call, "h", (theirs,)))
-                os.close(theirs)
-            case MANAGER.interface, "ListInhibitors", ():
-                self.bus.send(new_method_return(call, "a(ssssuu)", ([(*one, 0, 0) for one in self.inhibitors.values()],)))
-            case MANAGER.interface, "Reboot" | "PowerOff", (bool(),):
-                log.info("%s requested", method)
-                self.shutdown = "reboot" if method == "Reboot" else "off"
-                self.deadline = time.monotonic() + self.delay_seconds
-                self.bus.send(new_signal(MANAGER, "PrepareForShutdown", "b", (True,)))
+    def respond(self, call: Any) -> None:
+        method, path = (call.header.fields[field] for field in (HeaderFields.member, HeaderFields.path))
+        match method, call.body:
+            case "Subscribe", ():
                 self.bus.send(new_method_return(call))
-            case _, "Get", (MANAGER.interface, name) if interface == PROPERTIES and name in properties:
-                self.bus.send(new_method_return(call, "v", (properties[name],)))
+            case "Get", (MANAGER.interface, "Version"):
+                self.send_property(call, "s", VERSION)
+            case "Get", (interface, "LoadState") if interface == f"{NAME}.Unit":
+                self.send_property(call, "s", "masked" if self.masked.exists() else "loaded")
+            case "Get", (interface, "ActiveEnterTimestampMonotonic") if (interface, path) == (f"{NAME}.Unit", SYSINIT):
+                self.send_property(call, "t", self.userspace_start)
+            case "StartUnit", (target, _) if target in TARGETS:
+                log.info("starting %s", target)
+                self.bus.send(new_method_return(call, "o", (JOB,)))
+                subprocess.run([*self.command, TARGETS[target]], check=True)
+                self.userspace_start = time.monotonic_ns() // 1000
+                # logind outlasts the node. The end of the job returns it to the state that it has after a boot.
+                self.bus.send(new_signal(MANAGER, "JobRemoved", "uoss", (1, JOB, target, "done")))
             case _:
                 log.info("unknown call %s%s", method, call.body)
-                self.bus.send(new_error(call, "org.freedesktop.DBus.Error.UnknownMethod", "s", (f"The stand-in has no {method}",)))
+                self.bus.send(new_error(call, "org.freedesktop.DBus.Error.UnknownMethod", "s", (f"The mock has no {method}",)))
+
+    def send_property(self, call: Any, signature: str, value: str | int) -> None:
+        self.bus.send(new_method_return(call, "v", ((signature, value),)))
 
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
-    Logind(sys.argv[1], int(sys.argv[2]), sys.argv[3:]).serve()
+    Systemd(sys.argv[1], sys.argv[2], sys.argv[3:]).serve()

@@ -8,8 +8,8 @@ mkdir -p "$cache"
 exec 9>"$cache/.lock"
 flock 9
 
-"$root/.ci/tools.sh" binutils ca-certificates conntrack crun curl dbus-bin dbus-daemon iproute2 jq nftables openssl python3-jeepney \
-  skopeo umoci
+"$root/.ci/tools.sh" binutils ca-certificates conntrack crun curl dbus-bin dbus-daemon iproute2 jq libsystemd-shared nftables openssl \
+  python3-jeepney skopeo umoci
 kubernetes=$("$root/tests/cluster/build.sh")
 helm=$("$root/tests/cluster/build.sh" helm)
 coredns=$("$root/tests/cluster/build.sh" coredns)
@@ -21,14 +21,20 @@ if [ ! -d "$tools" ]; then
   cd "$work"
   # Unpacked, not installed: these packages start services, and conflict with Docker's.
   apt-get update -qq >&2
-  apt-get download -qq -o APT::Sandbox::User=root busybox-static containerd containernetworking-plugins docker-registry >&2
+  apt-get download -qq -o APT::Sandbox::User=root busybox-static containerd containernetworking-plugins docker-registry \
+    libsystemd-shared systemd >&2
   for package in *.deb; do dpkg-deb --extract "$package" debian; done
   mkdir -p tools/bin
   mv debian/usr/bin/{containerd,containerd-shim-runc-v2,ctr,docker-registry} tools/bin
   mv debian/usr/lib/cni tools
+  mkdir tools/systemd
+  mv debian/usr/lib/*/systemd/libsystemd-shared-*.so debian/lib/systemd/systemd-logind debian/bin/systemd-inhibit tools/systemd
+  for program in systemd-logind systemd-inhibit; do
+    printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' "$tools/systemd" "$tools/systemd/$program" >tools/bin/$program
+  done
   ln -s "$kubernetes"/{etcd,kube*} "$helm/helm" tools/bin
   printf '#!/bin/sh\nexec crun --cgroup-manager=disabled "$@"\n' >tools/bin/crun-without-cgroups
-  chmod +x tools/bin/crun-without-cgroups
+  chmod +x tools/bin/{crun-without-cgroups,systemd-*}
 
   printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | cc -static -x c -o pause -
   pack=$root/deploy/images/pack.sh

@@ -6,7 +6,6 @@ sentinel_labels() { kubectl get nodes -l nodemaintenance.coordination.k8s.io/reb
 mirror_pod() { kubectl get pod static-n1 --ignore-not-found -o name; }
 static_pod_answers() { request http://10.77.0.11:8080; }
 ledger_request() { kubectl get evictionrequest "$ledger" -o "jsonpath=$1"; }
-agent_log() { agents logs "$(agent_of "$1")"; }
 as_agent() { kubectl --kubeconfig /dev/null --server https://10.77.0.1:6443 --certificate-authority "$CLUSTER/ca.crt" --token "$token" "$@"; }
 
 # is_denied PATTERN COMMAND...
@@ -24,20 +23,6 @@ spec:
   stage: Drain
   nodeSelector: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [$1]}]}]}
 YAML
-}
-
-# inhibit_as_kubelet NODE: takes the inhibitor of the kubelet's graceful node shutdown on the node's private bus, until it is killed.
-inhibit_as_kubelet() {
-  cd "$CLUSTER" && exec /usr/bin/python3 - "unix:path=$1/dbus/system_bus_socket" <<'PYTHON'
-import signal, sys
-from jeepney import DBusAddress, new_method_call
-from jeepney.io.blocking import open_dbus_connection
-
-manager = DBusAddress("/org/freedesktop/login1", "org.freedesktop.login1", "org.freedesktop.login1.Manager")
-bus = open_dbus_connection(sys.argv[1], enable_fds=True)
-inhibitor = bus.send_and_get_reply(new_method_call(manager, "Inhibit", "ssss", ("shutdown", "kubelet", "test", "delay")))
-signal.pause()
-PYTHON
 }
 
 step "Install Drydock on n2, with every duty of the agent"
@@ -66,7 +51,8 @@ is_denied Forbidden as_agent patch nodemaintenance cordon-n2 --type merge -p '{"
 is_denied Forbidden as_agent delete nodemaintenance cordon-n2
 complete_drain cordon-n2
 
-step "A drain stops a static pod"
+step "A drain stops a static pod, whose directory belongs to another user"
+on_node n1 chown 999 /var/lib/manifests
 cat >"$CLUSTER/static.yaml" <<'YAML'
 apiVersion: v1
 kind: Pod
@@ -91,7 +77,7 @@ step "It stays stopped across a reboot, and returns when the maintenance is comp
 boot=$(boot_of n1)
 hosts call_logind n1 Reboot boolean:false
 eventually 180 has_rebooted n1 "$boot"
-eventually 120 prints 2 logged n1 inhibited
+eventually 120 is_inhibited n1 drydock-node-agent
 fails static_pod_answers
 prints "" on_node n1 ls /var/lib/manifests
 complete_drain drain-n1
@@ -108,7 +94,7 @@ eventually 120 prints backup.example.com ledger_request '{.status.activeIntercep
 kubectl wait node/n1 --for=condition=GracefulNodeShutdownInProgress --timeout=1m
 mentions backup.example.com kubectl drydock explain ledger
 is_running ledger
-prints 1 logged n1 released
+prints 1 reboots_of n1
 now=$(date --utc +%FT%TZ)
 kubectl apply --server-side --subresource status --field-manager backup.example.com -f - <<YAML
 apiVersion: coordination.k8s.io/v1alpha3
@@ -117,11 +103,12 @@ metadata: {name: $ledger}
 status: {interceptors: [{name: backup.example.com, startTime: "$now", heartbeatTime: "$now", completionTime: "$now"}]}
 YAML
 eventually 240 has_rebooted n1 "$boot"
-prints 2 logged n1 "reboot without inhibitors"
+prints 2 reboots_of n1
+fails grep "inhibitor timeout is reached" "$CLUSTER/n1-logind.log"
 is_empty n1
 
 step "After the boot the node stays cordoned until its maintenance is completed"
-eventually 120 prints 3 logged n1 inhibited
+eventually 120 is_inhibited n1 drydock-node-agent
 is_cordoned n1
 shutdown=$(kubectl get nodemaintenances -o name | grep -o 'shutdown-n1-.*')
 complete_drain "$shutdown"
@@ -137,9 +124,7 @@ step "The agent warns if the kubelet's graceful node shutdown is on too"
 warning="graceful node shutdown is on too"
 agent_log n2 >"$CLUSTER/agent.log"
 fails grep "$warning" "$CLUSTER/agent.log"
-inhibit_as_kubelet n2 &>"$CLUSTER/inhibitor.log" &
-inhibitor=$!
-eventually 30 prints 1 logged n2 "inhibited by kubelet"
+inhibit n2 kubelet delay
 agents delete pod "$(agent_of n2)"
 eventually 120 mentions "$warning" agent_log n2
-kill $inhibitor
+kill "$inhibitor"

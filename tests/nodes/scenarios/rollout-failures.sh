@@ -16,6 +16,7 @@ attempts() { cat "$CLUSTER"/n?/log/patches | xargs; }
 step "Install Drydock on n3, and send requests to two Deployments"
 kubectl create namespace ops
 only_on n3 install_with_agent --set 'rollouts.jobNamespaces={ops}'
+start_servers
 start_clients
 
 step "A Job fails on n2"
@@ -63,8 +64,8 @@ touch "$CLUSTER/n1.broken"
 stops rollout start -l kubernetes.io/os --reboot --name kernel --action-timeout 75s --wait --timeout 5m
 mentions 'n1.*(reboot|boot ID)' kubectl drydock explain nr/kernel
 prints "0 2 n1 Failed" progress kernel
-prints 1 logged n1 "Reboot requested"
-for node in n2 n3; do prints 0 logged $node "Reboot requested"; done
+prints 1 reboots_of n1
+for node in n2 n3; do prints 0 reboots_of $node; done
 
 step "Canceling the rollout leaves the failed node cordoned"
 rollout cancel kernel --wait --timeout 2m

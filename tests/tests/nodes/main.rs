@@ -137,6 +137,18 @@ async fn the_agent_stops_static_pods_and_delays_a_shutdown_on_its_own_node_only(
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn soft_reboots_a_rejected_reboot_and_a_lost_node_leave_no_maintenance_active() -> Result<()> {
+    scenario("logind", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_continuous_rollout_waits_for_an_inhibitor_a_node_that_is_down_and_a_freeze() -> Result<()> {
+    scenario("rollout-unattended", 3, &[]).await
+}
+
+#[tokio::test]
 #[ignore = "needs a build of the last release: make test-all"]
 async fn a_drain_continues_through_an_upgrade_and_adoption_by_helm() -> Result<()> {
     if is_skipped()? {
