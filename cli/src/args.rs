@@ -3,13 +3,13 @@
 mod flags;
 mod options;
 mod rollout;
+mod window;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use drydock_machinery::duration::parse as parse_duration;
 
 pub(crate) use self::flags::node_name;
 pub use self::flags::{DryRunFlag, Format, NodesFlags, WaitFlags};
@@ -17,6 +17,7 @@ pub(crate) use self::options::COMPATIBLE_TTL_SECONDS;
 pub use self::options::{DrainOptions, KubectlFlags};
 pub use self::rollout::{RolloutCommand, RolloutStatusFlags, StartFlags, Target};
 use crate::connection::ConnectionFlags;
+use crate::duration::parse_duration;
 use crate::switch::Switch as _;
 
 /// Drains nodes, shows progress, and explains what blocks an eviction.

@@ -12,6 +12,9 @@ use crate::components;
 pub const CONTROLLER: &str = "drydock-controller";
 /// How long another replica may take to acquire an expired Lease.
 const HANDOVER: SignedDuration = SignedDuration::from_secs(5);
+/// What [`Liveness::Handover`] means for a drain.
+pub const WAITS_FOR_LEADER: &str =
+    "The controller is changing its leader. Work continues when a replica has the Lease.";
 /// How long a new object may stay without a status.
 const FIRST_STATUS: SignedDuration = SignedDuration::from_secs(15);
 
@@ -20,9 +23,13 @@ const FIRST_STATUS: SignedDuration = SignedDuration::from_secs(15);
 pub enum Liveness {
     /// One does.
     Running(String),
+    /// The Lease is released or overdue, and another replica is about to acquire it.
+    Handover,
     /// None does.
     Down(String),
-    /// The Lease cannot be read or found.
+    /// There is no Lease: the controller runs without leader election, or has never started.
+    NoLease,
+    /// The Lease cannot be read.
     Unknown(String),
 }
 
@@ -36,10 +43,6 @@ impl Liveness {
         {
             return Self::Running("A controller runs without leader election.".to_owned());
         }
-        // The environment or a configuration file can also move the Lease, or turn it off.
-        if lease.is_none() && controllers.iter().any(pod_fields::is_ready) {
-            return Self::Unknown("a controller is ready, but its Lease was not found".to_owned());
-        }
         let spec = lease.and_then(|lease| lease.spec.clone()).unwrap_or_default();
         let holder = spec.holder_identity.unwrap_or_default();
         let duration = SignedDuration::from_secs(spec.lease_duration_seconds.unwrap_or_default().into());
@@ -48,12 +51,17 @@ impl Liveness {
             _ if holder == "drydock-uninstall" => {
                 down("the installer has yet to clean up after an uninstall")
             }
-            None => down("none has ever acquired the Lease"),
+            // A controller can run outside the cluster, and its environment can move the Lease or turn it off.
+            None if controllers.is_empty() || controllers.iter().any(pod_fields::is_ready) => Self::NoLease,
+            None => down("none of its pods is ready"),
             Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER => {
                 down(&format!("the Lease was last renewed {:.0}", renewed.0))
             }
-            Some(_) if holder.is_empty() => Self::Running("The Lease is being handed over.".to_owned()),
-            Some(_) => Self::Running(format!("{holder} holds the Lease.")),
+            // A leader renews its Lease several times within a third of the duration.
+            Some(renewed) if holder.is_empty() || now.duration_since(renewed.0) > duration / 3 => {
+                Self::Handover
+            }
+            Some(_) => Self::Running(format!("{holder} is the leader.")),
         }
     }
 
@@ -61,9 +69,9 @@ impl Liveness {
     #[must_use]
     pub fn problem(&self, unseen_since: Option<Timestamp>, now: Timestamp) -> Option<&str> {
         match self {
-            Self::Running(_) => None,
+            Self::Running(_) | Self::Handover => None,
             Self::Down(why) => Some(why),
-            Self::Unknown(_) => (now.duration_since(unseen_since?) > FIRST_STATUS)
+            Self::NoLease | Self::Unknown(_) => (now.duration_since(unseen_since?) > FIRST_STATUS)
                 .then_some("The controller has not seen this yet, and may be down."),
         }
     }
@@ -96,20 +104,27 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_controller_without_a_lease_is_not_reported_as_down() {
-        let expired = Lease::default();
-        for (lease, ready, is_unknown) in [
-            (None, "True", true),
-            (None, "False", false),
-            (Some(&expired), "True", false),
+    fn a_released_or_overdue_lease_is_being_handed_over() {
+        for (holder, now, is_handed_over) in [("a", 5, false), ("a", 6, true), ("", 0, true)] {
+            let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": 15, "renewTime": "1970-01-01T00:00:00.000000Z"});
+            let liveness = Liveness::of(Some(&from_value(json!({"spec": spec})).unwrap()), &[], at(now));
+            assert_eq!(liveness == Liveness::Handover, is_handed_over, "{holder} {now}");
+            assert_eq!(liveness.problem(None, at(now)), None);
+        }
+    }
+
+    #[test]
+    fn a_missing_lease_alone_is_no_problem() {
+        let pod = |ready: &str| -> Pod {
+            from_value(json!({"status": {"conditions": [{"type": "Ready", "status": ready}]}})).unwrap()
+        };
+        for (pods, is_down) in [
+            (vec![], false),
+            (vec![pod("True")], false),
+            (vec![pod("False")], true),
         ] {
-            let pod = json!({"status": {"conditions": [{"type": "Ready", "status": ready}]}});
-            let liveness = Liveness::of(lease, &[from_value(pod).unwrap()], at(0));
-            assert_eq!(
-                matches!(liveness, Liveness::Unknown(_)),
-                is_unknown,
-                "{liveness:?}"
-            );
+            let liveness = Liveness::of(None, &pods, at(0));
+            assert_eq!(liveness.problem(None, at(0)).is_some(), is_down, "{liveness:?}");
         }
     }
 
@@ -119,12 +134,11 @@ mod tests {
             "spec": {"containers": [{"name": "c", "args": ["--leader-elect=false"]}]},
             "status": {"conditions": [{"type": "Ready", "status": "True"}]},
         });
-        assert!(matches!(Liveness::of(None, &[], at(0)), Liveness::Down(_)));
         assert!(matches!(
             Liveness::of(None, &[from_value(pod).unwrap()], at(0)),
             Liveness::Running(_)
         ));
-        let unknown = Liveness::Unknown(String::new());
+        let unknown = Liveness::of(None, &[], at(0));
         assert!(unknown.problem(Some(at(0)), at(16)).is_some());
         assert!(unknown.problem(Some(at(0)), at(5)).is_none());
         assert!(unknown.problem(None, at(16)).is_none());

@@ -1,4 +1,4 @@
-//! The kubectl plugin `kubectl-drydock`: drains nodes, shows progress, and explains what holds a pod.
+//! The kubectl plugin `kubectl-drydock`: drains nodes, shows progress, and explains what blocks an eviction.
 //!
 //! Start at [`run`]. A command reads objects ([`api`]), hands them to pure code, and prints what comes back.
 //!
@@ -19,6 +19,7 @@ mod components;
 pub mod connection;
 pub mod controller;
 mod doctor;
+mod duration;
 pub mod error;
 pub mod explain;
 #[cfg(test)]
@@ -30,6 +31,7 @@ mod output;
 mod plan;
 mod preflight;
 pub mod progress;
+mod restored;
 mod rollout;
 mod same_cluster;
 mod selectors;

@@ -24,7 +24,7 @@ const LOSSES: [&str; 6] = [
     "PinnedVolume",
 ];
 /// The name of PDBs among what is not checked.
-pub(crate) const BUDGETS: &str = "budgets";
+pub(crate) const BUDGETS: &str = "PDBs";
 
 #[derive(Debug, Default)]
 pub(crate) struct Checked {

@@ -8,6 +8,11 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::workloads::owner;
+
+/// How to repair a PDB that Kubernetes cannot compute.
+pub const NOT_COMPUTABLE_REMEDY: &str = "Give it an integer minAvailable, or a selector that matches only pods whose controller has a scale subresource.";
+
 /// What a budget means for an eviction now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -167,6 +172,15 @@ pub fn verdict(budget: &PodDisruptionBudget) -> Verdict {
     Verdict::Exhausted { healthy, wanted }
 }
 
+/// The custom resource that owns the PDB, as `KIND NAME`. Its operator may relax the PDB when it sees a cordon.
+#[must_use]
+pub fn operator(budget: &PodDisruptionBudget) -> Option<String> {
+    let mut owners = budget.metadata.owner_references.iter().flatten();
+    // The groups of Kubernetes' own workloads have no dot.
+    let is_custom = owners.any(|one| one.api_version.contains('.'));
+    owner(&budget.metadata).filter(|_| is_custom)
+}
+
 /// How many replicas would let one pod leave; `None` when more replicas do not help, since the budget counts from the top.
 #[must_use]
 pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> {
@@ -191,33 +205,35 @@ pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> 
 pub fn describe(budget: &PodDisruptionBudget) -> String {
     let name = name(budget);
     match verdict(budget) {
-        Verdict::Allows(1) => format!("The budget {name} allows 1 disruption."),
-        Verdict::Allows(count) => format!("The budget {name} allows {count} disruptions."),
+        Verdict::Allows(1) => format!("The PDB {name} allows 1 disruption."),
+        Verdict::Allows(count) => format!("The PDB {name} allows {count} disruptions."),
         Verdict::Exhausted { healthy, wanted } => {
             let pods_are = if healthy == 1 { "pod is" } else { "pods are" };
             format!(
-                "The budget {name} allows no disruption now: {healthy} {pods_are} healthy, {wanted} must be."
+                "The PDB {name} allows no disruption now: {healthy} {pods_are} healthy, {wanted} must be."
             )
         }
         Verdict::Never { expected: 0 } => {
             format!(
-                "The budget {name} can never allow a disruption: it counts pods of controllers, and those that it selects have none."
+                "The PDB {name} can never allow a disruption: it counts pods of controllers, and those that it selects have none."
             )
         }
         Verdict::Never { expected: 1 } => {
-            format!("The budget {name} can never allow a disruption: its only pod must be healthy.")
+            format!("The PDB {name} can never allow a disruption: its only pod must be healthy.")
         }
         Verdict::Never { expected } => {
             format!(
-                "The budget {name} can never allow a disruption: all of its {expected} pods must be healthy."
+                "The PDB {name} can never allow a disruption: all of its {expected} pods must be healthy."
             )
         }
         Verdict::NotObserved => {
             format!(
-                "The budget {name} is not computed yet: the disruption controller has not seen its current version."
+                "The PDB {name} is not computed yet: the disruption controller has not seen its current version."
             )
         }
-        Verdict::NotComputable(why) => format!("The budget {name} cannot be computed: {why}"),
+        Verdict::NotComputable(why) => {
+            format!("The PDB {name} cannot be computed: {why}. {NOT_COMPUTABLE_REMEDY}")
+        }
     }
 }
 
@@ -278,7 +294,10 @@ pub(crate) mod tests {
         }]);
         let failed = budget("b", &everything, &failed);
         assert_eq!(verdict(&failed), Verdict::NotComputable("no scale".to_owned()));
-        assert_eq!(describe(&failed), "The budget b cannot be computed: no scale");
+        assert_eq!(
+            describe(&failed),
+            format!("The PDB b cannot be computed: no scale. {NOT_COMPUTABLE_REMEDY}")
+        );
     }
 
     #[test]

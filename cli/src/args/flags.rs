@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use drydock_client::nodemaintenance::NodeSelector;
-use drydock_machinery::duration::parse as parse_duration;
 
 use crate::api::DryRun;
+use crate::duration::parse_duration;
 use crate::error::Error;
 use crate::selectors;
 use crate::switch::Switch as _;

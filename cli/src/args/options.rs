@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use drydock_client::nodemaintenance::{DaemonSetPods, Escalation, NodeMaintenanceSpec, PodPolicy, Stage};
-use drydock_machinery::duration::parse as parse_duration;
 
+use crate::duration::seconds;
 use crate::error::Error;
 use crate::plan::read_plan;
 use crate::selectors;
@@ -214,15 +214,6 @@ fn either<T: Clone + Send + Sync + 'static>(
         .1
         .clone()
     })
-}
-
-/// A duration in seconds, rounded up: 0 means "at once".
-pub(super) fn seconds(text: &str) -> Result<i32, String> {
-    let seconds = parse_duration(text)
-        .map_err(|error| error.to_string())?
-        .as_nanos()
-        .div_ceil(1_000_000_000);
-    i32::try_from(seconds).map_err(|_| "the duration is too long".to_owned())
 }
 
 #[cfg(test)]

@@ -8,17 +8,16 @@ use drydock_client::noderollout::{
     Action, ExternalAction, Gate, GateTime, JobAction, MaintenanceTemplate, NodeRolloutSpec, RebootAction,
     Timeouts, Until, Window,
 };
-use drydock_machinery::duration::parse as parse_duration;
-use drydock_machinery::rollout::{Windows, max_unavailable};
+use drydock_machinery::rollout::max_unavailable;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::flags::{DryRunFlag, Format, NodesFlags, WaitFlags, node_name};
-use super::options::{DrainOptions, seconds};
+use super::options::DrainOptions;
+use super::window::window;
 use crate::api::typed;
+use crate::duration::{parse_duration, seconds};
 use crate::error::Error;
 use crate::switch::Switch as _;
-
-const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 
 /// A command for rollouts.
 #[derive(Debug, Subcommand)]
@@ -39,7 +38,7 @@ pub enum RolloutCommand {
     Start(Box<StartFlags>),
     /// Show rollouts: all of them, or one with its active and failed nodes.
     #[command(after_help = "Examples:
-  # Until it is complete (exit code 0) or has stopped (9)
+  # Until it is complete (exit code 0) or has failed (9)
   kubectl drydock rollout status kernel --watch")]
     Status(RolloutStatusFlags),
     /// Start no further node. Nodes that have started finish.
@@ -102,7 +101,7 @@ pub struct RolloutStatusFlags {
     /// The rollout.
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
-    /// Watch until the rollout is complete or has stopped; without a name, until Ctrl-C.
+    /// Watch until the rollout is complete or has failed; without a name, until Ctrl-C.
     #[arg(short, long, switch())]
     pub watch: bool,
     /// How long to watch, such as 90s or 1h; 0 watches forever.
@@ -126,7 +125,7 @@ pub struct StartFlags {
     /// A human-readable reason, shown in events and messages.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
-    /// Wait until the rollout is complete or has stopped.
+    /// Wait until the rollout is complete or has failed.
     #[arg(long, switch())]
     wait: bool,
     /// How long to wait, such as 90s or 1h; 0 waits forever. The rollout continues after a timeout.
@@ -160,8 +159,8 @@ pub struct StartFlags {
     /// Finish all nodes with one value of this label before the next, such as topology.kubernetes.io/zone.
     #[arg(long, value_name = "LABEL", help_heading = "Schedule")]
     topology_key: Option<String>,
-    /// Start nodes only in this weekly period, such as 'Mon-Fri 22:00-04:00 Europe/Berlin'. Without days it is daily,
-    /// without a time zone in UTC. Repeatable.
+    /// Start nodes only in this weekly period, such as 'Mon-Fri 22:00-04:00 Europe/Berlin' or 'mo,tu 9am-5pm'.
+    /// Without days it is daily, without times the whole day, and without a time zone in UTC. Repeatable.
     #[arg(long, value_name = "WINDOW", value_parser = window, help_heading = "Schedule")]
     window: Vec<Window>,
     /// Leave this node as it is. Repeatable.
@@ -338,49 +337,6 @@ fn gate(text: &str, when: GateTime) -> Result<Gate, &'static str> {
     }
 }
 
-/// `[DAYS] HH:MM-HH:MM [TIME_ZONE]`.
-fn window(text: &str) -> Result<Window, String> {
-    let (days, times, time_zone) = match text.split_whitespace().collect::<Vec<_>>()[..] {
-        [times] => ("", times, ""),
-        [times, zone] if times.contains(':') => ("", times, zone),
-        [days, times] => (days, times, ""),
-        [days, times, zone] => (days, times, zone),
-        _ => ("", "", ""),
-    };
-    let (start, end) = times
-        .split_once('-')
-        .ok_or("expected [DAYS] HH:MM-HH:MM [TIME_ZONE], such as 'Sat,Sun 22:00-04:00 Europe/Berlin'")?;
-    let window = Window {
-        days: weekdays(days)?,
-        start: start.to_owned(),
-        end: end.to_owned(),
-        time_zone: time_zone.to_owned(),
-    };
-    Windows::parse(std::slice::from_ref(&window))
-        .map_err(|errors| errors.to_string().replace("spec.windows[0].", ""))?;
-    Ok(window)
-}
-
-/// Days and ranges of days, with commas. A range may cross the end of the week.
-fn weekdays(text: &str) -> Result<Vec<String>, String> {
-    let number = |day: &str| {
-        let found = DAYS.iter().position(|known| known.eq_ignore_ascii_case(day));
-        found.ok_or_else(|| format!("{day:?} is none of {}", DAYS.join(", ")))
-    };
-    let mut days = Vec::new();
-    for range in text.split_terminator(',') {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last) = (number(first)?, number(last)?);
-        let length = (last + DAYS.len() - first) % DAYS.len() + 1;
-        days.extend(DAYS.into_iter().cycle().skip(first).take(length));
-    }
-    Ok(DAYS
-        .into_iter()
-        .filter(|day| days.contains(day))
-        .map(str::to_owned)
-        .collect())
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -455,9 +411,6 @@ mod tests {
             ("--timeout 1h", "--wait"),
             ("--max-unavailable 0", "--max-unavailable"),
             ("--max-unavailable 101%", "--max-unavailable"),
-            ("--window Sat", "HH:MM-HH:MM"),
-            ("--window Sabbath_22:00-04:00", "Sabbath"),
-            ("--window 22:00-25:00", "25:00"),
             ("--window 22:00-04:00_Europe/Atlantis", "Atlantis"),
             ("--before-gate node.a==1", "NAME=CEL"),
             ("--before-gate node.a!=1", "NAME=CEL"),

@@ -68,8 +68,9 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     for name in API_SERVICES {
         api_services.push((name, session.find(None, name).await));
     }
-    // Together, since both wait for their deadline when the server's node is off.
-    let (api, maintenances) = tokio::join!(session.get_path(DRYDOCK), session.all(None));
+    // Concurrently, since each waits for its deadline when the server's node is off.
+    let (api, maintenances, rollouts) =
+        tokio::join!(session.get_path(DRYDOCK), session.all(None), session.all(None));
     let workloads = workloads(session, namespace).await;
     let mut secrets = BTreeMap::new();
     for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {
@@ -98,6 +99,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         denied: Vec::new(),
         nodes: session.all(None).await,
         maintenances,
+        rollouts,
     };
     for (component, rules) in OF_COMPONENTS {
         let workload = facts.workload(component);

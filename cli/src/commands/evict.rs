@@ -77,7 +77,7 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     {
         Some(result) => result,
         None => Err(Error::TimedOut(format!(
-            "pods are left after {} s; their evictions go on. See: kubectl drydock explain POD -n {namespace}",
+            "pods are left after {} s; their evictions continue. See: kubectl drydock explain POD -n {namespace}",
             flags.wait.timeout.as_secs()
         ))),
     }

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::installation;
 use super::partial::Partial;
-use super::read::{budgets_of, is_active_on, pods_on, selected_nodes};
+use super::read::{budgets_of, is_active_on, mark_restored, pods_on, selected_nodes};
 use super::repeat::{Is, repeat};
 use crate::api::Session;
 use crate::args::ExplainFlags;
@@ -233,7 +233,10 @@ pub(super) async fn explain_subject(
         .iter()
         .filter_map(|node| vanished(session, node, all.as_ref()?))
         .collect();
-    let all = all.unwrap_or_default();
+    let mut all = all.unwrap_or_default();
+    for maintenance in &mut all {
+        mark_restored(session, maintenance).await;
+    }
     let nothing = nodes.first().map(|node| nothing_on(node, &all));
     let controller = installation::controller(session, clock).await;
     let now = clock.now();
@@ -294,7 +297,7 @@ fn nothing_on(node: &Node, all: &[NodeMaintenance]) -> String {
     let mut sentences = vec![format!("No pod has to be evicted from node {}.", node.name_any())];
     for one in all.iter().filter(|one| is_active_on(one, node)) {
         let (name, stage) = (one.name_any(), &one.spec.stage);
-        sentences.push(format!("Maintenance {name} holds it (stage {stage})."));
+        sentences.push(format!("It is under the maintenance {name} (stage {stage})."));
     }
     sentences.join(" ")
 }
@@ -551,7 +554,7 @@ mod tests {
         ];
         assert_eq!(
             nothing_on(&node, &all),
-            "No pod has to be evicted from node n1. Maintenance kernel holds it (stage Drain)."
+            "No pod has to be evicted from node n1. It is under the maintenance kernel (stage Drain)."
         );
         assert_eq!(nothing_on(&node, &[]), "No pod has to be evicted from node n1.");
     }

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use super::installation;
 use super::intercepted::{intercepted, keep_earlier};
 use super::interrupt::within;
-use super::read::{FEW_NODES, pods_on, selected_nodes};
+use super::read::{FEW_NODES, mark_restored, pods_on, selected_nodes};
 use crate::api::Session;
 use crate::args::Format;
 use crate::controller::{CONTROLLER_DOWN, DOCTOR, Liveness};
@@ -126,7 +126,7 @@ pub(super) async fn follow(
         )
     } else {
         format!(
-            "it goes on. See: {}",
+            "it continues. See: {}",
             session.for_same_cluster(&format!("kubectl drydock explain nm/{name}"))
         )
     };
@@ -236,7 +236,8 @@ pub(super) async fn observe(
     let Some(maintenance) = session.find(None, name).await? else {
         return Ok(None);
     };
-    let maintenance: NodeMaintenance = maintenance;
+    let mut maintenance: NodeMaintenance = maintenance;
+    mark_restored(session, &mut maintenance).await;
     let controller = installation::controller(session, clock).await;
     let reported = Snapshot::from_status(&maintenance);
     let is_large = Snapshot::selected(&maintenance) > FEW_NODES;

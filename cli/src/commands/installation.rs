@@ -57,7 +57,7 @@ pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dy
         Err(error) => Liveness::Unknown(error.to_string()),
     };
     let liveness = judge(namespace, &[]).await;
-    if !matches!(liveness, Liveness::Down(_)) {
+    if !matches!(liveness, Liveness::Down(_) | Liveness::NoLease) {
         return liveness;
     }
     // Its flags may move the Lease, or turn it off.

@@ -24,6 +24,7 @@ use crate::error::Error;
 use crate::kubectl_filter::filter;
 use crate::output::{print, print_as};
 use crate::preflight::{BUDGETS, Checked};
+use crate::restored;
 use crate::terminal::{Terminal, note};
 
 /// In a cluster of more nodes, `drain` does not list all pods and requests before it starts.
@@ -174,12 +175,18 @@ async fn check(
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
     facts.rules = read.all("interceptors").await?;
     facts.maintenances = read.all("maintenances").await?;
+    for maintenance in &mut facts.maintenances {
+        restored::mark(maintenance, &facts.all_nodes);
+    }
     facts.surge = read.surge_mode().await;
     if !facts.all_nodes.is_empty() {
         facts.own = read.or_default("Drydock's own pods", installation::own_pods(session).await)?;
     }
     match installation::controller(session, clock).await {
-        Liveness::Running(_) => {}
+        Liveness::Running(_) | Liveness::Handover => {}
+        Liveness::NoLease => read
+            .unread
+            .extend(["the controller (it has no Lease)".to_owned()]),
         Liveness::Down(why) => facts.controller_down = Some(why),
         Liveness::Unknown(_) => read
             .unread

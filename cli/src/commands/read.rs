@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::api::Session;
 use crate::args::NodesFlags;
 use crate::error::Error;
+use crate::restored;
 
 /// Up to this many nodes, their pods are read node by node; above it, all pods at once.
 pub(super) const FEW_NODES: usize = 20;
@@ -49,6 +50,16 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
     let matcher = NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
     let nodes: Vec<Node> = session.all(None).await?;
     Ok(nodes.into_iter().filter(|node| matches(&matcher, node)).collect())
+}
+
+/// Corrects the status of a maintenance that comes from a backup. It stays as it is if the nodes cannot be read.
+pub(super) async fn mark_restored(session: &Session, maintenance: &mut NodeMaintenance) {
+    if restored::is_restored(maintenance)
+        && let Some(selector) = &maintenance.spec.node_selector
+        && let Ok(nodes) = selected_nodes(session, selector).await
+    {
+        restored::mark(maintenance, &nodes);
+    }
 }
 
 /// Whether a node is selected.

@@ -78,7 +78,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     if is_forced {
         let names: Vec<String> = release.maintenances.iter().map(|name| quoted(name)).collect();
         note(&format!(
-            "The maintenance goes on for its other nodes. To end it once Drydock is available:\n  kubectl drydock complete {}",
+            "The maintenance continues for its other nodes. To end it once Drydock is available:\n  kubectl drydock complete {}",
             printable(&names.join(" "))
         ));
     }

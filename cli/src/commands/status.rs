@@ -13,6 +13,7 @@ use super::end::bare;
 use super::follow::{Goal, follow, observe};
 use super::installation;
 use super::intercepted::intercepted;
+use super::read::mark_restored;
 use super::repeat::{Is, repeat};
 use crate::api::Session;
 use crate::args::{Format, StatusFlags};
@@ -108,7 +109,8 @@ async fn with_interceptors(
     maintenances: Vec<NodeMaintenance>,
 ) -> Vec<(NodeMaintenance, Option<Intercepted>)> {
     let mut rows = Vec::new();
-    for maintenance in maintenances {
+    for mut maintenance in maintenances {
+        mark_restored(session, &mut maintenance).await;
         let first = intercepted(session, &maintenance).await.into_iter().next();
         rows.push((maintenance, first));
     }
@@ -148,7 +150,15 @@ fn overview(
     if maintenances.is_empty() {
         return "No maintenances. Start one: kubectl drydock drain NODE\n".to_owned();
     }
-    let mut header = vec!["NAME", "STAGE", "NODES", "DRAINED", "PODS LEFT", "HELD BY", "AGE"];
+    let mut header = vec![
+        "NAME",
+        "STAGE",
+        "NODES",
+        "DRAINED",
+        "PODS LEFT",
+        "BLOCKED BY",
+        "AGE",
+    ];
     if is_wide {
         header.extend(["MESSAGE", "REASON"]);
     }
@@ -223,7 +233,7 @@ mod tests {
         let maintenances: Vec<_> = maintenances.into_iter().map(|one| (one, None)).collect();
         assert_eq!(
             overview(&maintenances, &running, now, true),
-            "NAME           STAGE   NODES   DRAINED   PODS LEFT   HELD BY              AGE   MESSAGE    REASON\n\
+            "NAME           STAGE   NODES   DRAINED   PODS LEFT   BLOCKED BY           AGE   MESSAGE    REASON\n\
              drain-node-a   Drain   3       1         3           shop/db-0 (Budget)   10m   Draining   disk\n\
              idle           Idle    0       0         0           -                    ?\n"
         );

@@ -11,6 +11,7 @@ mod workloads;
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::own_pods::API_SERVICE;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -60,6 +61,7 @@ pub(crate) struct Facts {
     pub(crate) denied: Vec<(&'static str, Read<Vec<String>>)>,
     pub(crate) nodes: Read<Vec<Node>>,
     pub(crate) maintenances: Read<Vec<NodeMaintenance>>,
+    pub(crate) rollouts: Read<Vec<NodeRollout>>,
 }
 
 /// A Deployment or a `StatefulSet`.
@@ -69,6 +71,14 @@ pub(crate) struct Workload {
     pub(crate) kind: String,
     metadata: ObjectMeta,
     spec: WorkloadSpec,
+    status: WorkloadStatus,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WorkloadStatus {
+    /// The revision of a `StatefulSet`'s current template.
+    update_revision: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -296,10 +306,16 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
     } else {
         findings.extend(versions::check(facts));
         findings.extend(permissions::check(facts));
-        findings.extend(workloads::check(facts, Check("Installer"), INSTALLER));
-        findings.extend(certificates::check(facts));
-        findings.extend(workloads::check(facts, Check("Etcd"), ETCD));
-        findings.extend(workloads::check(facts, Check("Server"), SERVER));
+        let mut installer = workloads::check(facts, Check("Installer"), INSTALLER);
+        let certificates = certificates::check(facts);
+        let mut api = workloads::check(facts, Check("Etcd"), ETCD);
+        api.extend(workloads::check(facts, Check("Server"), SERVER));
+        // The installer is ready only while the server is. It is the cause if it does not run or issues no certificate.
+        let has_failed = |all: &[Finding]| all.iter().any(|one| one.status == Status::Failed);
+        if has_failed(&api) && !has_failed(&certificates) && workloads::is_running(facts, INSTALLER) {
+            api.append(&mut installer);
+        }
+        findings.extend(installer.into_iter().chain(certificates).chain(api));
         findings.extend(registration::api(facts));
         findings.extend(workloads::check(facts, Check("Controller"), CONTROLLER));
         findings.push(workloads::leader(facts));

@@ -1,11 +1,15 @@
 //! The nodes that Drydock keeps out of service, and whether it can still return them.
 
-use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED, RESTORED_ANNOTATION, Stage};
+use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED, Stage};
+use drydock_client::noderollout::NodeRollout;
 use drydock_drain::hints::hint;
+use drydock_drain::rollout::is_complete;
 use drydock_machinery::node_release::{Mark, release};
 
 use super::{Check, Facts, Finding, Fix};
 use crate::controller::Liveness;
+use crate::error::Error;
+use crate::restored::is_restored;
 
 const CHECK: Check = Check("Nodes");
 
@@ -14,6 +18,12 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     match &facts.maintenances {
         Ok(maintenances) => findings.extend(maintenances.iter().filter_map(restored)),
         Err(error) => findings.push(CHECK.unread("Maintenances", error)),
+    }
+    match &facts.rollouts {
+        Ok(rollouts) => findings.extend(rollouts.iter().filter_map(restored_rollout)),
+        // An older server has no rollouts, and one that is down has been reported.
+        Err(error) if matches!(error, Error::NotInstalled) || facts.maintenances.is_err() => {}
+        Err(error) => findings.push(CHECK.unread("Rollouts", error)),
     }
     findings
 }
@@ -65,17 +75,25 @@ fn held(facts: &Facts) -> Vec<Finding> {
 }
 
 fn restored(maintenance: &NodeMaintenance) -> Option<Finding> {
-    maintenance
-        .metadata
-        .annotations
-        .as_ref()?
-        .get(RESTORED_ANNOTATION)?;
     let name = maintenance.metadata.name.as_deref()?;
     let (text, command) = hint(RESTORED, name)?;
-    (maintenance.spec.stage != Stage::Complete).then(|| {
+    (is_restored(maintenance) && maintenance.spec.stage != Stage::Complete).then(|| {
         CHECK.warning(
             format!("The maintenance {name} is not confirmed."),
             Fix { text, command },
+        )
+    })
+}
+
+fn restored_rollout(rollout: &NodeRollout) -> Option<Finding> {
+    let name = rollout.metadata.name.as_deref()?;
+    (is_restored(rollout) && !is_complete(rollout)).then(|| {
+        CHECK.warning(
+            format!("The rollout {name} was restored from a backup, and is not confirmed."),
+            Fix::new(
+                "Confirm or cancel it:",
+                format!("kubectl drydock explain nr/{name}"),
+            ),
         )
     })
 }

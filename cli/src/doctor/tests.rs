@@ -73,13 +73,14 @@ fn installed(data: Certificates) -> Facts {
         pods: Ok(components.map(pod).map(typed).into()),
         claims: Ok(Vec::new()),
         secrets: [(SECRET.to_owned(), Ok(Some(Secret { data })))].into(),
-        controller: Liveness::Running("c holds the Lease.".to_owned()),
+        controller: Liveness::Running("c is the leader.".to_owned()),
         webhook: Ok(None),
         user: Some("ann o'hara".to_owned()),
         denied_to_user: Ok(Vec::new()),
         denied: components.map(|name| (name, Ok(Vec::new()))).into(),
         nodes: Ok(Vec::new()),
         maintenances: Ok(Vec::new()),
+        rollouts: Ok(Vec::new()),
     }
 }
 
@@ -129,7 +130,7 @@ fn working_installations_are_healthy_with_or_without_an_installer() {
 
 #[test]
 fn what_cannot_be_read_is_not_checked() {
-    let changes: [fn(&mut Facts); 12] = [
+    let changes: [fn(&mut Facts); 13] = [
         |facts| facts.host_version = forbidden(),
         |facts| facts.api_services[1].1 = forbidden(),
         |facts| facts.api = forbidden(),
@@ -142,6 +143,7 @@ fn what_cannot_be_read_is_not_checked() {
         |facts| facts.denied[0].1 = forbidden(),
         |facts| facts.nodes = forbidden(),
         |facts| facts.maintenances = forbidden(),
+        |facts| facts.rollouts = forbidden(),
     ];
     for change in changes {
         check(NotChecked, "forbidden", change);
@@ -292,5 +294,49 @@ fn a_controller_without_pods_has_no_log_to_read() {
         facts.workloads = forbidden();
         facts.pods.as_mut().unwrap().remove(1);
         facts.controller = Liveness::Down("The Lease has expired.".to_owned());
+    });
+}
+
+#[test]
+fn an_unready_pod_of_an_earlier_revision_is_to_be_deleted() {
+    for (revision, words) in [
+        ("old", "-n ops delete pod drydock-apiserver-0"),
+        ("new", "describe pvc"),
+    ] {
+        check(Failed, words, |facts| {
+            unschedule(facts, "unbound immediate PersistentVolumeClaims");
+            facts.workloads.as_mut().unwrap()[0].status = typed(json!({"updateRevision": "new"}));
+            let labels = server(facts).metadata.labels.as_mut().unwrap();
+            labels.insert("controller-revision-hash".to_owned(), revision.to_owned());
+        });
+    }
+}
+
+#[test]
+fn an_installer_that_only_waits_for_the_server_is_listed_after_it() {
+    for (state, first) in [
+        (json!({"running": {}}), "drydock-apiserver-0 is unschedulable"),
+        (
+            json!({"waiting": {"reason": "CrashLoopBackOff"}}),
+            "drydock-installer-0 crashes",
+        ),
+    ] {
+        check(Failed, first, |facts| {
+            unschedule(facts, "Insufficient cpu");
+            facts.pods.as_mut().unwrap()[2].status = typed(json!({"containerStatuses": [{"state": state}]}));
+        });
+    }
+}
+
+#[test]
+fn a_restored_rollout_and_a_missing_lease_are_warnings() {
+    check(Warning, "explain nr/kernel", |facts| {
+        let annotations = json!({"nodemaintenance.coordination.k8s.io/restored": ""});
+        facts.rollouts = Ok(typed(
+            json!([{"metadata": {"name": "kernel", "annotations": annotations}}]),
+        ));
+    });
+    check(Warning, "--leader-elect=false", |facts| {
+        facts.controller = Liveness::NoLease;
     });
 }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::{Check, ETCD, Facts, Finding, Fix, INSTALLER, SERVER, Workload};
 use crate::components;
-use crate::controller::{CONTROLLER, Liveness};
+use crate::controller::{CONTROLLER, Liveness, WAITS_FOR_LEADER};
 
 pub(super) fn check(facts: &Facts, check: Check, component: &str) -> Vec<Finding> {
     let all = match facts.workloads.as_ref().and(facts.pods.as_ref()) {
@@ -68,7 +68,11 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str) -> Vec<Finding
 fn is_missed(facts: &Facts, component: &str) -> bool {
     match component {
         SERVER => facts.api.is_err(),
-        CONTROLLER => matches!(facts.controller, Liveness::Down(_)),
+        CONTROLLER => match facts.controller {
+            Liveness::Down(_) => true,
+            Liveness::NoLease => facts.workload(SERVER).is_some(),
+            _ => false,
+        },
         INSTALLER => {
             let registered = facts
                 .api_services
@@ -85,12 +89,25 @@ fn is_missed(facts: &Facts, component: &str) -> bool {
     }
 }
 
+/// Whether a container of the component runs, ready or not.
+pub(super) fn is_running(facts: &Facts, component: &str) -> bool {
+    let pods = facts.pods.iter().flatten();
+    pods.filter(|pod| components::component(pod) == Some(component))
+        .filter_map(|pod| pod.status.as_ref()?.container_statuses.as_ref())
+        .flatten()
+        .any(|container| container.state.iter().any(|state| state.running.is_some()))
+}
+
+/// Whether the pod's `StatefulSet` has another template by now, as after a rollback.
+fn is_outdated(workload: &Workload, pod: &Pod) -> bool {
+    let revisions =
+        pod_fields::label(pod, "controller-revision-hash").zip(workload.status.update_revision.as_deref());
+    pod.metadata.deletion_timestamp.is_none() && revisions.is_some_and(|(own, current)| own != current)
+}
+
 /// Why a pod is not ready.
 fn cause(facts: &Facts, workload: &Workload, pod: &Pod) -> (String, Fix) {
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
-    if node.is_empty() {
-        return unscheduled(facts, pod);
-    }
     let mut nodes = facts.nodes.iter().flatten();
     if nodes.any(|one| one.metadata.name.as_deref() == Some(node) && !placement::is_node_ready(one)) {
         let fix = Fix::new(
@@ -98,6 +115,19 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod) -> (String, Fix) {
             format!("kubectl describe node {node}"),
         );
         return (format!("The node {node} of {name} is not ready."), fix);
+    }
+    if is_outdated(workload, pod) {
+        let fix = facts.kubectl(
+            "A StatefulSet does not replace a pod that is not ready. Delete it; its volumes are kept:",
+            &format!("delete pod {name}"),
+        );
+        return (
+            format!("{name} is not ready, and still has an earlier revision of its template."),
+            fix,
+        );
+    }
+    if node.is_empty() {
+        return unscheduled(facts, pod);
     }
     let events = |text| facts.kubectl(text, &format!("describe pod {name}"));
     if pod.metadata.deletion_timestamp.is_some() {
@@ -194,6 +224,11 @@ pub(super) fn leader(facts: &Facts) -> Finding {
     let check = Check("Controller");
     match &facts.controller {
         Liveness::Running(evidence) => check.ok(evidence),
+        Liveness::Handover => check.ok(WAITS_FOR_LEADER),
+        Liveness::NoLease => check.warning(
+            "There is no Lease, so it is not known whether a controller is active.",
+            Fix::advice("With --leader-elect=false this is expected. Otherwise start the controller, or read its log."),
+        ),
         Liveness::Down(why) => check.failed(why, facts.logs(CONTROLLER)),
         Liveness::Unknown(why) => check.unread("The leader", why),
     }

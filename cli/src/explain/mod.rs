@@ -36,7 +36,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     }
     for sentence in &explanation.budgets {
         if blocked.is_none_or(|blocked| blocked.message != *sentence) {
-            text.wrapped("Budget", sentence);
+            text.wrapped("PDB", sentence);
         }
     }
     if let Some(outcome) = &explanation.outcome {
@@ -83,7 +83,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     for habit in &explanation.habits {
         text.wrapped(
             "Note",
-            &format!("It carries {habit}. Drydock shows this and does not act on it."),
+            &format!("It has the annotation {habit}, which Drydock does not act on."),
         );
     }
     text.advice(&explanation.advice);
@@ -135,13 +135,13 @@ impl Text {
             line = format!("{line}, of {workload}");
         }
         let (meaning, state) = match (explanation.state, &explanation.blocked) {
-            (State::LeftAlone, _) => (Meaning::Faint, "left alone"),
+            (State::LeftAlone, _) => (Meaning::Faint, "stays on the node"),
             (_, Some(_)) => (Meaning::Bad, "blocked"),
             (State::NotRequested, _) => (Meaning::Faint, "eviction not requested"),
             (State::Pending, _) => (Meaning::Faint, "eviction requested"),
             (State::Intercepted, _) => (Meaning::Warning, "an interceptor is active"),
             (State::Evicting, _) => (Meaning::Warning, "being evicted"),
-            (State::Terminating, _) => (Meaning::Warning, "stopping"),
+            (State::Terminating, _) => (Meaning::Warning, "terminating"),
             // Only a pod that exists has a node.
             (State::Evicted, _) if !explanation.node.is_empty() => (Meaning::Good, "ended, but still exists"),
             (State::Evicted, _) => (Meaning::Good, "gone"),

@@ -204,7 +204,7 @@ fn attempts(conditions: &Value) -> Value {
 
 #[test]
 fn budget_is_explained_with_numbers_and_commands() {
-    let message = "The budget db allows no disruption: 1 pod is healthy, 1 must be.";
+    let message = "The PDB db allows no disruption: 1 pod is healthy, 1 must be.";
     let mut scene = Scene::new(
         Some(pod(&json!({}))),
         Some(request(2, &attempts(&blocked("Budget", message)))),
@@ -451,6 +451,52 @@ fn the_entry_deadlock_is_recognised_from_both_sides() {
         scene.maintenances[0].spec.entry_timeout_seconds = Some(30);
         scene.says("To do", "deadlock");
     }
+}
+
+#[test]
+fn a_pod_that_drydock_needs_is_no_deadlock() {
+    let mut scene = Scene::blocked_by("Budget", "");
+    scene.surroundings.on_nodes = vec![pod(
+        &json!({"/metadata/name": "dns", "/spec/priority": 2_000_000_000}),
+    )];
+    let own = json!({"namespace": "shop", "pod": "dns", "reason": "OwnPod"});
+    scene.maintenances = vec![maintenance(&json!([{"pod": "other", "reason": "Budget"}, own]))];
+    scene.says("kubectl scale", "deadlock");
+}
+
+#[test]
+fn the_pdb_of_drydock_is_never_lowered() {
+    let labels = json!({"app.kubernetes.io/part-of": "drydock"});
+    let mut scene = Scene::blocked_by("Budget", "");
+    scene.pod = Some(pod(&json!({"/metadata/labels": labels})));
+    scene.budgets = vec![budget("etcd", &json!({}), &counts(2, 2, 3, 0))];
+    scene.surroundings.neighbours = vec![pod(&json!({"/metadata/name": "db-2", "/status/conditions": []}))];
+    scene.says("waits for db-2", "minAvailable");
+}
+
+#[test]
+fn an_interrupted_eviction_only_needs_a_wait() {
+    for (reason, disrupted) in [("Budget", "db-0"), ("NotDeleting", "db-0"), ("Budget", "db-1")] {
+        let mut status = counts(2, 2, 3, 0);
+        status["disruptedPods"] = json!({disrupted: "2026-01-01T00:09:00Z"});
+        let mut scene = Scene::blocked_by(reason, "");
+        scene.budgets = vec![budget("db", &json!({}), &status)];
+        scene.surroundings.neighbours = vec![pod(&json!({"/metadata/name": "db-1"}))];
+        scene.says(
+            &format!("eviction of {disrupted} was interrupted"),
+            "minAvailable",
+        );
+    }
+}
+
+#[test]
+fn a_restored_request_hides_the_blocker_of_the_backup() {
+    let mut scene = Scene::blocked_by("StuckTerminating", "");
+    scene.request.as_mut().unwrap().metadata.annotations =
+        typed(json!({"evictionrequest.coordination.k8s.io/restored": ""}));
+    scene.says("StuckTerminating", "Restored");
+    scene.maintenances = vec![maintenance(&json!([{"node": "node-a", "reason": "Restored"}]))];
+    scene.says("Restored", "StuckTerminating");
 }
 
 #[test]

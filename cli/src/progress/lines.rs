@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::Stage;
 
-use super::Snapshot;
+use super::{NodeProgress, Snapshot};
 use crate::output::counted;
 use crate::terminal::printable;
 
@@ -15,27 +15,7 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
     if before.is_none_or(|before| before.stage != after.stage) {
         lines.push(format!("{}: stage {}", after.maintenance, after.stage));
     }
-    let nodes: BTreeMap<&str, _> = before
-        .iter()
-        .flat_map(|before| &before.nodes)
-        .map(|node| (node.name.as_str(), node))
-        .collect();
-    for node in &after.nodes {
-        let known = nodes.get(node.name.as_str());
-        if known.is_some_and(|known| (known.left, known.is_cordoned) == (node.left, node.is_cordoned)) {
-            continue;
-        }
-        let state = match (node.left, node.is_cordoned) {
-            (0, true) if after.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
-            (0, true) if after.stage == Stage::Drain => "no pods left",
-            (_, true) => "cordoned",
-            (_, false) => "not cordoned",
-        };
-        lines.push(match (node.left, known) {
-            (0, _) => format!("{}: {state}", node.name),
-            (left, _) => format!("{}: {state}, {} left", node.name, counted(left, "pod")),
-        });
-    }
+    lines.extend(nodes(before, after));
     let key = |held: &super::Held| (held.node.clone(), held.pod.clone(), held.reason.clone());
     let held_before: Vec<_> = before
         .iter()
@@ -85,6 +65,38 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             .into_iter()
             .filter(|line| !known.contains(line)),
     );
+    lines
+}
+
+fn nodes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
+    let mut lines = Vec::new();
+    let nodes: BTreeMap<&str, _> = before
+        .iter()
+        .flat_map(|before| &before.nodes)
+        .map(|node| (node.name.as_str(), node))
+        .collect();
+    for node in &after.nodes {
+        let known = nodes.get(node.name.as_str());
+        let key = |one: &NodeProgress| (one.left, one.terminating, one.is_cordoned);
+        if known.is_some_and(|known| key(known) == key(node)) {
+            continue;
+        }
+        let state = match (node.left, node.is_cordoned) {
+            (0, true) if after.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
+            (0, true) if after.stage == Stage::Drain => "no pods left",
+            (_, true) => "cordoned",
+            (_, false) => "not cordoned",
+        };
+        lines.push(match (node.left, node.terminating) {
+            (0, _) => format!("{}: {state}", node.name),
+            (left, 0) => format!("{}: {state}, {} left", node.name, counted(left, "pod")),
+            (left, terminating) => format!(
+                "{}: {state}, {} left, {terminating} terminating",
+                node.name,
+                counted(left, "pod")
+            ),
+        });
+    }
     lines
 }
 

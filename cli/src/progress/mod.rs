@@ -28,7 +28,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 
-use crate::controller::{CONTROLLER_DOWN, Liveness};
+use crate::controller::{CONTROLLER_DOWN, Liveness, WAITS_FOR_LEADER};
 use crate::terminal::{printable, wrap};
 
 /// How a drain stands at one moment.
@@ -64,6 +64,9 @@ pub struct Snapshot {
     pub staying: Vec<Held>,
     /// Some of the interceptors that it waits for.
     pub intercepted: Vec<Intercepted>,
+    /// Whether it waits for a replica of the controller to become the leader.
+    #[serde(skip)]
+    pub is_leader_changing: bool,
     /// How long after the start of the drain it bypasses PDBs.
     #[serde(skip)]
     pub ignore_budgets_after_seconds: Option<u64>,
@@ -80,14 +83,14 @@ pub struct Intercepted {
 }
 
 impl Intercepted {
-    /// The active interceptor of the pod's request, unless that only evicts.
+    /// The active interceptor of the pod's request, unless that only evicts or has completed.
     #[must_use]
     pub fn of(pod: &Pod, request: &EvictionRequest) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
         let active = status
             .interceptors
             .iter()
-            .find(|one| status.active_interceptors.contains(&one.name))?;
+            .find(|one| status.active_interceptors.contains(&one.name) && one.completion_time.is_none())?;
         let policy = if status.is_cancellation_forbidden() {
             "(cancellation policy Forbid) "
         } else {
@@ -118,6 +121,8 @@ pub struct NodeProgress {
     pub name: String,
     /// The pods that have to leave and are still there.
     pub left: usize,
+    /// How many of them are terminating.
+    pub terminating: usize,
     /// The pods that drains leave alone.
     pub left_alone: usize,
     /// Whether new pods are kept away.
@@ -204,11 +209,13 @@ impl Snapshot {
                         && agent::stops(pod, Some(node), on_node().copied())
                         && rules.takes(&Profile::of(pod))
                 };
-                let left = on_node()
-                    .filter(|pod| !is_trusted && (leaves(pod) || is_stopping(pod)))
-                    .count();
+                let leaving = || on_node().filter(|pod| !is_trusted && (leaves(pod) || is_stopping(pod)));
+                let left = leaving().count();
                 NodeProgress {
                     left,
+                    terminating: leaving()
+                        .filter(|pod| pod.metadata.deletion_timestamp.is_some())
+                        .count(),
                     left_alone: on_node().count() - left,
                     is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
                     message: reported
@@ -250,10 +257,9 @@ impl Snapshot {
             .any(|status| !status.stage_statuses.is_empty());
         let is_finished =
             self.stage == Stage::Complete && maintenance.metadata.finalizers.iter().all(Vec::is_empty);
-        if self.stage != Stage::Idle
-            && !is_finished
-            && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now)
-        {
+        let is_waiting = self.stage != Stage::Idle && !is_finished;
+        self.is_leader_changing = is_waiting && *controller == Liveness::Handover;
+        if is_waiting && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now) {
             let held = Held {
                 node: String::new(),
                 pod: String::new(),
@@ -275,6 +281,9 @@ impl Snapshot {
                 &format!("{} stays on {} ({OWN_POD}): {}", own.pod, own.node, own.message),
                 columns,
             ));
+        }
+        if self.is_leader_changing {
+            lines.extend(wrap(WAITS_FOR_LEADER, columns));
         }
         let mut seen = BTreeSet::new();
         let distinct = self
@@ -312,6 +321,7 @@ impl Snapshot {
             self.staying.clear();
             for node in &mut self.nodes {
                 node.left_alone += std::mem::take(&mut node.left);
+                node.terminating = 0;
             }
         }
         self
@@ -330,6 +340,7 @@ impl Snapshot {
                         .pods_pending_eviction_request
                         .saturating_add(status.active_eviction_requests),
                 )),
+                terminating: 0,
                 left_alone: 0,
                 is_cordoned: true,
                 message: status.drain_message.clone(),
@@ -368,6 +379,7 @@ impl Snapshot {
             blockers,
             staying,
             intercepted: Vec::new(),
+            is_leader_changing: false,
             ignore_budgets_after_seconds: maintenance
                 .spec
                 .escalation

@@ -14,6 +14,7 @@ fn node(name: &str, left: usize) -> NodeProgress {
     NodeProgress {
         name: name.to_owned(),
         left,
+        terminating: 0,
         left_alone: 2,
         is_cordoned: true,
         message: if left == 0 { "Drained" } else { "Draining" }.to_owned(),
@@ -47,6 +48,7 @@ fn snapshot(left: &[usize]) -> Snapshot {
         blockers: Vec::new(),
         staying: Vec::new(),
         intercepted: Vec::new(),
+        is_leader_changing: false,
         ignore_budgets_after_seconds: None,
     }
 }
@@ -56,7 +58,7 @@ fn held(pod: &str, since: i64) -> Held {
         node: "worker-01.eu-west-1.example.com".to_owned(),
         pod: pod.to_owned(),
         reason: "Budget".to_owned(),
-        message: "The budget keep-the-database allows no disruption now: 2 pods are healthy, 2 must be."
+        message: "The PDB keep-the-database allows no disruption now: 2 pods are healthy, 2 must be."
             .to_owned(),
         since: Some(at(since)),
     }
@@ -174,7 +176,7 @@ fn lines_tell_changes_and_nothing_else() {
     let changed = lines::changes(Some(&first), &second);
     assert_eq!(changed[0], "worker-01.eu-west-1.example.com: no pods left");
     assert!(
-        changed[1].starts_with("shop/db-0: blocked: Budget: The budget keep-the-database"),
+        changed[1].starts_with("shop/db-0: blocked: Budget: The PDB keep-the-database"),
         "{changed:?}"
     );
     assert_eq!(changed.len(), 2);
@@ -419,5 +421,28 @@ fn a_pdb_bypass_is_shown_during_the_drain() {
             is_shown,
             "{text}"
         );
+    }
+}
+
+#[test]
+fn a_wait_names_terminating_pods_and_a_change_of_the_leader() {
+    let before = snapshot(&[2]);
+    let mut after = before
+        .clone()
+        .with_controller(&NodeMaintenance::default(), &Liveness::Handover, at(0));
+    after.nodes[0].terminating = 1;
+    let changed = lines::changes(Some(&before), &after);
+    assert!(changed[0].ends_with("2 pods left, 1 terminating"), "{changed:?}");
+    assert_eq!(changed[1..], [WAITS_FOR_LEADER]);
+    assert!(lines::changes(Some(&after), &after).is_empty());
+}
+
+#[test]
+fn an_interceptor_that_has_completed_is_not_waited_for() {
+    for (completed, is_awaited) in [(None, true), (Some("2026-01-01T00:00:00Z"), false)] {
+        let report = serde_json::json!({"name": "a.example.com", "completionTime": completed});
+        let status = serde_json::json!({"activeInterceptors": ["a.example.com"], "interceptors": [report]});
+        let request = serde_json::from_value(serde_json::json!({"status": status})).unwrap();
+        assert_eq!(Intercepted::of(&Pod::default(), &request).is_some(), is_awaited);
     }
 }

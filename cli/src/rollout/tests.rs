@@ -192,7 +192,7 @@ fn busy(message: &str) -> NodeRollout {
 
 #[test]
 fn progress_is_shown_as_a_screen_as_lines_and_as_a_table() {
-    let all = [waiting("Window"), busy("The budget allows no disruption.")].map(|one| Progress::of(&one));
+    let all = [waiting("Window"), busy("The PDB allows no disruption.")].map(|one| Progress::of(&one));
     let [before, after] = &all;
     let parts = [
         text::screen(before, now(), (80, 24), Colour::Off),

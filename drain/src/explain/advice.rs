@@ -15,7 +15,7 @@ use crate::pods::{self, ComesBack};
 use crate::surge::Release;
 use crate::times::until;
 use crate::workloads::owner;
-use crate::{pod_fields, shell};
+use crate::{budgets, pod_fields, shell};
 
 /// What a person can do about the pod.
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {
@@ -101,7 +101,7 @@ impl Case<'_> {
                 format!("kubectl get {pod} -o jsonpath='{{.metadata.finalizers}}'"),
             )),
             Reason::StuckTerminating => self.or_stop_waiting(does("The kubelet cannot stop a container or unmount a volume. See the pod's events:", format!("kubectl describe {pod}"))),
-            Reason::NotDeleting => vec![does("The eviction was accepted and the pod was not deleted. See what it says:", format!("kubectl describe {pod}"))],
+            Reason::NotDeleting => self.interrupted().unwrap_or_else(|| vec![does("The eviction was accepted and the pod was not deleted. See its events:", format!("kubectl describe {pod}"))]),
             Reason::NodeUnreachable => {
                 let mut advice = self.or_stop_waiting(does("See the node:", format!("kubectl describe node {node}")));
                 advice.push(does(
@@ -152,6 +152,11 @@ impl Case<'_> {
             Reason::PodGroup => vec![does("Unblock the member of its group that must stay:", format!("kubectl get pods -n {namespace} -o wide"))],
             Reason::CancellationForbidden => vec![self.sources("Wait until the interceptor allows the cancellation, or the pod is gone. See who it is:")],
         }
+    }
+
+    fn interrupted(&self) -> Option<Vec<Advice>> {
+        let selecting = budgets::of_pod(self.facts.pod?, self.facts.budgets);
+        budget::interrupted(self.facts, selecting.first()?)
     }
 
     /// For a pod that nothing is known to block.

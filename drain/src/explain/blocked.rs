@@ -1,7 +1,10 @@
 //! What blocks a pod. The request's condition `Blocked` decides; without it, the maintenance's blockers, then what the
 //! objects themselves show.
 
-use drydock_client::evictionrequest::{BLOCKED, EvictionRequestStatus, IMPERATIVE_EVICTION};
+use drydock_client::evictionrequest::{
+    BLOCKED, EvictionRequestStatus, IMPERATIVE_EVICTION, RESTORED_ANNOTATION,
+};
+use drydock_client::nodemaintenance::RESTORED;
 use drydock_client::reason::Reason;
 use drydock_machinery::placement::is_node_ready;
 use jiff::Timestamp;
@@ -42,6 +45,10 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
     {
         return Some(found(CONTROLLER_DOWN, None, why));
     }
+    if is_restored(facts) {
+        let message = "Its eviction request was restored from a backup, and is not confirmed.";
+        return Some(found(RESTORED, None, message));
+    }
     // The request does not know of these.
     if let Some(Reason::ComesBack | Reason::RequestObstructed) =
         reported.as_ref().and_then(|one| Reason::parse(&one.reason))
@@ -64,6 +71,17 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
         State::Evicting => refused(facts, status?),
         _ => None,
     })
+}
+
+/// Whether the request comes from a backup, and no drain still has its node. Its status may then be that of the backup.
+fn is_restored(facts: &Facts<'_>) -> bool {
+    let node = facts.pod.map(pod_fields::node);
+    let mut annotations = facts.request.iter().flat_map(|one| &one.metadata.annotations);
+    annotations.any(|all| all.contains_key(RESTORED_ANNOTATION))
+        && facts.draining().all(|maintenance| {
+            let mut blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
+            blockers.any(|one| one.reason == RESTORED && Some(one.node.as_str()) == node)
+        })
 }
 
 /// What a maintenance says about the pod.
@@ -140,7 +158,7 @@ fn refused(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Option<Blocked>
         }
         _ => {
             let message = format!(
-                "More than one budget selects it, so it cannot be evicted: {}.",
+                "More than one PDB selects it, so it cannot be evicted: {}.",
                 names.join(", ")
             );
             found(Reason::MultipleBudgets.as_str(), since, &message)

@@ -7,8 +7,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::json;
 
 use super::Facts;
+use super::order::is_drydock;
 use super::steps::{Advice, does, patch, says};
 use crate::budgets::{self, Health, Verdict};
+use crate::hints::DOCTOR;
 use crate::workloads::owner;
 use crate::{pod_fields, pods, shell};
 
@@ -23,7 +25,7 @@ fn object(budget: &PodDisruptionBudget) -> String {
 pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
     let Some(pod) = facts.pod else { return Vec::new() };
     let list = does(
-        "See the budgets:",
+        "See the PDBs:",
         format!("kubectl get pdb -n {}", pod_fields::namespace(pod)),
     );
     match budgets::of_pod(pod, facts.budgets).as_mut_slice() {
@@ -72,7 +74,11 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         .as_ref()
         .and_then(|status| usize::try_from(status.current_healthy?).ok())
         .unwrap_or_default();
-    let mut advice = vec![does("See the budget:", format!("kubectl get {}", object(budget)))];
+    let mut advice = vec![does("See the PDB:", format!("kubectl get {}", object(budget)))];
+    if let Some(waiting) = interrupted(facts, budget).or_else(|| for_own_pod(pod, budget, &unready)) {
+        advice.extend(waiting);
+        return advice;
+    }
     match budgets::verdict(budget) {
         Verdict::Allows(_) if reason != Reason::BudgetNotObserved => advice.push(says("It allows a disruption now: the next attempt should succeed.")),
         Verdict::Allows(_) | Verdict::NotObserved => advice.push(says(
@@ -94,6 +100,54 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
     advice
 }
 
+/// For a PDB that counts a pod as disrupted which still runs. The eviction API records that before it deletes the pod.
+pub(super) fn interrupted(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Option<Vec<Advice>> {
+    let disrupted = budget.status.as_ref()?.disrupted_pods.as_ref()?;
+    let mut pods = facts.pod.into_iter().chain(&facts.surroundings.neighbours);
+    let pod = pods.find(|one| {
+        one.metadata.namespace == budget.metadata.namespace
+            && one.metadata.deletion_timestamp.is_none()
+            && disrupted.contains_key(pod_fields::name(one))
+    })?;
+    Some(vec![says(format!(
+        "Wait: an earlier eviction of {} was interrupted, so the PDB lists that pod in disruptedPods and does not count \
+         it as healthy. Kubernetes clears this within 2 minutes.",
+        pod_fields::name(pod)
+    ))])
+}
+
+/// The PDBs of Drydock's own pods keep its API available and its store's quorum, so no advice changes them.
+fn for_own_pod(pod: &Pod, budget: &PodDisruptionBudget, unready: &[&Pod]) -> Option<Vec<Advice>> {
+    let is_closed = matches!(
+        budgets::verdict(budget),
+        Verdict::Never { .. } | Verdict::Exhausted { .. }
+    );
+    (is_closed && is_drydock(pod)).then(|| {
+        let repair = does(
+            "This PDB keeps Drydock available: do not lower it. Wait until all replicas are ready, or repair them:",
+            DOCTOR,
+        );
+        awaited(unready).into_iter().chain([repair]).collect()
+    })
+}
+
+/// Names a pod that the PDB does not count as healthy.
+fn awaited(unready: &[&Pod]) -> Option<Advice> {
+    let pod = unready
+        .iter()
+        .max_by_key(|one| pod_fields::unschedulable(one).is_some())?;
+    let state = if pod_fields::unschedulable(pod).is_some() {
+        "cannot be scheduled"
+    } else {
+        "is not ready"
+    };
+    let name = pod_fields::name(pod);
+    Some(does(
+        format!("The PDB waits for {name}, which {state}. See why:"),
+        format!("kubectl describe pod {name} -n {}", pod_fields::namespace(pod)),
+    ))
+}
+
 /// Why the PDB has, or will get, no healthy pod to spare.
 fn missing(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
     if pods::is_daemon_set_pod(&pod.metadata) {
@@ -101,22 +155,7 @@ fn missing(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
             "A DaemonSet's pods return only with their nodes: drain fewer nodes at a time.",
         )];
     }
-    let mut advice = Vec::new();
-    if let Some(other) = unready
-        .iter()
-        .max_by_key(|one| pod_fields::unschedulable(one).is_some())
-    {
-        let state = if pod_fields::unschedulable(other).is_some() {
-            "cannot be scheduled"
-        } else {
-            "is not ready"
-        };
-        let name = pod_fields::name(other);
-        advice.push(does(
-            format!("The PDB waits for {name}, which {state}. See why:"),
-            format!("kubectl describe pod {name} -n {}", pod_fields::namespace(pod)),
-        ));
-    }
+    let mut advice = Vec::from_iter(awaited(unready));
     let (nodes, volumes) = (Vec::from_iter(&facts.surroundings.nodes), Volumes::new());
     if !nodes.is_empty() && Placement::new(&nodes, &[], &[], &volumes).elsewhere(pod) == Err(Pinned::NoNode) {
         advice.push(does(

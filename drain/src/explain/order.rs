@@ -2,12 +2,13 @@
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType};
 use drydock_client::reason::Reason;
+use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;
-use crate::agent;
 use crate::plan::{Exemption, Protection, Rules, Treatment};
 use crate::pods::{self, Profile};
+use crate::{agent, pod_fields};
 
 /// A word and a sentence for a pod that a drain does not wait for. `has_agent` tells whether the node agent stops it.
 pub(crate) fn why_it_stays(
@@ -97,5 +98,19 @@ pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMain
         .surroundings
         .on_nodes
         .iter()
-        .find(|other| entry(other) > Some(own))
+        .find(|other| entry(other) > Some(own) && !is_drydock(other) && !stays_as_own(maintenance, other))
+}
+
+/// Whether the pod has the label of Drydock's components.
+pub(super) fn is_drydock(pod: &Pod) -> bool {
+    pod_fields::label(pod, PART_OF.0) == Some(PART_OF.1)
+}
+
+fn stays_as_own(maintenance: &NodeMaintenance, pod: &Pod) -> bool {
+    let mut blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
+    blockers.any(|one| {
+        one.reason == Reason::OwnPod.as_str()
+            && one.namespace == pod_fields::namespace(pod)
+            && one.pod == pod_fields::name(pod)
+    })
 }

@@ -136,7 +136,7 @@ impl<'a> Disruptions<'a> {
         if selecting.len() > 1 {
             let names: Vec<&str> = selecting.iter().map(|one| budgets::name(one)).collect();
             let message = format!(
-                "More than one budget selects the pod, and Kubernetes evicts no such pod: {}.",
+                "More than one PDB selects the pod, and Kubernetes evicts no such pod: {}.",
                 names.join(", ")
             );
             let reason = budgets::rejection(health, &selecting)?;
@@ -167,11 +167,17 @@ impl<'a> Disruptions<'a> {
                 "BudgetExhausted",
                 format!("{state} The drain waits for pods that are starting."),
             ),
-            Verdict::Never { .. } => Blocks.finding("BudgetNever", state),
+            Verdict::Never { .. } => match budgets::operator(account.budget) {
+                Some(owner) => Warns.finding(
+                    "BudgetNever",
+                    format!("{state} {owner} owns it. Unless its operator relaxes the PDB once the node is cordoned, the drain is blocked."),
+                ),
+                None => Blocks.finding("BudgetNever", state),
+            },
             _ if account.lost > 0 => Blocks.finding(
                 "BudgetUsedUp",
                 format!(
-                    "The budget {name} runs out: the pods that are evicted first get no running replacement."
+                    "The PDB {name} runs out: the pods that are evicted first get no running replacement."
                 ),
             ),
             _ => Blocks.finding(

@@ -198,6 +198,19 @@ fn a_surge_opens_a_pdb_only_where_it_can_succeed() {
 }
 
 #[test]
+fn a_closed_pdb_of_an_operator_is_a_warning() {
+    let owned = |api_version: &str| {
+        let owners = json!([{"apiVersion": api_version, "kind": "Cluster", "name": "pg"}]);
+        scene("ab")
+            .pdb(2, 2)
+            .with("budgets.0.metadata.ownerReferences", owners)
+    };
+    owned("postgresql.cnpg.io/v1").says("severity: Warns, check: \"BudgetNever\"");
+    owned("postgresql.cnpg.io/v1").says("Cluster pg owns it");
+    owned("apps/v1").says("severity: Blocks, check: \"BudgetNever\"");
+}
+
+#[test]
 fn replacements_without_room_use_up_a_pdb() {
     let two = scene("aa").pdb(2, 1);
     let cpu = "pods.*.spec.containers.0.resources.requests.cpu";

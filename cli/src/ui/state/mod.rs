@@ -13,6 +13,7 @@ use serde::Serialize;
 use self::nodes::Zone;
 use super::cache::{Cache, Eviction, Health, Source};
 use crate::progress::{Held, Snapshot};
+use crate::restored;
 use crate::rollout::advice::Explained;
 use crate::same_cluster::SameCluster;
 
@@ -80,7 +81,15 @@ struct Maintenance {
 }
 
 pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster) -> State<'a> {
-    let snapshots: Vec<Snapshot> = cache.maintenances.values().map(Snapshot::from_status).collect();
+    let snapshot = |object: &NodeMaintenance| {
+        if !restored::is_restored(object) {
+            return Snapshot::from_status(object);
+        }
+        let mut object = object.clone();
+        restored::mark(&mut object, cache.nodes.values());
+        Snapshot::from_status(&object)
+    };
+    let snapshots: Vec<Snapshot> = cache.maintenances.values().map(snapshot).collect();
     let mut maintenances: Vec<Maintenance> = cache
         .maintenances
         .values()

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::MAX_MESSAGE_BYTES;
 use drydock_client::reason::Reason;
+use drydock_drain::budgets::NOT_COMPUTABLE_REMEDY;
 
 use super::budget::{Budget, Known};
 use crate::controllers::rejection;
@@ -123,7 +124,7 @@ impl Refusal {
                 Some(failure) => (
                     Reason::BudgetNotComputable,
                     format!(
-                        "PodDisruptionBudget {} cannot be computed: {failure}",
+                        "PodDisruptionBudget {} cannot be computed: {failure}. {NOT_COMPUTABLE_REMEDY}",
                         budget.name
                     ),
                 ),
@@ -249,7 +250,8 @@ mod tests {
                 &needs,
                 vec![failed],
                 Reason::BudgetNotComputable,
-                "PodDisruptionBudget db cannot be computed: found no controllers for pod \"web\"",
+                "PodDisruptionBudget db cannot be computed: found no controllers for pod \"web\". Give it an integer \
+                 minAvailable, or a selector that matches only pods whose controller has a scale subresource.",
             ),
             (
                 &several,

@@ -1,0 +1,82 @@
+//! Objects from a backup. Until a controller has seen them, their status is that of the backup.
+
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, RESTORED, RESTORED_ANNOTATION, Stage};
+use drydock_drain::rollout::Selection;
+use drydock_machinery::node_release::{Mark, release};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+
+/// Whether a maintenance or a rollout comes from a backup, and nobody has confirmed it.
+pub(crate) fn is_restored(object: &impl ResourceExt) -> bool {
+    object.annotations().contains_key(RESTORED_ANNOTATION)
+}
+
+/// Replaces the blockers of the nodes that a restored maintenance no longer has, as the controller will.
+pub(crate) fn mark<'a>(maintenance: &mut NodeMaintenance, nodes: impl IntoIterator<Item = &'a Node>) {
+    if !is_restored(maintenance) || !matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain) {
+        return;
+    }
+    let name = maintenance.name_any();
+    let selection = Selection::of(maintenance.spec.node_selector.as_ref());
+    let mut skipped: BTreeSet<String> = nodes
+        .into_iter()
+        .filter(|node| selection.contains(node))
+        .filter(|node| release(node, Mark::Keep).is_none_or(|record| !record.maintenances.contains(&name)))
+        .map(Node::name_any)
+        .collect();
+    let blockers = &mut maintenance.status.get_or_insert_default().blockers;
+    // Once the controller has reported one such node, its status is current.
+    if blockers.iter().any(|one| one.reason == RESTORED) {
+        skipped.clear();
+    }
+    blockers.retain(|one| !skipped.contains(&one.node));
+    let derived = skipped.into_iter().map(|node| Blocker {
+        reason: RESTORED.to_owned(),
+        message: format!(
+            "The maintenance was restored from a backup, and skips node {node} until it is confirmed."
+        ),
+        node,
+        ..Blocker::default()
+    });
+    blockers.splice(0..0, derived);
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::typed;
+    use crate::selectors::nodes_by_name;
+
+    #[test]
+    fn only_nodes_that_are_back_in_service_lose_the_blockers_of_the_backup() {
+        let nodes: Vec<Node> = typed(json!([
+            {"metadata": {"name": "a", "annotations": {STATUS_ANNOTATION: r#"{"maintenances":[{"name":"m"}]}"#}}},
+            {"metadata": {"name": "b"}},
+            {"metadata": {"name": "c"}},
+        ]))
+        .unwrap();
+        for (key, expected) in [
+            (RESTORED_ANNOTATION, ["b Restored", "a Budget"]),
+            ("other", ["a Budget", "b StuckTerminating"]),
+        ] {
+            let mut maintenance: NodeMaintenance = typed(json!({
+                "metadata": {"name": "m", "annotations": {key: ""}},
+                "spec": {"stage": "Drain", "nodeSelector": nodes_by_name(vec!["a", "b"])},
+                "status": {"blockers": [{"node": "a", "reason": "Budget"}, {"node": "b", "reason": "StuckTerminating"}]},
+            }))
+            .unwrap();
+            mark(&mut maintenance, &nodes);
+            let blockers = maintenance.status.unwrap().blockers;
+            let found: Vec<_> = blockers
+                .iter()
+                .map(|one| format!("{} {}", one.node, one.reason))
+                .collect();
+            assert_eq!(found, expected);
+        }
+    }
+}
