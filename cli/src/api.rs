@@ -6,9 +6,7 @@ use drydock_machinery::clock::Clock;
 use drydock_machinery::codec::FieldValidation;
 use drydock_machinery::patch::merge;
 use jiff::Timestamp;
-use kube::api::{
-    ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
-};
+use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -195,36 +193,27 @@ impl Session {
 
     /// Creates a cluster-scoped object; [`Error::Conflict`] when it exists already.
     pub(crate) async fn create<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
-        self.post::<K>(object, self.dry_run == DryRun::Server).await
+        self.post::<K>(object, "").await
     }
 
-    /// Creates it only if the server knows every field of its spec. kube cannot ask for strict validation of a POST.
+    /// Creates it only if the server knows every field; [`Error::UnknownField`] otherwise.
     pub(crate) async fn create_strictly<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
-        let stored = self.post::<K>(object, true).await?;
-        let mut fields = object
-            .get("spec")
-            .and_then(Value::as_object)
-            .into_iter()
-            .flatten();
-        match fields.find(|(name, _)| stored.pointer(&format!("/spec/{name}")).is_none()) {
-            Some((name, _)) => Err(Error::Refused(format!(
-                "the server does not support spec.{name}: upgrade Drydock"
-            ))),
-            None => self.create::<K>(object).await,
-        }
+        self.post::<K>(object, "&fieldValidation=Strict").await
     }
 
-    async fn post<K: Kind>(&self, object: &Value, dry_run: bool) -> Result<Value, Error> {
-        if self.dry_run == DryRun::Client {
-            return Ok(object.clone());
-        }
-        let params = PostParams {
-            dry_run,
-            field_manager: Some(FIELD_MANAGER.to_owned()),
+    /// Without [`Api`], which cannot ask for strict validation of a POST.
+    async fn post<K: Kind>(&self, object: &Value, query: &str) -> Result<Value, Error> {
+        let dry_run = match self.dry_run {
+            DryRun::Client => return Ok(object.clone()),
+            DryRun::Server => "&dryRun=All",
+            DryRun::None => "",
         };
-        typed(checked::<K, _>(
-            self.api::<K>(None).create(&params, &typed(object)?).await,
-        )?)
+        let path = K::url_path(&(), None);
+        let request = http::Request::post(format!("{path}?fieldManager={FIELD_MANAGER}{dry_run}{query}"))
+            .header(http::header::CONTENT_TYPE, "application/json")
+            .body(object.to_string().into_bytes())
+            .map_err(|error| Error::Usage(error.to_string()))?;
+        checked::<K, _>(self.client.request(request).await)
     }
 
     /// Sends a merge patch for a cluster-scoped object.
@@ -453,19 +442,17 @@ mod tests {
 
     #[tokio::test]
     async fn an_option_that_the_server_would_drop_creates_nothing() {
-        let (session, seen) = session(vec![(201, r#"{"spec":{"stage":"Drain"}}"#.to_owned())]);
+        let status =
+            json!({"code": 400, "message": "strict decoding error: unknown field \"spec.podSelector\""});
+        let (session, seen) = session(vec![(400, status.to_string())]);
         let object = json!({"spec": {"stage": "Drain", "podSelector": {}}});
         let error = session
             .create_strictly::<NodeMaintenance>(&object)
             .await
             .unwrap_err();
-        assert!(error.to_string().contains("spec.podSelector"), "{error}");
-        assert!(
-            seen.lock()
-                .unwrap()
-                .iter()
-                .all(|call| call.contains("dryRun=All"))
-        );
+        assert!(matches!(error, Error::UnknownField(_)), "{error}");
+        assert_eq!(error.exit_status(), ExitStatus::Refused);
+        assert!(seen.lock().unwrap()[0].ends_with("&fieldValidation=Strict"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,8 +1,10 @@
 //! The command line.
 
 mod flags;
+mod gates;
 mod options;
 mod rollout;
+mod trigger;
 mod window;
 
 use std::ffi::OsString;

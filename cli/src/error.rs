@@ -110,6 +110,11 @@ pub enum Error {
     /// The server has refused the write.
     #[error("{0}")]
     Refused(String),
+    /// The server is older than a field of the object.
+    #[error(
+        "this cluster's Drydock is too old for these options. Upgrade it: see docs/install/upgrade.md ({0})"
+    )]
+    UnknownField(String),
     /// The object exists already, or has changed.
     #[error("{0}")]
     Conflict(String),
@@ -174,7 +179,9 @@ impl Error {
             Self::NotInstalled | Self::NotAvailable(_) | Self::NoRollouts => ExitStatus::NotInstalled,
             Self::NotFound(_) => ExitStatus::NotFound,
             Self::Forbidden(_) => ExitStatus::Forbidden,
-            Self::Refused(_) | Self::Several(_) | Self::Conflict(_) => ExitStatus::Refused,
+            Self::Refused(_) | Self::UnknownField(_) | Self::Several(_) | Self::Conflict(_) => {
+                ExitStatus::Refused
+            }
             Self::TimedOut(_) => ExitStatus::TimedOut,
             Self::Ended(_) => ExitStatus::Ended,
             Self::Blocked => ExitStatus::Blocked,
@@ -228,6 +235,7 @@ impl Error {
             401 => Self::Forbidden(format!("the cluster does not know this user: {message}")),
             403 => Self::Forbidden(message),
             409 => Self::Conflict(message),
+            422 | 400 if is_ours && message.contains("unknown field \"") => Self::UnknownField(message),
             422 | 400 => Self::Refused(message),
             code => Self::Response { code, message },
         }

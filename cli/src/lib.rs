@@ -39,6 +39,7 @@ mod switch;
 mod table;
 pub mod terminal;
 mod transport;
+mod trigger;
 mod ui;
 
 use std::ffi::OsString;

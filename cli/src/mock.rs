@@ -1,5 +1,6 @@
 //! A cluster for unit tests.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kube::client::Body;
@@ -10,11 +11,24 @@ use crate::same_cluster::SameCluster;
 use crate::transport::Transport;
 
 /// A session whose server responds to each path with a status code and a body.
-pub(crate) fn session(respond: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Session {
+pub(crate) fn session(respond: impl Fn(&str) -> (u16, Value) + Send + Sync + 'static) -> Session {
+    session_with_bodies(move |uri, _| respond(uri.path()))
+}
+
+/// A session whose server also reads the query and the body of a request, which is null if there is none.
+pub(crate) fn session_with_bodies(
+    respond: impl Fn(&http::Uri, Value) -> (u16, Value) + Send + Sync + 'static,
+) -> Session {
+    let respond = Arc::new(respond);
     let service = tower::service_fn(move |request: http::Request<Body>| {
-        let (code, body) = respond(request.uri().path());
-        let body = Body::from(body.to_string().into_bytes());
-        std::future::ready(http::Response::builder().status(code).body(body))
+        let respond = Arc::clone(&respond);
+        async move {
+            let (head, body) = request.into_parts();
+            let sent = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
+            let (code, body) = respond(&head.uri, sent);
+            let body = Body::from(body.to_string().into_bytes());
+            http::Response::builder().status(code).body(body)
+        }
     });
     let client = kube::Client::new(service, "default");
     let transport = Transport::new(client, Duration::from_secs(30), false);

@@ -46,7 +46,7 @@ pub(crate) fn pods(flag: &str, text: &str) -> Result<Option<LabelSelector>, Erro
     for one in expressions(flag, text)? {
         if matches!(one.operator.as_str(), "Gt" | "Lt") {
             return Err(Error::Usage(format!(
-                "{flag}: the operators < and > are not supported for pods"
+                "{flag}: the operators < and > are supported only for nodes"
             )));
         }
         all.push(LabelSelectorRequirement {

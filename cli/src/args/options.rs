@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use drydock_client::nodemaintenance::{DaemonSetPods, Escalation, NodeMaintenanceSpec, PodPolicy, Stage};
+use drydock_client::nodemaintenance::{
+    DaemonSetPods, Escalation, LoadBalancers, NodeMaintenanceSpec, PodPolicy, Stage,
+};
 
 use crate::duration::seconds;
 use crate::error::Error;
@@ -49,6 +51,13 @@ pub struct DrainOptions {
     /// How long to wait at most for the volumes of evicted pods to detach; 0 does not wait [default: 5m].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     volume_detach_timeout: Option<i32>,
+    /// Take each node out of external load balancers once its pods are gone, until it returns to service.
+    #[arg(long, optional_switch())]
+    exclude_from_load_balancers: Option<bool>,
+    /// How long load balancers get to notice that, before the node counts as drained. Implies
+    /// --exclude-from-load-balancers [default: 30s].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    load_balancer_delay: Option<i32>,
     /// Override the termination grace period of the pods.
     #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "grace_period")]
     pod_grace_period: Option<i32>,
@@ -175,14 +184,32 @@ impl DrainOptions {
             grace_period_seconds: self.pod_grace_period.map(i64::from).or(grace_period),
             escalation: (escalation != Escalation::default()).then_some(escalation),
             ttl_seconds_after_complete: self.ttl_after_complete,
+            load_balancers: self.load_balancers()?,
             ..NodeMaintenanceSpec::default()
         })
+    }
+
+    /// What the flags say about load balancers.
+    pub(super) fn load_balancers(&self) -> Result<Option<LoadBalancers>, Error> {
+        let mut options = LoadBalancers::default();
+        options.delay_seconds = self.load_balancer_delay;
+        options.exclude = match (self.exclude_from_load_balancers, self.load_balancer_delay) {
+            (None, None) => return Ok(None),
+            (Some(false), Some(_)) => {
+                return Err(Error::Usage(
+                    "--load-balancer-delay implies --exclude-from-load-balancers".to_owned(),
+                ));
+            }
+            (exclude, _) => exclude.unwrap_or(true),
+        };
+        Ok(Some(options))
     }
 
     /// Adds the plugin's defaults.
     pub(crate) fn with_defaults(&self, mut spec: NodeMaintenanceSpec) -> NodeMaintenanceSpec {
         spec.volume_detach_timeout_seconds
             .get_or_insert(VOLUME_DETACH_TIMEOUT_SECONDS);
+        spec.load_balancers.take_if(|options| !options.exclude);
         if self.is_compatible() {
             spec.complete_on_uncordon = Some(true);
             spec.daemon_set_pods.get_or_insert(DaemonSetPods::Ignore);
@@ -264,6 +291,8 @@ mod tests {
                 "--skip-interceptors-after 1s": {"escalation": {"skipInterceptorsAfterSeconds": 1}},
                 "--ignore-pdbs-after 2s": {"escalation": {"ignoreBudgetsAfterSeconds": 2}},
                 "--ignore-terminating-after 3s": {"escalation": {"ignoreTerminatingAfterSeconds": 3}},
+                "--exclude-from-load-balancers": {"loadBalancers": {"exclude": true}},
+                "--exclude-from-load-balancers=false": {},
                 "--ttl-after-complete 1h": {"ttlSecondsAfterComplete": 3600},
             }),
         );

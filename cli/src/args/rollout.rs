@@ -5,14 +5,15 @@ use std::time::Duration;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgGroup, Args, Subcommand};
 use drydock_client::noderollout::{
-    Action, ExternalAction, Gate, GateTime, JobAction, MaintenanceTemplate, NodeRolloutSpec, RebootAction,
-    Timeouts, Until, Window,
+    Action, Breaker, ExternalAction, JobAction, MaintenanceTemplate, NodeRolloutSpec, RebootAction, Timeouts,
+    Until, Window,
 };
-use drydock_machinery::rollout::max_unavailable;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::flags::{DryRunFlag, Format, NodesFlags, WaitFlags, node_name};
+use super::gates::GateFlags;
 use super::options::DrainOptions;
+use super::trigger::{TriggerFlags, limit};
 use super::window::window;
 use crate::api::typed;
 use crate::duration::{parse_duration, seconds};
@@ -30,6 +31,9 @@ pub enum RolloutCommand {
   # Print the order and the next window
   kubectl drydock rollout start -l pool=old --reboot --window 'Sat 22:00-04:00 Europe/Berlin' --dry-run
 
+  # From now on, reboot each node that needs it, unless a critical alert fires
+  kubectl drydock rollout start -l pool=old --when reboot-required --reboot --block-on-alerts severity=critical
+
   # Run a Job on each node, two at a time, and wait for the end
   kubectl drydock rollout start -l pool=old --job ops/patch-node --max-unavailable 2 --wait
 
@@ -45,7 +49,7 @@ pub enum RolloutCommand {
     #[command(after_help = "Examples:
   kubectl drydock rollout pause kernel")]
     Pause(Target),
-    /// Continue a paused rollout.
+    /// Continue a rollout that is paused, or whose breaker has tripped.
     #[command(after_help = "Examples:
   kubectl drydock rollout resume kernel")]
     Resume(Target),
@@ -149,7 +153,7 @@ pub struct StartFlags {
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), help_heading = "Action")]
     pub exec: Option<String>,
     /// What ends the work on a node: its maintenance is completed (the default), it has rebooted, its Node is deleted,
-    /// or it is drained and stays out of service.
+    /// it is drained and stays out of service, or it has recovered, so that --when is false again.
     #[arg(long, value_name = "EVENT", ignore_case = true, value_parser = until(), help_heading = "Action")]
     until: Option<Until>,
 
@@ -173,12 +177,6 @@ pub struct StartFlags {
     #[arg(long, optional_switch(), help_heading = "Schedule")]
     continuous: Option<bool>,
 
-    /// Start a node only while this CEL expression over node is true. Repeatable.
-    #[arg(long, value_name = "NAME=CEL", value_parser = |text: &str| gate(text, GateTime::Before), help_heading = "Checks")]
-    before_gate: Vec<Gate>,
-    /// Count a returned node as done only once this CEL expression over node is true. Repeatable.
-    #[arg(long, value_name = "NAME=CEL", value_parser = |text: &str| gate(text, GateTime::After), help_heading = "Checks")]
-    after_gate: Vec<Gate>,
     /// How long a returned node must be healthy before it is done [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     min_ready: Option<i32>,
@@ -195,6 +193,10 @@ pub struct StartFlags {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..), help_heading = "Checks")]
     max_failed: Option<i32>,
 
+    #[command(flatten)]
+    trigger: TriggerFlags,
+    #[command(flatten)]
+    gates: GateFlags,
     /// The options of each node's drain.
     #[command(flatten)]
     options: DrainOptions,
@@ -206,6 +208,9 @@ fn for_rollouts(flag: Arg) -> Arg {
         "kubectl_compatible" | "ttl_after_complete" => flag.hide(true),
         "daemonset_pods" => flag.help("Whether DaemonSet pods are drained last or stay (the default)"),
         "complete_on_uncordon" => flag.help("Let kubectl uncordon end the work on a node, with --until completed"),
+        "exclude_from_load_balancers" => flag.help(
+            "Take each drained node out of external load balancers before its action [default: true for reboots, if the cluster has a Service of type LoadBalancer]",
+        ),
         "entry_timeout" => flag.help(
             "Start the next entry of the plan when only PDBs have blocked an entry for this long [default: 30s]",
         ),
@@ -220,6 +225,16 @@ impl StartFlags {
         self.wait || self.exec.is_some()
     }
 
+    /// The breaker of a rollout that gets its trigger now.
+    pub(crate) fn first_breaker(&self) -> Option<Breaker> {
+        self.trigger.breaker_with_defaults()
+    }
+
+    /// Whether a rollout that has a breaker is to lose it.
+    pub(crate) fn removes_breaker(&self) -> bool {
+        self.trigger.removes_breaker()
+    }
+
     /// What the flags say, without the server's defaults. It may read standard input: call it once.
     pub(crate) fn given(&self) -> Result<NodeRolloutSpec, Error> {
         let mut skipped_nodes: Vec<String> = self
@@ -229,6 +244,13 @@ impl StartFlags {
             .collect();
         skipped_nodes.sort_unstable();
         skipped_nodes.dedup();
+        let trigger = self.trigger.trigger();
+        if trigger.is_some() && self.continuous == Some(false) {
+            return Err(Error::Usage("--when implies --continuous".to_owned()));
+        }
+        if trigger.is_none() && self.until == Some(Until::Recovered) {
+            return Err(Error::Usage("--until recovered requires --when".to_owned()));
+        }
         Ok(NodeRolloutSpec {
             node_selector: Some(self.nodes.node_selector()?),
             template: self.template()?,
@@ -236,7 +258,7 @@ impl StartFlags {
             topology_key: self.topology_key.clone().unwrap_or_default(),
             windows: self.window.clone(),
             action: self.action()?,
-            gates: [self.before_gate.as_slice(), &self.after_gate].concat(),
+            gates: self.gates.gates(),
             min_ready_seconds: self.min_ready,
             timeouts: Timeouts {
                 drain_seconds: self.drain_timeout,
@@ -245,9 +267,12 @@ impl StartFlags {
             },
             max_failed: self.max_failed,
             paused: self.paused,
-            continuous: self.continuous.filter(|is_continuous| *is_continuous),
+            continuous: (self.continuous == Some(true) || trigger.is_some()).then_some(true),
             skipped_nodes,
-            ..NodeRolloutSpec::default()
+            retries: Vec::new(),
+            trigger,
+            breaker: self.trigger.breaker(),
+            load_balancers: self.options.load_balancers()?,
         })
     }
 
@@ -295,7 +320,7 @@ impl StartFlags {
 }
 
 fn until() -> impl TypedValueParser<Value = Until> {
-    PossibleValuesParser::new(["completed", "rebooted", "deleted", "drained"]).map(|word| {
+    PossibleValuesParser::new(["completed", "rebooted", "deleted", "drained", "recovered"]).map(|word| {
         let known = Until::KNOWN
             .iter()
             .find(|known| known.eq_ignore_ascii_case(&word));
@@ -311,29 +336,6 @@ fn job(text: &str) -> Result<JobAction, &'static str> {
             expect_reboot: None,
         }),
         _ => Err("expected NAMESPACE/CRONJOB"),
-    }
-}
-
-fn limit(text: &str) -> Result<IntOrString, String> {
-    let limit = text
-        .parse()
-        .map_or_else(|_| IntOrString::String(text.to_owned()), IntOrString::Int);
-    max_unavailable(Some(&limit), 1).map_err(|error| error.to_string())?;
-    Ok(limit)
-}
-
-fn gate(text: &str, when: GateTime) -> Result<Gate, &'static str> {
-    match text.split_once('=') {
-        // An expression without a name would be split at its own operator.
-        Some((name, expression)) if !expression.starts_with('=') && !name.contains(['!', '<', '>']) => {
-            Ok(Gate {
-                name: name.to_owned(),
-                when,
-                expression: expression.to_owned(),
-                ..Gate::default()
-            })
-        }
-        _ => Err("expected NAME=CEL"),
     }
 }
 
@@ -384,6 +386,18 @@ mod tests {
             ]},
             "--skip-node node/b --skip-node b": {"skippedNodes": ["b"]},
             "--paused --continuous": {"paused": true, "continuous": true},
+            "--when node.x --when-for 1m --until recovered": {
+                "continuous": true, "trigger": {"expression": "node.x", "forSeconds": 60}, "action": {"external": {"until": "Recovered"}},
+            },
+            "--when node.x --max-triggered 5 --max-starts 2 --max-starts-per 1d": {
+                "continuous": true, "trigger": {"expression": "node.x"}, "breaker": {"maxTriggered": 5, "maxStarts": 2, "perSeconds": 86400},
+            },
+            "--load-balancer-delay 1m": {"loadBalancers": {"exclude": true, "delaySeconds": 60}},
+            "--exclude-from-load-balancers=false": {"loadBalancers": {"exclude": false}},
+            "--block-on-alerts a=b --prometheus-source p": {"gates": [{
+                "name": "alerts", "when": "Before",
+                "prometheus": {"source": "p", "query": r#"ALERTS{alertstate="firing",alertname!~"DrydockRollout.*",a="b"}"#},
+            }]},
             "--min-ready 1m --max-failed 3": {"minReadySeconds": 60, "maxFailed": 3},
             "--drain-timeout 1s --action-timeout 2s --return-timeout 3s": {"timeouts": {"drainSeconds": 1, "actionSeconds": 2, "returnSeconds": 3}},
             "--reason disk --emptydir-pods block --ignore-pdbs-after 9s": {"template": {
@@ -394,6 +408,30 @@ mod tests {
             let mut expected = spec("").unwrap().as_object().unwrap().clone();
             expected.extend(fields.as_object().unwrap().clone());
             assert_eq!(spec(flags), Ok(json!(expected)), "{flags}");
+        }
+    }
+
+    #[test]
+    fn only_conditions_and_taints_get_a_breaker_by_default() {
+        for (flags, breaker) in [
+            (
+                "condition=KernelDeadlock",
+                json!({"maxTriggered": "20%", "maxStarts": 3}),
+            ),
+            (
+                "taint=notice --max-starts 9",
+                json!({"maxTriggered": "20%", "maxStarts": 9}),
+            ),
+            ("taint=notice --no-breaker", Value::Null),
+            ("reboot-required", Value::Null),
+            ("reboot-required --max-starts 9", json!({"maxStarts": 9})),
+            ("node.x", Value::Null),
+        ] {
+            let line = Line::parse_from(format!("rollout start a --when {flags}").split(' '));
+            let RolloutCommand::Start(start) = line.command else {
+                panic!()
+            };
+            assert_eq!(json!(start.first_breaker()), breaker, "{flags}");
         }
     }
 
@@ -414,6 +452,20 @@ mod tests {
             ("--window 22:00-04:00_Europe/Atlantis", "Atlantis"),
             ("--before-gate node.a==1", "NAME=CEL"),
             ("--before-gate node.a!=1", "NAME=CEL"),
+            ("--when reboot", "reboot-required"),
+            ("--when condition=Ready", "Ready=False"),
+            ("--when condition=A=maybe", "Unknown"),
+            ("--when taint=a'b", "valid name"),
+            ("--when taint=a --continuous=false", "implies --continuous"),
+            ("--until recovered", "requires --when"),
+            ("--max-starts 3", "--when"),
+            ("--when taint=a --no-breaker --max-starts 3", "--no-breaker"),
+            ("--prometheus-source p", "--block-on-alerts"),
+            ("--freeze-configmap freeze", "NAMESPACE/NAME"),
+            (
+                "--exclude-from-load-balancers=false --load-balancer-delay 1s",
+                "--load-balancer-delay",
+            ),
             ("--ignore-daemonsets", "flags of kubectl drain"),
             ("--ttl-after-complete 1h", "does not apply"),
         ] {

@@ -110,7 +110,7 @@ async fn start(
         let timeout = flags.options.with_defaults(spec).volume_detach_timeout_seconds;
         // A write of its own, since an older server rejects the field.
         match maintenance::change(session, found, json!({"volumeDetachTimeoutSeconds": timeout})).await {
-            Ok(_) | Err(Error::Refused(_)) => "starts to drain",
+            Ok(_) | Err(Error::Refused(_) | Error::UnknownField(_)) => "starts to drain",
             Err(error) => return Err(error),
         }
     };

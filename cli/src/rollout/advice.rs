@@ -2,16 +2,18 @@
 
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
-    BlockedReason, GateTime, NodeReason, NodeRollout, Phase, RolloutNode, Until,
+    BlockedReason, Gate, GateTime, NodeReason, NodeRollout, Phase, RolloutNode, TRIGGER_GUARD, Until,
 };
 use drydock_drain::explain::{Advice, does, patch, says};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
-use drydock_drain::rollout::is_retried;
+use drydock_drain::rollout::{Activity, OwnNodes, Pool, Unavailable, is_retried};
 use drydock_machinery::rollout::max_unavailable;
+use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 use serde_json::json;
 
 use super::progress::{Progress, State};
+use super::settings::kubectl_arguments;
 use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, quoted};
 
@@ -27,14 +29,41 @@ pub(crate) struct Explained {
     pub(crate) advice: Vec<Advice>,
 }
 
+/// The nodes that advice can offer to skip. Empty if the nodes are not known.
+#[derive(Default)]
+pub(crate) struct Skippable {
+    /// The pending node that is next.
+    pub(crate) next: Option<String>,
+    /// The nodes that use up the rollout's own limit, although nobody works on them.
+    pub(crate) unavailable: Vec<String>,
+    /// That limit as a number. With a trigger, the counts of the status do not cover the pool.
+    pub(crate) limit: Option<usize>,
+}
+
+impl Skippable {
+    pub(crate) fn of(rollout: &NodeRollout, nodes: &[&Node], own: &OwnNodes) -> Self {
+        let pool = Pool::of(rollout, nodes);
+        let mut unavailable = pool.unavailable(&Activity::default());
+        if unavailable.len() < pool.limit() {
+            unavailable.clear();
+        }
+        unavailable.retain(|_, cause| !matches!(cause, Unavailable::Active(_) | Unavailable::Failed(_)));
+        Self {
+            next: pool.order(own).first().map(|member| member.name.to_owned()),
+            unavailable: unavailable.into_keys().map(str::to_owned).collect(),
+            limit: Some(pool.limit()),
+        }
+    }
+}
+
 impl Explained {
     pub(crate) fn new(
         rollout: &NodeRollout,
         progress: Progress,
-        next: Option<&str>,
+        skippable: &Skippable,
         same_cluster: &SameCluster,
     ) -> Self {
-        let mut advice = advise(rollout, &progress, next);
+        let mut advice = advise(rollout, &progress, skippable);
         for command in advice.iter_mut().flat_map(|one| &mut one.command) {
             *command = printable(&same_cluster.command(command));
         }
@@ -42,17 +71,19 @@ impl Explained {
     }
 }
 
-/// `next` is the pending node whose turn it is, if that is known.
-pub(crate) fn advise(rollout: &NodeRollout, progress: &Progress, next: Option<&str>) -> Vec<Advice> {
+pub(crate) fn advise(rollout: &NodeRollout, progress: &Progress, skippable: &Skippable) -> Vec<Advice> {
     let adviser = Adviser {
         rollout,
         progress,
-        next,
+        skippable,
     };
     let reason = progress.blocked.as_ref().map(|blocked| blocked.reason.as_str());
     if let Some(CONTROLLER_DOWN) = reason {
         let found = hint(CONTROLLER_DOWN, &progress.name);
         return Vec::from_iter(found.map(|(text, command)| Advice { text, command }));
+    }
+    if reason == Some(BlockedReason::Restored.as_str()) && progress.state != State::Canceling {
+        return adviser.restored();
     }
     let mut advice = Vec::new();
     if progress.state != State::Canceling {
@@ -73,8 +104,9 @@ pub(crate) fn advise(rollout: &NodeRollout, progress: &Progress, next: Option<&s
         progress
             .in_phase(Phase::Verifying)
             .take(MOST_NODES)
-            .filter_map(look_at),
+            .flat_map(|node| adviser.verifying(node)),
     );
+    advice.dedup();
     advice
 }
 
@@ -82,7 +114,7 @@ pub(crate) fn advise(rollout: &NodeRollout, progress: &Progress, next: Option<&s
 fn look_at(node: &RolloutNode) -> Option<Advice> {
     let (text, command) = match NodeReason::from(node.reason.as_str()) {
         NodeReason::DrainTimeout => ("See what blocks a drain of", "kubectl drydock preflight "),
-        NodeReason::DaemonSetNotReady => (
+        NodeReason::DaemonSetNotReady | NodeReason::StaticPodNotReady => (
             "See the pods on",
             "kubectl get pods -A --field-selector spec.nodeName=",
         ),
@@ -97,15 +129,39 @@ fn look_at(node: &RolloutNode) -> Option<Advice> {
     ))
 }
 
+fn control_plane() -> Advice {
+    does(
+        "Another control-plane node must be healthy first, or the cluster could lose its quorum. Repair the node or the pod that the message names:",
+        "kubectl get pods -n kube-system -o wide",
+    )
+}
+
+fn own_store() -> Vec<Advice> {
+    vec![
+        does(
+            "If a member of Drydock's etcd is down, repair it or its node: no other member is taken meanwhile. See which:",
+            DOCTOR,
+        ),
+        says(
+            "To delete or retire the node with the only copy of the store, first move that by a backup and a restore: see docs/operations/backup-restore.md.",
+        ),
+    ]
+}
+
+fn inhibited() -> Advice {
+    says(
+        "Wait for the program that inhibits shutdown, often a package upgrade: systemd-inhibit --list on the node shows it. See docs/guides/node-agent.md#inhibitors.",
+    )
+}
+
 struct Adviser<'a> {
     rollout: &'a NodeRollout,
     progress: &'a Progress,
-    next: Option<&'a str>,
+    skippable: &'a Skippable,
 }
 
 impl Adviser<'_> {
     fn blocked(&self, reason: &BlockedReason) -> Vec<Advice> {
-        let (spec, name) = (&self.rollout.spec, &self.progress.name);
         let mut advice = match reason {
             BlockedReason::Paused => return vec![does("Continue:", self.command("resume"))],
             BlockedReason::Window => {
@@ -120,15 +176,26 @@ impl Adviser<'_> {
             BlockedReason::Limit => return self.limit(),
             BlockedReason::NodeFailed => return Vec::new(),
             BlockedReason::JobTemplate => return self.job_template(),
-            BlockedReason::Restored => {
+            BlockedReason::Restored => return self.restored(),
+            BlockedReason::Breaker => {
                 return vec![
                     does(
-                        "It was restored from a backup. Confirm that it may take its nodes again:",
-                        format!("kubectl annotate {RESOURCE} {name} {RESTORED_ANNOTATION}-"),
+                        "So many nodes at once often share one cause, which draining them does not fix. Look at them:",
+                        "kubectl get nodes",
                     ),
-                    does("Or end it:", self.command("cancel")),
+                    does(
+                        "If they are to be taken all the same, reset the breaker:",
+                        self.command("resume"),
+                    ),
                 ];
             }
+            BlockedReason::Trigger => {
+                return vec![says(
+                    "A triggered node starts after --when-for, and after a backoff if it was taken recently. If the trigger cannot be evaluated, repeat rollout start with a corrected --when.",
+                )];
+            }
+            BlockedReason::ControlPlane => return vec![control_plane()],
+            BlockedReason::RebootBlocked => vec![inhibited()],
             BlockedReason::NoNodeSelected => {
                 return vec![
                     does(
@@ -149,20 +216,8 @@ impl Adviser<'_> {
             BlockedReason::ReadFailed => {
                 return vec![does("Check the controller and its permissions:", DOCTOR)];
             }
-            BlockedReason::Gate => {
-                let after: Vec<_> = spec
-                    .gates
-                    .iter()
-                    .filter(|gate| gate.when == GateTime::After)
-                    .collect();
-                vec![
-                    does(
-                        "A node starts as soon as it passes the Before gates. See them:",
-                        format!("kubectl get {RESOURCE} {name} -o 'jsonpath={{.spec.gates}}'"),
-                    ),
-                    self.patch("If they are not needed, remove them:", &json!({"gates": after})),
-                ]
-            }
+            BlockedReason::Other(_) => return self.draining(),
+            BlockedReason::Gate => return self.before_gates(),
             BlockedReason::OtherMaintenance => vec![does(
                 "A node starts when its other maintenance has ended. See the maintenances:",
                 "kubectl drydock status",
@@ -171,33 +226,128 @@ impl Adviser<'_> {
                 "Install the node agent with the chart values nodeAgent.enabled and nodeAgent.reboot.enabled. See where it runs:",
                 "kubectl get pods -A -l app.kubernetes.io/name=drydock-node-agent -o wide",
             )],
-            BlockedReason::OwnStore => vec![says(
-                "Move Drydock's store to another node by a backup and a restore: see docs/operations/backup-restore.md.",
-            )],
-            _ => return self.draining(),
+            BlockedReason::OwnStore => return own_store(),
         };
-        advice.extend(self.next.map(|node| {
-            does(
-                format!("Or continue without {node}{}:", self.how_long()),
-                self.on_node("skip", node),
-            )
-        }));
+        advice.extend(self.skip_next());
         advice
     }
 
-    fn limit(&self) -> Vec<Advice> {
-        let total = usize::try_from(self.progress.counts.total).unwrap_or_default();
-        let limit = max_unavailable(self.rollout.spec.max_unavailable.as_ref(), total).unwrap_or(1);
+    fn skip_next(&self) -> Option<Advice> {
+        let node = self.skippable.next.as_ref()?;
+        Some(does(
+            format!("Or continue without {node}{}:", self.how_long()),
+            self.on_node("skip", node),
+        ))
+    }
+
+    fn restored(&self) -> Vec<Advice> {
         vec![
             does(
-                "Nodes that are not ready, cordoned or in a maintenance count as unavailable. Return them to service, or skip them:",
-                "kubectl get nodes",
+                "It was restored from a backup. Confirm that it may take its nodes again:",
+                format!(
+                    "kubectl annotate {RESOURCE} {} {RESTORED_ANNOTATION}-",
+                    self.progress.name
+                ),
             ),
-            self.patch(
-                "Or allow one more; control-plane nodes still go one at a time:",
-                &json!({"maxUnavailable": limit.saturating_add(1)}),
-            ),
+            does("Or end it:", self.command("cancel")),
         ]
+    }
+
+    fn limit(&self) -> Vec<Advice> {
+        let mut advice = vec![does(
+            "Nodes that are not ready, cordoned or in a maintenance count as unavailable. Return them to service:",
+            "kubectl get nodes",
+        )];
+        let names: Vec<String> = self
+            .skippable
+            .unavailable
+            .iter()
+            .map(|name| quoted(name))
+            .collect();
+        advice.extend((!names.is_empty()).then(|| {
+            does(
+                format!(
+                    "Or leave them as they are{}, so that they no longer count:",
+                    self.how_long()
+                ),
+                format!("{} {}", self.command("skip"), names.join(" ")),
+            )
+        }));
+        let total = usize::try_from(self.progress.counts.total).unwrap_or_default();
+        let limit = self.skippable.limit.unwrap_or_else(|| {
+            max_unavailable(self.rollout.spec.max_unavailable.as_ref(), total).unwrap_or(1)
+        });
+        advice.push(self.patch(
+            "Or allow one more; control-plane nodes still go one at a time:",
+            &json!({"maxUnavailable": limit.saturating_add(1)}),
+        ));
+        advice
+    }
+
+    /// The gates of this time that the controller's message names, or else all of them.
+    fn closed_gates(&self, when: &GateTime, message: &str) -> Vec<&Gate> {
+        let all = self.rollout.spec.gates.iter();
+        let all = all.filter(|gate| gate.when == *when && !gate.is_guard());
+        let (named, others): (Vec<_>, Vec<_>) =
+            all.partition(|gate| message.contains(&format!("\"{}\"", gate.name)));
+        if named.is_empty() { others } else { named }
+    }
+
+    fn before_gates(&self) -> Vec<Advice> {
+        let spec = &self.rollout.spec;
+        if spec.trigger.is_none() && spec.gates.iter().any(|gate| gate.name == TRIGGER_GUARD) {
+            return vec![says(
+                "An older release of Drydock has dropped the trigger, without which the whole pool would be taken. Upgrade Drydock, and repeat rollout start with --when.",
+            )];
+        }
+        let message = self
+            .progress
+            .blocked
+            .as_ref()
+            .map_or("", |blocked| &blocked.message);
+        let closed = self.closed_gates(&GateTime::Before, message);
+        let mut advice: Vec<Advice> = closed.iter().map(|gate| self.gate(gate)).collect();
+        let kept: Vec<&Gate> = spec.gates.iter().filter(|gate| !closed.contains(gate)).collect();
+        let names: Vec<&str> = closed.iter().map(|gate| gate.name.as_str()).collect();
+        advice.push(self.patch(
+            &format!("Or remove {} from the gates:", names.join(", ")),
+            &json!({"gates": kept}),
+        ));
+        // Other gates block every node alike.
+        if closed.iter().all(|gate| gate.is_on_node()) {
+            advice.extend(self.skip_next());
+        }
+        advice
+    }
+
+    fn gate(&self, gate: &Gate) -> Advice {
+        let name = &gate.name;
+        match (&gate.objects, &gate.prometheus) {
+            (Some(objects), _) => does(
+                format!(
+                    "The gate {name} passes when its objects exist, the controller may list them (docs/operations/rbac.md), and all meet its expression. See them:"
+                ),
+                format!("kubectl get {} -o yaml", kubectl_arguments(objects)),
+            ),
+            (_, Some(_)) => says(format!(
+                "The gate {name} passes when its query returns nothing, and its Prometheus is configured in the controller and has had data for a few minutes. Silences in Alertmanager have no effect on it."
+            )),
+            _ => does(
+                format!("The gate {name} passes when the node meets its expression. See the gates:"),
+                format!(
+                    "kubectl get {RESOURCE} {} -o 'jsonpath={{.spec.gates}}'",
+                    self.progress.name
+                ),
+            ),
+        }
+    }
+
+    fn verifying(&self, node: &RolloutNode) -> Vec<Advice> {
+        if node.reason != NodeReason::Gate.as_str() {
+            return Vec::from_iter(look_at(node));
+        }
+        let closed = self.closed_gates(&GateTime::After, &node.message);
+        closed.into_iter().map(|gate| self.gate(gate)).collect()
     }
 
     fn job_template(&self) -> Vec<Advice> {
@@ -259,6 +409,11 @@ impl Adviser<'_> {
 
     fn acting(&self, node: &RolloutNode) -> Option<Advice> {
         let name = &node.name;
+        match NodeReason::from(node.reason.as_str()) {
+            NodeReason::RebootBlocked => return Some(inhibited()),
+            NodeReason::ControlPlane => return Some(control_plane()),
+            _ => {}
+        }
         let Some(external) = &self.rollout.spec.action.external else {
             return self.logs(node);
         };
@@ -275,7 +430,10 @@ impl Adviser<'_> {
             Until::Deleted => Some(says(format!(
                 "{name} is drained, and waits for you or another program to delete its Node."
             ))),
-            Until::Drained | Until::Recovered | Until::Other(_) => None,
+            Until::Recovered => Some(says(format!(
+                "{name} is drained, and returns to service when its trigger is false again. Repair it."
+            ))),
+            Until::Drained | Until::Other(_) => None,
         }
     }
 
@@ -288,7 +446,10 @@ impl Adviser<'_> {
             .as_ref()
             .filter(|_| !node.job.is_empty())?;
         Some(does(
-            format!("See the output of the Job on {}:", node.name),
+            format!(
+                "See the output of the Job on {} (needs get on jobs and pods/log there, which the role view grants):",
+                node.name
+            ),
             format!(
                 "kubectl logs job/{} -n {}",
                 quoted(&node.job),

@@ -3,6 +3,7 @@
 pub(crate) mod advice;
 pub(crate) mod preview;
 pub(crate) mod progress;
+pub(crate) mod settings;
 pub(crate) mod text;
 
 #[cfg(test)]

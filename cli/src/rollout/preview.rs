@@ -1,119 +1,223 @@
-//! What a rollout would do: the order of its nodes, and when it starts.
+//! What a rollout would do: the order of its nodes, when it starts, and what would go wrong.
 
-use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty};
+use std::collections::BTreeMap;
+
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty, REBOOT_REQUIRED_LABEL};
 use drydock_client::noderollout::{GateTime, NodeRollout, Phase};
+use drydock_drain::reboots;
 use drydock_drain::rollout::{Activity, OwnNodes, Pool, is_control_plane};
-use drydock_machinery::rollout::{Gates, Windows};
+use drydock_machinery::expression::EvaluateError;
+use drydock_machinery::rollout::{CompiledTrigger, Gates, Windows, max_unavailable};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::progress::describe;
+use super::settings::settings;
 use super::text::opening;
 use crate::output::abridged;
 use crate::table::table;
 use crate::terminal::printable;
 
-/// What `--dry-run` prints.
-pub(crate) fn render(pool: &Pool<'_>, own: &OwnNodes, now: Timestamp) -> String {
-    let spec = &pool.rollout.spec;
-    let gates = Gates::compile(&spec.gates).unwrap_or_default();
-    let unavailable = pool.unavailable(&Activity::default());
-    let has_zones = !spec.topology_key.is_empty();
-    let mut rows = Vec::new();
-    for (index, member) in pool.order(own).into_iter().enumerate() {
-        let node = member.node.filter(|_| gates.has(&GateTime::Before));
-        let closed = node.and_then(|node| gates.check(&GateTime::Before, &json!(node)).err());
-        let notes = [
-            member
-                .node
-                .is_some_and(is_control_plane)
-                .then(|| "control plane".to_owned()),
-            own.servers
-                .contains(member.name)
-                .then(|| "runs Drydock's server".to_owned()),
-            unavailable.get(member.name).map(ToString::to_string),
-            closed.map(|gate| format!("waits while {gate}")),
-        ];
-        let mut row = vec![(index + 1).to_string(), member.name.to_owned()];
-        row.extend(has_zones.then(|| pool.zone(member).to_owned()));
-        row.push(printable(
-            &notes.into_iter().flatten().collect::<Vec<_>>().join("; "),
-        ));
-        rows.push(row);
+/// A rollout and its nodes, before the controller has seen it.
+pub(crate) struct Preview<'a> {
+    rollout: &'a NodeRollout,
+    /// The rollout as if every node were triggered. Only the controller records which ones are.
+    untriggered: NodeRollout,
+    nodes: Vec<&'a Node>,
+    /// The value of the trigger by node; empty without a trigger.
+    triggers: BTreeMap<String, Result<bool, EvaluateError>>,
+}
+
+impl<'a> Preview<'a> {
+    pub(crate) fn new(rollout: &'a NodeRollout, nodes: &'a [Node]) -> Self {
+        let mut untriggered = rollout.clone();
+        let trigger = untriggered.spec.trigger.take();
+        let compiled = trigger.and_then(|trigger| CompiledTrigger::compile(&trigger).ok());
+        let triggers = nodes
+            .iter()
+            .filter_map(|node| Some((node.name_any(), compiled.as_ref()?.evaluate(&json!(node)))))
+            .collect();
+        Self {
+            rollout,
+            untriggered,
+            nodes: nodes.iter().collect(),
+            triggers,
+        }
     }
-    let header: &[&str] = if has_zones {
-        &["ORDER", "NODE", "TOPOLOGY", "NOTE"]
-    } else {
-        &["ORDER", "NODE", "NOTE"]
-    };
-    let window = match Windows::parse(&spec.windows)
-        .unwrap_or_default()
-        .next_opening(now)
-    {
-        Some(at) => opening(at, now),
-        None if spec.windows.is_empty() => "none is set, so nodes start at any time".to_owned(),
-        None => "one is open now".to_owned(),
-    };
-    format!(
-        "{}Action: {}\nUnavailable: at most {} of {}, and {} now\nNext window: {window}\n",
-        table(header, &rows),
-        printable(&describe(&spec.action)),
-        pool.limit(),
-        pool.selected.len(),
-        unavailable.len(),
-    )
-}
 
-/// Names the pending nodes that a rollout cannot reboot.
-pub(crate) fn without_agent(pool: &Pool<'_>) -> Option<String> {
-    pool.rollout.spec.action.reboot.as_ref()?;
-    let reboots = |node: &Node| {
-        node.annotations()
-            .get(DUTIES_ANNOTATION)
-            .is_some_and(|all| Duty::Reboot.is_in(all))
-    };
-    let pending = pool
-        .members
-        .iter()
-        .filter(|member| member.phase == Phase::Pending);
-    let names: Vec<String> = pending
-        .filter_map(|member| member.node)
-        .filter(|node| !reboots(node))
-        .map(Node::name_any)
-        .collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "Warning: these nodes wait until they have a node agent that reboots (docs/guides/node-agent.md): {}",
-            abridged(&names)
-        )
-    })
-}
+    fn pool(&self) -> Pool<'_> {
+        Pool::of(&self.untriggered, &self.nodes)
+    }
 
-/// Names the `After` gates that cannot be evaluated on a member. A typo would else show only after the first action.
-pub(crate) fn faulty_gates(pool: &Pool<'_>) -> Vec<String> {
-    let Some(node) = pool.members.iter().find_map(|member| member.node) else {
-        return Vec::new();
-    };
-    // One by one: before the action a gate is usually false, which ends a check of all.
-    let checked = pool.rollout.spec.gates.iter().filter_map(|gate| {
-        let gates = Gates::compile(std::slice::from_ref(gate)).ok()?;
-        gates.check(&GateTime::After, &json!(node)).err()
-    });
-    checked
-        .filter(|gate| gate.error.is_some())
-        .map(|gate| {
-            printable(&format!(
-                "Warning: on node {}, {gate}. Unless the action changes that, the node fails after it.",
-                node.name_any()
+    /// What `--dry-run` prints.
+    pub(crate) fn render(&self, own: &OwnNodes, now: Timestamp) -> String {
+        let (spec, pool) = (&self.rollout.spec, self.pool());
+        let gates = Gates::of(spec).unwrap_or_default();
+        let unavailable = pool.unavailable(&Activity::default());
+        let has_zones = !spec.topology_key.is_empty();
+        let mut order = pool.order(own);
+        order.retain(|member| {
+            self.triggers
+                .get(member.name)
+                .is_none_or(|value| *value == Ok(true))
+        });
+        let mut rows = Vec::new();
+        for (index, member) in order.into_iter().enumerate() {
+            let node = member.node.filter(|_| gates.has(&GateTime::Before));
+            let closed = node.and_then(|node| gates.check(&GateTime::Before, &json!(node)).err());
+            let inhibitor = member
+                .node
+                .filter(|_| spec.action.reboot.is_some())
+                .and_then(reboots::blocker);
+            let notes = [
+                member
+                    .node
+                    .is_some_and(is_control_plane)
+                    .then(|| "control plane".to_owned()),
+                own.servers
+                    .contains(member.name)
+                    .then(|| "runs Drydock's server".to_owned()),
+                unavailable.get(member.name).map(ToString::to_string),
+                closed.map(|gate| format!("waits while {gate}")),
+                inhibitor.map(|cause| format!("its reboot is blocked: {cause}")),
+            ];
+            let mut row = vec![(index + 1).to_string(), member.name.to_owned()];
+            row.extend(has_zones.then(|| pool.zone(member).to_owned()));
+            row.push(printable(
+                &notes.into_iter().flatten().collect::<Vec<_>>().join("; "),
+            ));
+            rows.push(row);
+        }
+        let order = match (rows.is_empty() && spec.trigger.is_some(), has_zones) {
+            (true, _) => "No node is triggered now.\n".to_owned(),
+            (_, true) => table(&["ORDER", "NODE", "TOPOLOGY", "NOTE"], &rows),
+            (_, false) => table(&["ORDER", "NODE", "NOTE"], &rows),
+        };
+        let window = match Windows::parse(&spec.windows)
+            .unwrap_or_default()
+            .next_opening(now)
+        {
+            Some(at) => opening(at, now),
+            None if spec.windows.is_empty() => "none is set, so nodes start at any time".to_owned(),
+            None => "one is open now".to_owned(),
+        };
+        let mut lines = vec![format!("Action: {}", describe(&spec.action))];
+        lines.extend(
+            settings(spec)
+                .iter()
+                .map(|one| format!("{}: {}", one.name, one.text)),
+        );
+        lines.push(format!(
+            "Unavailable: at most {} of {}, and {} now",
+            pool.limit(),
+            pool.selected.len(),
+            unavailable.len()
+        ));
+        lines.push(format!("Next window: {window}"));
+        let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
+        format!("{order}{}\n", lines.join("\n"))
+    }
+
+    /// What `start` warns about. The lines contain the text of users as it is.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let all = [
+            self.counts_only_labeled_nodes(),
+            self.without_agent(),
+            self.faulty_trigger(),
+            self.trips_at_once(),
+            self.causes_its_alerts(),
+        ];
+        let all = all.into_iter().flatten().chain(self.faulty_gates());
+        all.map(|text| format!("Warning: {text}")).collect()
+    }
+
+    fn counts_only_labeled_nodes(&self) -> Option<String> {
+        let spec = &self.rollout.spec;
+        let terms = spec.node_selector.iter().flat_map(|one| &one.node_selector_terms);
+        let mut requirements = terms.flat_map(|term| &term.match_expressions);
+        let is_by_label = requirements
+            .any(|one| one.key == REBOOT_REQUIRED_LABEL && ["In", "Exists"].contains(&one.operator.as_str()));
+        (is_by_label && spec.continuous == Some(true)).then(|| {
+            "only the nodes that need a reboot count against --max-unavailable, so one can start while another node of \
+             the pool is down. Instead, select the whole pool with -l, and add --when reboot-required."
+                .to_owned()
+        })
+    }
+
+    /// Names the pending nodes that a rollout cannot reboot.
+    fn without_agent(&self) -> Option<String> {
+        self.rollout.spec.action.reboot.as_ref()?;
+        let reboots = |node: &Node| {
+            node.annotations()
+                .get(DUTIES_ANNOTATION)
+                .is_some_and(|all| Duty::Reboot.is_in(all))
+        };
+        let members = self.pool().members.into_iter();
+        let names: Vec<String> = members
+            .filter(|member| member.phase == Phase::Pending)
+            .filter_map(|member| member.node)
+            .filter(|node| !reboots(node))
+            .map(Node::name_any)
+            .collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "these nodes wait until they have a node agent that reboots (docs/guides/node-agent.md): {}",
+                abridged(&names)
+            )
+        })
+    }
+
+    fn faulty_trigger(&self) -> Option<String> {
+        self.triggers.iter().find_map(|(name, value)| {
+            let error = value.as_ref().err()?;
+            Some(format!(
+                "the trigger cannot be evaluated on node {name}, which does not start: {error}. Test optional fields with has()."
             ))
         })
-        .collect()
-}
+    }
 
-/// The pending node whose turn it is.
-pub(crate) fn next(rollout: &NodeRollout, nodes: &[&Node], own: &OwnNodes) -> Option<String> {
-    let pool = Pool::of(rollout, nodes);
-    pool.order(own).first().map(|member| member.name.to_owned())
+    fn trips_at_once(&self) -> Option<String> {
+        let breaker = self
+            .rollout
+            .spec
+            .breaker
+            .as_ref()
+            .filter(|one| one.reset_time.is_none())?;
+        let limit = max_unavailable(Some(breaker.max_triggered.as_ref()?), self.nodes.len()).ok()?;
+        let triggered = self.triggers.values().filter(|value| **value == Ok(true)).count();
+        (triggered > limit).then(|| {
+            format!("{triggered} nodes are triggered, and the breaker allows {limit}: no node starts until rollout resume.")
+        })
+    }
+
+    fn causes_its_alerts(&self) -> Option<String> {
+        self.rollout.spec.gates.iter().any(|gate| gate.prometheus.is_some()).then(|| {
+            "a drain or a reboot can itself cause an alert, which then blocks the next node until it resolves. Leave out \
+             such alerts and those that always fire, as in alertname!~\"Watchdog|KubeNodeNotReady\"."
+                .to_owned()
+        })
+    }
+
+    /// Names the `After` gates that cannot be evaluated on a member. A typo would else show only after the first action.
+    fn faulty_gates(&self) -> Vec<String> {
+        let Some(node) = self.pool().members.iter().find_map(|member| member.node) else {
+            return Vec::new();
+        };
+        // One by one: before the action a gate is usually false, which ends a check of all.
+        let checked = self.rollout.spec.gates.iter().filter_map(|gate| {
+            let gates = Gates::compile(std::slice::from_ref(gate)).ok()?;
+            gates.check(&GateTime::After, &json!(node)).err()
+        });
+        checked
+            .filter(|gate| gate.error.is_some())
+            .map(|gate| {
+                format!(
+                    "on node {}, {gate}. Unless the action changes that, the node fails after it.",
+                    node.name_any()
+                )
+            })
+            .collect()
+    }
 }

@@ -1,7 +1,7 @@
 //! A rollout's status, with the conclusions that people and exit codes need.
 
 use drydock_client::noderollout::{
-    Action, BLOCKED, BlockedReason, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
+    Action, BLOCKED, BlockedReason, COMPLETE, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
 };
 use drydock_drain::explain::Blocked;
 use drydock_drain::rollout::{condition, entries, is_complete, is_retried};
@@ -11,9 +11,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
+use super::settings::{Setting, settings};
 use crate::controller::{CONTROLLER_DOWN, Liveness};
+use crate::restored::is_restored;
 
-/// In the order of attention.
+/// In the order of attention. These names are those of the JSON output; people see [`Progress::display_state`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum State {
     /// Nodes have failed, and nothing happens until they are retried or skipped.
@@ -35,6 +37,8 @@ pub(crate) enum State {
 pub(crate) struct Progress {
     pub(crate) name: String,
     pub(crate) state: State,
+    /// The state as `kubectl get noderollouts` shows it.
+    pub(crate) display_state: String,
     pub(crate) reason: String,
     pub(crate) action: String,
     pub(crate) since: Option<Timestamp>,
@@ -43,6 +47,8 @@ pub(crate) struct Progress {
     pub(crate) nodes: Vec<RolloutNode>,
     pub(crate) blocked: Option<Blocked>,
     pub(crate) next_window: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) settings: Vec<Setting>,
 }
 
 impl Progress {
@@ -54,14 +60,11 @@ impl Progress {
         for node in &mut nodes {
             node.workloads.clear();
         }
-        let blocked = holding(rollout, BLOCKED).map(|one| Blocked {
-            reason: one.reason.clone(),
-            since: Some(one.last_transition_time.0),
-            message: one.message.clone(),
-        });
+        let blocked = blocked(rollout);
         Self {
             name: rollout.name_any(),
             state: state(rollout),
+            display_state: display_state(rollout, blocked.as_ref()),
             reason: rollout.spec.template.reason.clone(),
             action: describe(&rollout.spec.action),
             since: timestamp(rollout.metadata.creation_timestamp.as_ref()),
@@ -69,6 +72,7 @@ impl Progress {
             nodes,
             blocked,
             next_window: timestamp(status.next_window.as_ref()),
+            settings: settings(&rollout.spec),
         }
     }
 
@@ -87,6 +91,7 @@ impl Progress {
             && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now)
         {
             self.state = State::Blocked;
+            self.display_state = format!("{BLOCKED}({CONTROLLER_DOWN})");
             self.blocked = Some(Blocked {
                 reason: CONTROLLER_DOWN.to_owned(),
                 since: None,
@@ -105,6 +110,42 @@ fn holding<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a Condition> {
     condition(rollout, type_).filter(|one| one.status == "True")
 }
 
+fn blocked(rollout: &NodeRollout) -> Option<Blocked> {
+    let reported = holding(rollout, BLOCKED).map(|one| Blocked {
+        reason: one.reason.clone(),
+        since: Some(one.last_transition_time.0),
+        message: one.message.clone(),
+    });
+    if !is_restored(rollout) || is_complete(rollout) {
+        return reported;
+    }
+    // Until a controller has seen it, its status is that of the backup.
+    let restored = reported.filter(|one| one.reason == BlockedReason::Restored.as_str());
+    Some(restored.unwrap_or_else(|| Blocked {
+        reason: BlockedReason::Restored.to_string(),
+        since: None,
+        message: "The rollout was restored from a backup, and is not confirmed.".to_owned(),
+    }))
+}
+
+/// By the same rule as the server's column.
+fn display_state(rollout: &NodeRollout, blocked: Option<&Blocked>) -> String {
+    let is_seen = rollout
+        .status
+        .iter()
+        .any(|status| status.observed_generation.is_some());
+    let name = match blocked {
+        _ if rollout.metadata.deletion_timestamp.is_some() => "Terminating",
+        _ if is_complete(rollout) => COMPLETE,
+        _ if holding(rollout, FAILED).is_some() => FAILED,
+        _ if rollout.spec.paused == Some(true) => "Paused",
+        Some(blocked) => return format!("{BLOCKED}({})", blocked.reason),
+        None if is_seen => "Running",
+        None => "Pending",
+    };
+    name.to_owned()
+}
+
 fn state(rollout: &NodeRollout) -> State {
     let status = rollout.status.as_ref();
     let is_current = status.and_then(|status| status.observed_generation) >= rollout.metadata.generation;
@@ -113,10 +154,12 @@ fn state(rollout: &NodeRollout) -> State {
     match reason {
         _ if rollout.metadata.deletion_timestamp.is_some() => State::Canceling,
         _ if is_complete(rollout) => State::Complete,
+        _ if is_restored(rollout) => State::Waiting,
         _ if is_current && !is_active && waits_for_decision(rollout) => State::Stopped,
         Some(BlockedReason::ReadFailed | BlockedReason::Other(_)) => State::Blocked,
         _ if rollout.spec.paused == Some(true) => State::Paused,
         _ if is_active || !is_current => State::Running,
+        Some(BlockedReason::Breaker | BlockedReason::Trigger) => State::Waiting,
         _ if rollout.spec.continuous == Some(true)
             && status.is_some_and(|one| one.counts.pending + one.counts.failed == 0) =>
         {

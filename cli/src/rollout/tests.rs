@@ -1,18 +1,22 @@
-use drydock_client::noderollout::{BlockedReason, NodeRollout};
-use drydock_drain::rollout::{OwnNodes, Pool};
+use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
+use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
+use drydock_client::noderollout::{BlockedReason, NodeRollout, TRIGGER_GUARD};
+use drydock_drain::rollout::OwnNodes;
+use drydock_machinery::rollout::set_guards;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use super::advice::Explained;
+use super::advice::{Explained, Skippable};
+use super::preview::Preview;
 use super::progress::{Progress, State};
-use super::{preview, text};
+use super::text;
 use crate::api::{merged, typed};
 use crate::args::Program;
 use crate::controller::Liveness;
 use crate::same_cluster::SameCluster;
 use crate::terminal::Colour;
-use crate::{golden, selectors};
+use crate::{golden, selectors, trigger};
 
 const EARLIER: &str = "2026-01-02T11:50:00Z";
 
@@ -74,7 +78,11 @@ fn explained(rollout: &NodeRollout) -> Explained {
     Explained::new(
         rollout,
         Progress::of(rollout),
-        Some("node-f"),
+        &Skippable {
+            next: Some("node-f".to_owned()),
+            unavailable: vec!["node-g".to_owned()],
+            limit: None,
+        },
         &SameCluster::default(),
     )
 }
@@ -168,7 +176,7 @@ fn a_skip_is_said_to_last_in_a_continuous_rollout() {
 fn a_controller_that_is_down_replaces_stale_advice() {
     let rollout = waiting("Window");
     let progress = Progress::of(&rollout).with_controller(&rollout, &Liveness::Down("why".to_owned()), now());
-    let advice = Explained::new(&rollout, progress, None, &SameCluster::default()).advice;
+    let advice = Explained::new(&rollout, progress, &Skippable::default(), &SameCluster::default()).advice;
     assert_eq!(
         advice.iter().flat_map(|one| &one.command).collect::<Vec<_>>(),
         ["kubectl drydock doctor"]
@@ -253,13 +261,13 @@ fn a_dry_run_has_the_order_and_the_next_window() {
         "windows": [{"days": ["Sat"], "start": "22:00", "end": "04:00", "timeZone": "Europe/Berlin"}],
         "gates": [{"name": "storage", "expression": "node.metadata.name != 'a2'"}],
     }}));
-    let pool = Pool::of(&rollout, &Vec::from_iter(&nodes));
+    let preview = Preview::new(&rollout, &nodes);
     let own = OwnNodes {
         servers: ["a1".to_owned()].into(),
         ..OwnNodes::default()
     };
-    golden::check("rollout/dry-run.txt", &preview::render(&pool, &own, now()));
-    assert!(preview::without_agent(&pool).unwrap().ends_with(": a2"));
+    golden::check("rollout/dry-run.txt", &preview.render(&own, now()));
+    assert!(preview.warnings()[0].ends_with(": a2"));
 }
 
 #[test]
@@ -271,10 +279,125 @@ fn an_after_gate_that_cannot_be_evaluated_is_named_before_the_first_action() {
         gate("typo", "node.metadta.name == 'a'"),
         gate("text", "node.metadata.name"),
     ];
-    let rollout = rollout(&json!({"status": null, "spec": {"gates": gates}}));
+    let rollout = rollout(&json!({"status": null, "spec": {"gates": gates, "action": {"reboot": null}}}));
     let node: Node = typed(json!({"metadata": {"name": "a1", "labels": {"pool": "old"}}})).unwrap();
-    let warnings = preview::faulty_gates(&Pool::of(&rollout, &[&node]));
+    let warnings = Preview::new(&rollout, &[node]).warnings();
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("no such key: metadta"), "{warnings:?}");
     assert!(warnings[1].contains("\"text\""), "{warnings:?}");
+}
+
+fn pool_node(name: &str, spec: &Value) -> Node {
+    let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    typed(json!({"metadata": {"name": name, "labels": {"pool": "old"}}, "spec": spec, "status": status}))
+        .unwrap()
+}
+
+/// A rollout with a trigger, a breaker, gates of every kind, and load balancers.
+fn triggered(changes: &Value) -> NodeRollout {
+    let config_map =
+        json!({"apiVersion": "v1", "resource": "configmaps", "namespace": "ops", "name": "freeze"});
+    let mut rollout = rollout(&json!({"spec": {
+        "continuous": true, "action": {"reboot": null, "external": {"until": "Recovered"}},
+        "trigger": {"expression": trigger::expression("taint=notice").unwrap(), "forSeconds": 300},
+        "breaker": {"maxTriggered": "20%", "maxStarts": 3}, "loadBalancers": {"exclude": true},
+        "gates": [
+            {"name": "freeze", "objects": config_map, "expression": "!has(object.data)"},
+            {"name": "alerts", "prometheus": {"source": "main", "query": "ALERTS"}},
+        ],
+    }}));
+    set_guards(&mut rollout.spec);
+    typed(merged(&json!(rollout), changes).unwrap()).unwrap()
+}
+
+#[test]
+fn a_dry_run_lists_the_triggered_nodes_and_counts_the_whole_pool() {
+    let tainted = json!({"taints": [{"key": "notice", "effect": "NoSchedule"}]});
+    let nodes = [
+        pool_node("a", &tainted),
+        pool_node("b", &json!({"unschedulable": true})),
+        pool_node("c", &tainted),
+    ];
+    let rollout = triggered(&json!({"status": null}));
+    let preview = Preview::new(&rollout, &nodes);
+    let text = preview.render(&OwnNodes::default(), now()) + &preview.warnings().join("\n");
+    golden::check("rollout/dry-run-trigger.txt", &(text + "\n"));
+    let typo = triggered(&json!({"spec": {"trigger": {"expression": "node.spec.typo"}}}));
+    assert!(Preview::new(&typo, &nodes).warnings()[0].contains("no such key: typo"));
+}
+
+#[test]
+fn a_continuous_rollout_that_selects_by_the_reboot_label_is_warned_about() {
+    let selector = selectors::nodes_by_labels(&format!("pool=old,{REBOOT_REQUIRED_LABEL}=true")).unwrap();
+    for is_continuous in [true, false] {
+        let rollout = rollout(&json!({"spec": {"nodeSelector": selector, "continuous": is_continuous}}));
+        let warnings = Preview::new(&rollout, &[]).warnings().concat();
+        assert_eq!(warnings.contains("--when reboot-required"), is_continuous);
+    }
+}
+
+#[test]
+fn advice_is_about_the_closed_gate_and_never_removes_a_guard() {
+    let closed = |name: &str, spec: Value| {
+        let blocked = condition("Blocked", "Gate", &format!("gate \"{name}\" is false"));
+        explained(&triggered(
+            &json!({"spec": spec, "status": {"conditions": [blocked]}}),
+        ))
+    };
+    let commands = |explained: Explained| -> Vec<String> {
+        explained
+            .advice
+            .into_iter()
+            .filter_map(|one| one.command)
+            .collect()
+    };
+    let found = commands(closed("freeze", json!({})));
+    assert_eq!(found[0], "kubectl get configmaps/freeze -n ops -o yaml");
+    assert!(
+        found[1].contains(TRIGGER_GUARD) && found[1].contains("alerts") && !found[1].contains("freeze"),
+        "{found:?}"
+    );
+    assert_eq!(found.len(), 2, "skipping a node does not help");
+    assert!(commands(closed(TRIGGER_GUARD, json!({"trigger": null}))).is_empty());
+}
+
+#[test]
+fn the_nodes_that_use_up_the_limit_can_be_skipped() {
+    let nodes = [
+        pool_node("a", &json!({})),
+        pool_node("b", &json!({"unschedulable": true})),
+    ];
+    for (limit, expected) in [(1, vec!["b"]), (2, vec![])] {
+        let rollout = rollout(&json!({"spec": {"maxUnavailable": limit}}));
+        let skippable = Skippable::of(&rollout, &Vec::from_iter(&nodes), &OwnNodes::default());
+        assert_eq!(skippable.unavailable, expected);
+    }
+}
+
+#[test]
+fn a_restored_rollout_waits_whatever_the_status_of_the_backup_says() {
+    let mut rollout = busy("stale");
+    rollout.metadata.annotations = typed(json!({RESTORED_ANNOTATION: ""})).unwrap();
+    let Explained { progress, advice } = explained(&rollout);
+    assert_eq!(
+        (progress.state, progress.display_state.as_str()),
+        (State::Waiting, "Blocked(Restored)")
+    );
+    assert!(
+        advice.iter().all(|one| !one.text.contains("node-e")),
+        "{advice:?}"
+    );
+}
+
+#[test]
+fn a_wait_prints_the_next_cause_of_the_same_reason() {
+    let [first, second] = ["gate \"a\" is false", "gate \"b\" is false"].map(|message| {
+        Progress::of(&rollout(
+            &json!({"status": {"conditions": [condition("Blocked", "Gate", message)]}}),
+        ))
+    });
+    assert_eq!(
+        text::changes(Some(&first), &second, now()),
+        ["waits: Gate: gate \"b\" is false"]
+    );
 }

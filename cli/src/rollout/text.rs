@@ -25,9 +25,9 @@ pub(crate) fn screen(
     let line = |meaning, text: &str| colour.paint(meaning, &cut(text, columns));
     let quote = |text: &str| (!text.is_empty()).then(|| cut(&format!("      | {text}"), columns));
     let mut heading = format!(
-        "{} ({:?}, created {} ago)",
+        "{} ({}, created {} ago)",
         progress.name,
-        progress.state,
+        progress.display_state,
         ago(progress.since, now)
     );
     if !progress.reason.is_empty() {
@@ -40,6 +40,8 @@ pub(crate) fn screen(
             columns,
         ),
     ];
+    let trigger = progress.settings.iter().filter(|one| one.name == "Trigger");
+    lines.extend(trigger.map(|one| cut(&format!("{}: {}", one.name, one.text), columns)));
     let mut below = Vec::new();
     if let Some(blocked) = &progress.blocked {
         below.push(line(
@@ -108,7 +110,14 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
             ])
         })
         .collect();
-    let reason = |one: &Progress| one.blocked.as_ref().map(|blocked| blocked.reason.clone());
+    // The next gate, or the next node that is down, has the same reason. A drain's blocker is on its node's line.
+    let reason = |one: &Progress| {
+        let blocked = one.blocked.as_ref()?;
+        Some((
+            blocked.reason.clone(),
+            (one.counts.active == 0).then(|| blocked.message.clone()),
+        ))
+    };
     if let Some(blocked) = &after.blocked
         && before.and_then(reason) != reason(after)
     {
@@ -121,12 +130,12 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
     }
     // Before the first status there is nothing to count.
     if before.map_or(after.counts.total > 0, |one| {
-        (one.counts, one.state) != (after.counts, after.state)
+        (one.counts, &one.display_state) != (after.counts, &after.display_state)
     }) {
         lines.push(format!(
-            "{} {:?}: {}",
+            "{} {}: {}",
             after.name,
-            after.state,
+            after.display_state,
             counts(&after.counts)
         ));
     }
@@ -144,16 +153,16 @@ pub(crate) fn explanation(
         Meaning::Heading,
         &printable(&format!("rollout {}", progress.name)),
     );
-    let state = colour.paint(
-        meaning(progress.state),
-        &format!("{:?}", progress.state).to_lowercase(),
-    );
+    let state = colour.paint(meaning(progress.state), &printable(&progress.display_state));
     let mut text = Text {
         lines: vec![format!("{heading}: {state}")],
         columns,
         colour,
     };
     text.wrapped("Action", &progress.action);
+    for setting in &progress.settings {
+        text.wrapped(setting.name, &setting.text);
+    }
     text.wrapped("Progress", &counts(&progress.counts));
     if let Some(blocked) = &progress.blocked {
         text.wrapped("Waits", &blocked_for(blocked, now));
@@ -197,7 +206,7 @@ pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> Strin
     let row = |one: &Progress| {
         let cells = [
             one.name.clone(),
-            format!("{:?}", one.state),
+            one.display_state.clone(),
             format!("{}/{}", one.counts.done, one.counts.total),
             one.counts.active.to_string(),
             one.counts.failed.to_string(),

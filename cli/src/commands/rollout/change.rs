@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::noderollout::{NodeRollout, Phase, Retry, Until};
 use drydock_drain::rollout::{Selection, entries, is_retried, until};
+use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -81,12 +84,35 @@ fn exec_reminder(rollout: &NodeRollout) -> Option<&'static str> {
     )
 }
 
-pub(super) async fn pause(session: &Session, target: &Target, is_paused: bool) -> Result<(), Error> {
-    let object = update(session, bare(&target.name), async |_| {
-        Ok(json!({"paused": is_paused}))
-    })
-    .await?;
-    report_change(target, &object, if is_paused { "paused" } else { "resumed" })
+pub(super) async fn pause(session: &Session, target: &Target) -> Result<(), Error> {
+    let object = update(session, bare(&target.name), async |_| Ok(json!({"paused": true}))).await?;
+    report(target, &object, "paused")
+}
+
+pub(super) async fn resume(session: &Session, target: &Target, clock: &dyn Clock) -> Result<(), Error> {
+    let changes = async |rollout: &NodeRollout| Ok(resumption(rollout, session.cluster_time(clock)));
+    let object = update(session, bare(&target.name), changes).await?;
+    let done = if trip_time(&typed(&object)?).is_some() {
+        "resumed, and its breaker was reset"
+    } else {
+        "resumed"
+    };
+    report_change(target, &object, done)
+}
+
+/// When the breaker tripped, if it has.
+fn trip_time(rollout: &NodeRollout) -> Option<Timestamp> {
+    rollout.spec.breaker.as_ref()?;
+    timestamp(rollout.status.as_ref()?.breaker.as_ref()?.trip_time.as_ref())
+}
+
+/// A breaker that has not tripped keeps counting: ending a pause says nothing about the nodes that are triggered.
+fn resumption(rollout: &NodeRollout, now: Timestamp) -> Value {
+    match trip_time(rollout) {
+        // The controller's clock may be ahead of this one.
+        Some(tripped) => json!({"paused": false, "breaker": {"resetTime": Time(now.max(tripped))}}),
+        None => json!({"paused": false}),
+    }
 }
 
 pub(super) async fn retry(session: &Session, target: &Target, nodes: &[String]) -> Result<(), Error> {
@@ -265,6 +291,18 @@ mod tests {
         ] {
             let rollout = typed(json!({"spec": {"action": action, "paused": paused}})).unwrap();
             assert_eq!(exec_reminder(&rollout).is_some(), reminds, "{action} {paused}");
+        }
+    }
+
+    #[test]
+    fn resuming_resets_a_tripped_breaker_to_no_earlier_than_its_trip() {
+        let at = |minute: u8| format!("2026-01-01T00:0{minute}:00Z");
+        for (tripped, reset) in [(None, None), (Some(1), Some(5)), (Some(7), Some(7))] {
+            let status = json!({"breaker": {"tripTime": tripped.map(at)}});
+            let rollout = typed(json!({"spec": {"breaker": {"maxStarts": 1}}, "status": status})).unwrap();
+            let patch = resumption(&rollout, at(5).parse().unwrap());
+            assert_eq!(patch["breaker"]["resetTime"], json!(reset.map(at)));
+            assert_eq!(patch["paused"], false);
         }
     }
 

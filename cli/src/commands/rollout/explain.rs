@@ -10,8 +10,7 @@ use crate::args::ExplainFlags;
 use crate::commands::repeat::{Is, repeat};
 use crate::error::Error;
 use crate::output::{print, print_as};
-use crate::rollout::advice::Explained;
-use crate::rollout::preview;
+use crate::rollout::advice::{Explained, Skippable};
 use crate::rollout::progress::State;
 use crate::rollout::text;
 use crate::terminal::Terminal;
@@ -55,16 +54,17 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
 
 async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Explained, Error> {
     let (rollout, progress) = observe(session, name, clock).await?;
-    let mut next = None;
+    let mut skippable = Skippable::default();
     // Only the advice to skip a node needs the nodes.
-    if progress.state == State::Waiting {
-        let nodes: Vec<Node> = session.all(None).await.unwrap_or_default();
-        next = preview::next(&rollout, &Vec::from_iter(&nodes), &own_nodes(session).await);
+    if progress.state == State::Waiting
+        && let Ok(nodes) = session.all::<Node>(None).await
+    {
+        skippable = Skippable::of(&rollout, &Vec::from_iter(&nodes), &own_nodes(session).await);
     }
     Ok(Explained::new(
         &rollout,
         progress,
-        next.as_deref(),
+        &skippable,
         session.same_cluster(),
     ))
 }

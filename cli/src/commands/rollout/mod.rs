@@ -1,6 +1,7 @@
 //! `rollout`: starts, shows and changes NodeRollouts.
 
 mod change;
+mod create;
 mod exec;
 mod explain;
 mod follow;
@@ -22,8 +23,8 @@ pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn
     let result = match command {
         RolloutCommand::Start(flags) => Box::pin(start::run(session, flags, clock)).await,
         RolloutCommand::Status(flags) => Box::pin(status::run(session, flags, clock)).await,
-        RolloutCommand::Pause(target) => change::pause(session, target, true).await,
-        RolloutCommand::Resume(target) => change::pause(session, target, false).await,
+        RolloutCommand::Pause(target) => change::pause(session, target).await,
+        RolloutCommand::Resume(target) => change::resume(session, target, clock).await,
         RolloutCommand::Retry { target, nodes } => change::retry(session, target, nodes).await,
         RolloutCommand::Skip { target, nodes } => change::skip(session, target, nodes).await,
         RolloutCommand::Cancel { target, wait } => {

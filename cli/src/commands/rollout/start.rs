@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec};
-use drydock_drain::rollout::Pool;
+use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
-use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::change::update;
+use super::create::create;
 use super::exec::Runner;
 use super::follow::{Goal, follow};
 use super::job;
@@ -24,7 +23,7 @@ use crate::commands::maintenance::{hashed_name, until};
 use crate::commands::read;
 use crate::error::Error;
 use crate::output::{print, print_as};
-use crate::rollout::preview;
+use crate::rollout::preview::Preview;
 use crate::rollout::progress::{Progress, State, describe};
 use crate::terminal::{note, printable, quoted};
 
@@ -41,24 +40,25 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
             session.dry_run.suffix()
         ))?;
     }
-    let pool = Pool::of(&rollout, &Vec::from_iter(&nodes));
-    for warning in preview::without_agent(&pool)
-        .into_iter()
-        .chain(preview::faulty_gates(&pool))
-    {
-        note(&warning);
+    let preview = Preview::new(&rollout, &nodes);
+    for warning in preview.warnings() {
+        note(&printable(&warning));
     }
     if let Some(job) = &rollout.spec.action.job {
         for warning in Box::pin(job::warnings(session, job)).await {
             note(&printable(&warning));
         }
     }
-    if let state @ (State::Stopped | State::Paused) = Progress::of(&rollout).state {
+    let progress = Progress::of(&rollout);
+    if matches!(progress.state, State::Stopped | State::Paused) {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
-        note(&format!("Its state is {state:?}. See: {explain}"));
+        note(&format!(
+            "Its state is {}. See: {explain}",
+            printable(&progress.display_state)
+        ));
     }
     if session.dry_run != DryRun::None {
-        let text = preview::render(&pool, &own_nodes(session).await, session.cluster_time(clock));
+        let text = preview.render(&own_nodes(session).await, session.cluster_time(clock));
         if is_text {
             return print(&text);
         }
@@ -102,9 +102,21 @@ async fn start(
     nodes: &[Node],
 ) -> Result<(Value, &'static str), Error> {
     let found: Option<NodeRollout> = session.find(None, name).await?;
+    // The default breaker comes with the trigger, and a repeated command does not restore it.
+    let is_running = |found: &&NodeRollout| Progress::of(found).state != State::Complete;
+    let mut spec = given.clone();
+    if found
+        .as_ref()
+        .filter(is_running)
+        .is_none_or(|found| found.spec.trigger.is_none())
+    {
+        spec.breaker = flags.first_breaker();
+    }
     Ok(match found {
-        Some(found) if Progress::of(&found).state != State::Complete => {
-            let object = update(session, name, async |found| changes(name, &found.spec, given)).await?;
+        Some(found) if is_running(&&found) => {
+            let patch =
+                async |found: &NodeRollout| changes(name, &found.spec, &spec, flags.removes_breaker());
+            let object = update(session, name, patch).await?;
             let is_same = typed::<NodeRollout>(&object)?.spec == found.spec;
             (
                 object,
@@ -125,14 +137,15 @@ async fn start(
         _ if nodes.is_empty() && given.continuous != Some(true) => {
             return Err(Error::NotFound("the selector matches no node".to_owned()));
         }
-        Some(old) => (
-            replace(session, &old, given).await?,
-            "created, in place of a complete one",
-        ),
-        None => (
-            session.create::<NodeRollout>(&manifest(name, given)).await?,
-            "created",
-        ),
+        old => {
+            check_min_ready(&spec)?;
+            let mut done = "created";
+            if let Some(old) = &old {
+                remove(session, old).await?;
+                done = "created, in place of a complete one";
+            }
+            (create(session, name, spec).await?, done)
+        }
     })
 }
 
@@ -147,18 +160,8 @@ pub(super) fn name(flags: &StartFlags) -> Result<String, Error> {
     }
 }
 
-fn manifest(name: &str, spec: &NodeRolloutSpec) -> Value {
-    json!(NodeRollout {
-        metadata: ObjectMeta {
-            name: Some(name.to_owned()),
-            ..ObjectMeta::default()
-        },
-        spec: spec.clone(),
-        status: None,
-    })
-}
-
-async fn replace(session: &Session, old: &NodeRollout, spec: &NodeRolloutSpec) -> Result<Value, Error> {
+/// Deletes a complete rollout, and waits until it is gone.
+async fn remove(session: &Session, old: &NodeRollout) -> Result<(), Error> {
     let name = old.name_any();
     optional(session.delete(old).await)?;
     until(
@@ -169,17 +172,27 @@ async fn replace(session: &Session, old: &NodeRollout, spec: &NodeRolloutSpec) -
             Ok(found.is_none_or(|found| found.uid() != old.uid()))
         },
     )
-    .await?;
-    let object = manifest(&name, spec);
-    match session.create::<NodeRollout>(&object).await {
-        // A dry run has not deleted the old one.
-        Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
-        created => created,
+    .await
+}
+
+/// The server checks this too, but not in a dry run on the client, and it cannot name the flags.
+fn check_min_ready(spec: &NodeRolloutSpec) -> Result<(), Error> {
+    let limit = spec.timeouts.return_seconds.unwrap_or(Timeouts::RETURN_SECONDS);
+    match spec.min_ready_seconds {
+        Some(seconds @ 1..) if seconds >= limit => Err(Error::Refused(format!(
+            "--min-ready ({seconds}s) must be less than --return-timeout ({limit}s), which includes it: raise --return-timeout"
+        ))),
+        _ => Ok(()),
     }
 }
 
 /// The merge patch of a repeated command. What it omits keeps its value.
-fn changes(name: &str, found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Value, Error> {
+fn changes(
+    name: &str,
+    found: &NodeRolloutSpec,
+    given: &NodeRolloutSpec,
+    removes_breaker: bool,
+) -> Result<Value, Error> {
     if let Some(difference) = difference(found, given)? {
         return Err(Error::Refused(format!(
             "the rollout {name} exists with {difference}, which cannot change: cancel it, or choose another name with --name"
@@ -187,7 +200,12 @@ fn changes(name: &str, found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Resu
     }
     let mut spec = given.clone();
     if !given.gates.is_empty() {
-        let is_kept = |old: &&Gate| given.gates.iter().all(|new| new.when != old.when);
+        // Gates on the node are replaced as a whole, and others by name: a new freeze must not drop the gate on alerts.
+        let replaces = |new: &Gate, old: &Gate| {
+            new.name == old.name
+                || (new.is_on_node() && old.is_on_node() && new.when == old.when && !old.is_guard())
+        };
+        let is_kept = |old: &&Gate| given.gates.iter().all(|new| !replaces(new, old));
         spec.gates.extend(found.gates.iter().filter(is_kept).cloned());
     }
     if !given.skipped_nodes.is_empty() {
@@ -199,7 +217,11 @@ fn changes(name: &str, found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Resu
         fields.retain(|field, _| {
             !["nodeSelector", "template", "action", "continuous"].contains(&field.as_str())
         });
+        if removes_breaker {
+            fields.insert("breaker".to_owned(), Value::Null);
+        }
     }
+    check_min_ready(&typed(merged(&json!(found), &patch)?)?)?;
     Ok(patch)
 }
 
@@ -226,7 +248,28 @@ fn difference(found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Option
 
 #[cfg(test)]
 mod tests {
+    use drydock_client::noderollout::TRIGGER_GUARD;
+
     use super::*;
+
+    #[test]
+    fn a_repeated_command_keeps_the_guard_and_the_gates_that_it_does_not_name() {
+        let on_node = |name: &str| json!({"name": name, "expression": "false"});
+        let on_alerts = |name: &str| json!({"name": name, "prometheus": {"source": "main", "query": "up"}});
+        let gates = [
+            on_node("a"),
+            on_alerts("b"),
+            on_alerts("c"),
+            on_node(TRIGGER_GUARD),
+        ];
+        let found = typed(json!({"gates": gates, "breaker": {"maxStarts": 1}})).unwrap();
+        let given = typed(json!({"gates": [on_node("d"), on_alerts("c")]})).unwrap();
+        let changed: NodeRolloutSpec =
+            typed(merged(&json!(found), &changes("r", &found, &given, true).unwrap()).unwrap()).unwrap();
+        let names: Vec<&str> = changed.gates.iter().map(|gate| gate.name.as_str()).collect();
+        assert_eq!(names, ["d", "c", "b", TRIGGER_GUARD]);
+        assert_eq!(changed.breaker, None);
+    }
 
     #[test]
     fn a_repeated_command_changes_only_what_it_gives_and_nothing_immutable() {
@@ -238,7 +281,7 @@ mod tests {
         .unwrap();
         let check = |given: Value| {
             let given = merged(&json!({"action": {"reboot": {}}}), &given).unwrap();
-            changes("r", &found, &typed(given).unwrap()).map_err(|error| error.to_string())
+            changes("r", &found, &typed(given).unwrap(), false).map_err(|error| error.to_string())
         };
         assert_eq!(
             check(json!({"template": {"reason": "kernel"}})),
@@ -254,6 +297,7 @@ mod tests {
             (json!({"nodeSelector": {}}), "other nodes"),
             (json!({"action": {"reboot": null}}), "another action (reboot)"),
             (json!({"continuous": true}), "--continuous"),
+            (json!({"minReadySeconds": 1800}), "raise --return-timeout"),
             (json!({"template": {"emptyDirPods": "Block"}}), "drain options"),
             (
                 json!({"template": {"drainPlan": [{"podType": "Default", "podPriority": 5}]}}),

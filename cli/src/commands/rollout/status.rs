@@ -15,7 +15,7 @@ use crate::commands::repeat::{Is, repeat};
 use crate::commands::status::warn_if_stale;
 use crate::error::Error;
 use crate::output::{as_list, print, print_as};
-use crate::rollout::advice::advise;
+use crate::rollout::advice::{Skippable, advise};
 use crate::rollout::progress::Progress;
 use crate::rollout::text;
 use crate::terminal::Terminal;
@@ -53,7 +53,7 @@ async fn one(session: &Session, name: &str, is_wide: bool, clock: &dyn Clock) ->
         (columns, usize::MAX),
         Terminal::detect().colour,
     );
-    if !advise(&rollout, &progress, None).is_empty() {
+    if !advise(&rollout, &progress, &Skippable::default()).is_empty() {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         lines.push(format!("What you can do: {explain}"));
     }

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::{NodeRollout, Phase};
-use drydock_drain::rollout::{Pool, is_complete};
+use drydock_drain::rollout::{OwnNodes, Pool, is_complete};
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::rollout::advice::Explained;
-use crate::rollout::progress::Progress;
+use crate::rollout::advice::{Explained, Skippable};
+use crate::rollout::progress::{Progress, State};
 use crate::same_cluster::SameCluster;
 
 /// A node's part in a rollout.
@@ -22,11 +22,20 @@ pub(super) struct Membership<'a> {
 /// What needs attention comes first, then what is new.
 pub(super) fn explained<'a>(
     rollouts: impl Iterator<Item = &'a NodeRollout>,
+    nodes: &[&Node],
     same_cluster: &SameCluster,
 ) -> Vec<Explained> {
-    let mut all: Vec<Explained> = rollouts
-        .map(|one| Explained::new(one, Progress::of(one), None, same_cluster))
-        .collect();
+    let explain = |rollout: &NodeRollout| {
+        let progress = Progress::of(rollout);
+        let mut skippable = Skippable::default();
+        if progress.state == State::Waiting && !nodes.is_empty() {
+            skippable = Skippable::of(rollout, nodes, &OwnNodes::default());
+            // The order depends on where Drydock runs, which the page does not know.
+            skippable.next = None;
+        }
+        Explained::new(rollout, progress, &skippable, same_cluster)
+    };
+    let mut all: Vec<Explained> = rollouts.map(explain).collect();
     all.sort_by_key(|one| (one.progress.state, Reverse(one.progress.since)));
     all
 }

@@ -1,0 +1,92 @@
+//! The flags of `rollout start` for a trigger and its breaker.
+
+use clap::Args;
+use drydock_client::noderollout::{Breaker, Trigger};
+use drydock_machinery::rollout::{CompiledTrigger, max_unavailable};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::duration::seconds;
+use crate::switch::Switch as _;
+use crate::trigger::{REBOOT_REQUIRED, expression, short_form};
+
+const MAX_TRIGGERED: &str = "20%";
+const MAX_STARTS: i32 = 3;
+
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Trigger")]
+pub(super) struct TriggerFlags {
+    /// Take a node of the pool each time this becomes true: reboot-required, condition=TYPE[=STATUS], taint=KEY, or a CEL
+    /// expression over node. The other nodes still count against --max-unavailable. Implies --continuous.
+    #[arg(long, value_name = "TRIGGER", value_parser = trigger)]
+    when: Option<Trigger>,
+    /// How long the trigger must be true before the node starts [default: 0].
+    #[arg(long, value_name = "DURATION", value_parser = seconds, requires = "when")]
+    when_for: Option<i32>,
+    /// Start no node until rollout resume when more nodes than this are triggered, such as 5 or 10% [default: 20% with a
+    /// condition or a taint].
+    #[arg(long, value_name = "COUNT", value_parser = limit, requires = "when")]
+    max_triggered: Option<IntOrString>,
+    /// Start no node until rollout resume when more nodes than this would start within --max-starts-per [default: 3 with
+    /// a condition or a taint].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..), requires = "when")]
+    max_starts: Option<i32>,
+    /// The period of --max-starts [default: 1h].
+    #[arg(long, value_name = "DURATION", value_parser = seconds, requires = "max_starts")]
+    max_starts_per: Option<i32>,
+    /// Set neither --max-triggered nor --max-starts, however many nodes are triggered.
+    #[arg(long, optional_switch(), requires = "when", conflicts_with_all = ["max_triggered", "max_starts"])]
+    no_breaker: Option<bool>,
+}
+
+impl TriggerFlags {
+    pub(super) fn trigger(&self) -> Option<Trigger> {
+        let mut trigger = self.when.clone()?;
+        trigger.for_seconds = self.when_for;
+        Some(trigger)
+    }
+
+    /// What the flags say, without defaults.
+    pub(super) fn breaker(&self) -> Option<Breaker> {
+        let mut breaker = Breaker::default();
+        breaker.max_triggered.clone_from(&self.max_triggered);
+        breaker.max_starts = self.max_starts;
+        breaker.per_seconds = self.max_starts_per;
+        (breaker != Breaker::default()).then_some(breaker)
+    }
+
+    /// Conditions and taints report faults, which a whole fleet can have. An update that needs a reboot is expected everywhere.
+    pub(super) fn breaker_with_defaults(&self) -> Option<Breaker> {
+        let short = short_form(&self.when.as_ref()?.expression);
+        if self.removes_breaker() || short.is_none_or(|short| short == REBOOT_REQUIRED) {
+            return self.breaker();
+        }
+        let mut breaker = self.breaker().unwrap_or_default();
+        breaker
+            .max_triggered
+            .get_or_insert_with(|| IntOrString::String(MAX_TRIGGERED.to_owned()));
+        breaker.max_starts.get_or_insert(MAX_STARTS);
+        Some(breaker)
+    }
+
+    pub(super) fn removes_breaker(&self) -> bool {
+        self.no_breaker == Some(true)
+    }
+}
+
+fn trigger(text: &str) -> Result<Trigger, String> {
+    let mut trigger = Trigger::default();
+    trigger.expression = expression(text)?;
+    CompiledTrigger::compile(&trigger).map_err(|errors| {
+        format!("expected reboot-required, condition=TYPE, taint=KEY or a CEL expression over node: {errors}")
+    })?;
+    Ok(trigger)
+}
+
+/// A number of nodes, or a percentage of the pool.
+pub(super) fn limit(text: &str) -> Result<IntOrString, String> {
+    let limit = text
+        .parse()
+        .map_or_else(|_| IntOrString::String(text.to_owned()), IntOrString::Int);
+    max_unavailable(Some(&limit), 1).map_err(|error| error.to_string())?;
+    Ok(limit)
+}

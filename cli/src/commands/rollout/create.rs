@@ -1,0 +1,142 @@
+//! Creates a NodeRollout with the plugin's defaults.
+
+use drydock_client::nodemaintenance::LoadBalancers;
+use drydock_client::noderollout::{Action, NodeRollout, NodeRolloutSpec, Until};
+use drydock_machinery::rollout::set_guards;
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{ListParams, ObjectMeta};
+use serde_json::{Value, json};
+
+use crate::api::{DryRun, Session};
+use crate::error::Error;
+use crate::terminal::note;
+
+const FLAG: &str = "--exclude-from-load-balancers";
+
+/// Strictly, since an older server would drop a trigger or a gate, and take nodes that it must not.
+pub(super) async fn create(session: &Session, name: &str, mut spec: NodeRolloutSpec) -> Result<Value, Error> {
+    set_guards(&mut spec);
+    let is_default = spec.load_balancers.is_none() && reboots(&spec.action);
+    spec.load_balancers.take_if(|options| !options.exclude);
+    if !is_default || !has_load_balancers(session).await {
+        return post(session, name, spec).await;
+    }
+    let mut options = LoadBalancers::default();
+    options.exclude = true;
+    let excluding = NodeRolloutSpec {
+        load_balancers: Some(options),
+        ..spec.clone()
+    };
+    match post(session, name, excluding).await {
+        // A default must not fail a command that works with an older server.
+        Err(Error::UnknownField(_)) => {
+            let created = post(session, name, spec).await?;
+            note(
+                "Warning: this cluster's Drydock is too old to take nodes out of load balancers before they reboot.",
+            );
+            Ok(created)
+        }
+        created => created.inspect(|_| {
+            note(&format!(
+                "Each node leaves external load balancers before it reboots. {FLAG}=false turns that off."
+            ));
+        }),
+    }
+}
+
+async fn post(session: &Session, name: &str, spec: NodeRolloutSpec) -> Result<Value, Error> {
+    let object = json!(NodeRollout {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            ..ObjectMeta::default()
+        },
+        spec,
+        status: None,
+    });
+    match session.create_strictly::<NodeRollout>(&object).await {
+        // A dry run has not deleted the one that this replaces.
+        Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
+        created => created,
+    }
+}
+
+fn reboots(action: &Action) -> bool {
+    action.reboot.is_some()
+        || action.job.iter().any(|job| job.expect_reboot == Some(true))
+        || action.external.iter().any(|one| one.until == Until::Rebooted)
+}
+
+async fn has_load_balancers(session: &Session) -> bool {
+    let query = ListParams::default().fields("spec.type=LoadBalancer");
+    match session.list::<Service>(None, &query).await {
+        Ok(found) => !found.is_empty(),
+        // Standalone mode has no Services.
+        Err(error) if error.is_not_found() => false,
+        Err(error) => {
+            note(&format!(
+                "Warning: Services cannot be listed. If one has the type LoadBalancer, repeat this command with {FLAG}: {error}"
+            ));
+            false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{merged, typed};
+    use crate::mock;
+
+    /// A server that drops the fields that it does not know, unless it is asked to validate strictly.
+    fn server(services: usize, unknown: &'static [&str]) -> Session {
+        mock::session_with_bodies(move |uri, mut object| {
+            if uri.path().ends_with("/services") {
+                return (200, json!({"metadata": {}, "items": vec![json!({}); services]}));
+            }
+            for field in unknown {
+                let is_dropped = object["spec"].as_object_mut().unwrap().remove(*field).is_some();
+                if is_dropped && uri.query().unwrap().contains("fieldValidation=Strict") {
+                    let message = format!("strict decoding error: unknown field \"spec.{field}\"");
+                    return (400, json!({"code": 400, "message": message}));
+                }
+            }
+            (201, object)
+        })
+    }
+
+    fn spec(changes: &Value) -> NodeRolloutSpec {
+        typed(merged(&json!({"action": {"reboot": {}}}), changes).unwrap()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_reboots_in_a_cluster_with_load_balancers_exclude_nodes_by_default() {
+        let external = |until: &str| json!({"action": {"reboot": null, "external": {"until": until}}});
+        for (services, changes, is_excluded) in [
+            (1, json!({}), true),
+            (1, external("Rebooted"), true),
+            (1, external("Completed"), false),
+            (1, json!({"loadBalancers": {"exclude": false}}), false),
+            (0, json!({}), false),
+        ] {
+            let created = create(&server(services, &[]), "r", spec(&changes)).await.unwrap();
+            assert_eq!(
+                created["spec"]["loadBalancers"]["exclude"] == true,
+                is_excluded,
+                "{changes}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn an_older_server_gets_no_rollout_without_a_field_that_was_asked_for() {
+        let old = server(1, &["loadBalancers", "trigger"]);
+        create(&old, "r", spec(&json!({}))).await.unwrap();
+        for changes in [
+            json!({"trigger": {"expression": "node.x"}}),
+            json!({"loadBalancers": {"exclude": true}}),
+        ] {
+            let error = create(&old, "r", spec(&changes)).await.unwrap_err();
+            assert!(matches!(error, Error::UnknownField(_)), "{changes}: {error}");
+        }
+    }
+}
