@@ -209,11 +209,18 @@ impl Session {
             DryRun::None => "",
         };
         let path = K::url_path(&(), None);
-        let request = http::Request::post(format!("{path}?fieldManager={FIELD_MANAGER}{dry_run}{query}"))
+        let uri = format!("{path}?fieldManager={FIELD_MANAGER}{dry_run}{query}");
+        self.post_path(&uri, object).await
+    }
+
+    /// Posts to a path with its query, whatever `--dry-run` says.
+    pub(crate) async fn post_path(&self, uri: &str, object: &Value) -> Result<Value, Error> {
+        let request = http::Request::post(uri)
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(object.to_string().into_bytes())
             .map_err(|error| Error::Usage(error.to_string()))?;
-        checked::<K, _>(self.client.request(request).await)
+        let response = self.client.request(request).await;
+        response.map_err(|error| Error::of_call(&error, uri.starts_with(DRYDOCK)))
     }
 
     /// Sends a merge patch for a cluster-scoped object.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
@@ -100,7 +101,11 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         nodes: session.all(None).await,
         maintenances,
         rollouts,
+        is_bridge_reached: Ok(false),
     };
+    if matches!(facts.webhook, Ok(Some(_))) {
+        facts.is_bridge_reached = probe_bridge(session, namespace).await;
+    }
     for (component, rules) in OF_COMPONENTS {
         let workload = facts.workload(component);
         if component == INSTALLER && workload.is_none() {
@@ -115,6 +120,24 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         facts.denied.push((component, read));
     }
     Ok(facts)
+}
+
+/// Whether a dry run of the eviction of a pod that does not exist reaches the bridge.
+async fn probe_bridge(session: &Session, own_namespace: &str) -> Read<bool> {
+    // The webhook leaves out Drydock's own namespace.
+    let namespace = if own_namespace == "default" {
+        "kube-public"
+    } else {
+        "default"
+    };
+    let eviction =
+        json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD}});
+    let path = format!("/api/v1/namespaces/{namespace}/pods/{BRIDGE_PROBE_POD}/eviction?dryRun=All");
+    match session.post_path(&path, &eviction).await {
+        Ok(_) => Ok(false),
+        Err(Error::NotFound(message)) => Ok(message.contains(BRIDGE_PROBE_REPLY)),
+        Err(error) => Err(error),
+    }
 }
 
 /// Drydock's namespace, from objects that no tenant can write.

@@ -53,6 +53,8 @@ pub(crate) struct Facts {
     pub(crate) secrets: BTreeMap<String, Read<Option<Secret>>>,
     pub(crate) controller: Liveness,
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
+    /// Whether a dry run of an eviction has reached the bridge.
+    pub(crate) is_bridge_reached: Read<bool>,
     /// The name of the user, if the cluster reports it.
     pub(crate) user: Option<String>,
     /// The permissions that the user lacks.

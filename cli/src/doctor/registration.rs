@@ -147,8 +147,20 @@ pub(super) fn bridge(facts: &Facts) -> Finding {
             format!("No controller is ready to serve the webhook {WEBHOOK}."),
             facts.logs(CONTROLLER),
         ),
-        (true, true) => check.ok(format!(
-            "The webhook {WEBHOOK} is registered, and a controller is ready for it."
-        )),
+        (true, true) => match &facts.is_bridge_reached {
+            Ok(true) => check.ok(format!("kube-apiserver reaches the webhook {WEBHOOK}.")),
+            // A warning only: a controller of an earlier release does not know the probe.
+            Ok(false) => check.warning(
+                format!(
+                    "A dry run of an eviction did not reach the webhook {WEBHOOK}. Unless the controller is older than \
+                     this plugin, evictions by other programs bypass interceptors and surge."
+                ),
+                Fix::advice(
+                    "Let the control plane reach the controller's port, or change that port (Helm: controller.port): \
+                     see docs/install/managed-clusters.md.",
+                ),
+            ),
+            Err(error) => check.unread(&format!("Whether kube-apiserver reaches {WEBHOOK}"), error),
+        },
     }
 }

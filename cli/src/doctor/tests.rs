@@ -75,6 +75,7 @@ fn installed(data: Certificates) -> Facts {
         secrets: [(SECRET.to_owned(), Ok(Some(Secret { data })))].into(),
         controller: Liveness::Running("c is the leader.".to_owned()),
         webhook: Ok(None),
+        is_bridge_reached: Ok(false),
         user: Some("ann o'hara".to_owned()),
         denied_to_user: Ok(Vec::new()),
         denied: components.map(|name| (name, Ok(Vec::new()))).into(),
@@ -339,4 +340,19 @@ fn a_restored_rollout_and_a_missing_lease_are_warnings() {
     check(Warning, "--leader-elect=false", |facts| {
         facts.controller = Liveness::NoLease;
     });
+}
+
+#[test]
+fn a_bridge_is_healthy_only_if_the_probe_reaches_it() {
+    for (is_reached, status, words) in [
+        (Ok(true), Status::Ok, "is healthy."),
+        (Ok(false), Warning, "controller.port"),
+        (forbidden(), NotChecked, "forbidden"),
+    ] {
+        check(status, words, |facts| {
+            let spec = json!({"containers": [{"args": ["--eviction-bridge"]}]});
+            facts.workloads.as_mut().unwrap()[1].spec.template.spec = typed(spec);
+            (facts.webhook, facts.is_bridge_reached) = (Ok(typed(json!({}))), is_reached);
+        });
+    }
 }
