@@ -4,6 +4,9 @@ import { count, number } from "./format";
 import type { Blocker, Eviction, Maintenance, State } from "./types";
 import { Badge, Card, Empty, Rows, Time } from "./widgets";
 
+/** The cards grow with their rows, and the nodes below them should stay in sight. */
+const FIRST_ROWS = 4;
+
 export function Maintenances({ state, onSearch }: { state: State; onSearch: (text: string) => void }) {
   const row = (one: Maintenance) => {
     const drains = ["Blocked", "Draining", "Drained"].includes(one.phase);
@@ -19,9 +22,7 @@ export function Maintenances({ state, onSearch }: { state: State; onSearch: (tex
           )}
           <Badge state={one.phase} />
         </div>
-        <p class="excerpt" title={one.reason}>
-          {one.reason}
-        </p>
+        <p>{one.reason}</p>
         {drains && (
           <progress aria-label="Drained nodes" value={one.drainedNodes} max={one.selectedNodes || 1} />
         )}
@@ -37,7 +38,7 @@ export function Maintenances({ state, onSearch }: { state: State; onSearch: (tex
   };
   return (
     <Card title="Maintenances" total={state.maintenances.length}>
-      <Rows items={state.maintenances} row={row} />
+      <Rows items={state.maintenances} row={row} first={FIRST_ROWS} />
       {state.maintenances.length === 0 && (
         <Empty sources={[state.sources.nodemaintenances]}>
           No maintenances. Start one with <code>kubectl drydock drain NODE</code>.
@@ -54,7 +55,7 @@ export function Blockers({ state: { blockers, sources } }: { state: State }) {
         {pod || node ? <a href={pod ? `#pod/${pod}` : `#node/${node}`}>{pod || node}</a> : <b>Maintenance</b>}
         <Badge state="Blocked" label={reason} />
       </div>
-      <p class="excerpt">{message}</p>
+      <p>{message}</p>
       <p class="line muted">
         {pod && node}
         <Time at={since} />
@@ -67,7 +68,7 @@ export function Blockers({ state: { blockers, sources } }: { state: State }) {
       total={blockers.total}
       tools={blockers.total > 1 && <span class="muted">oldest first</span>}
     >
-      <Rows {...blockers} row={row} />
+      <Rows {...blockers} row={row} first={FIRST_ROWS} />
       {blockers.total === 0 && (
         <Empty sources={[sources.nodemaintenances, sources.evictionrequests]}>Nothing is blocked.</Empty>
       )}
@@ -79,7 +80,7 @@ export function Evictions({ state: { evictions, sources } }: { state: State }) {
   const row = ({ pod, interceptor, message, since }: Eviction) => (
     <li key={`${pod} ${since}`}>
       <a href={`#pod/${pod}`}>{pod}</a>
-      <p class="excerpt">{message}</p>
+      <p>{message}</p>
       <p class="line muted">
         {interceptor ?? "Pending"}
         <Time at={since} />
@@ -88,7 +89,7 @@ export function Evictions({ state: { evictions, sources } }: { state: State }) {
   );
   return (
     <Card title="Evictions in progress" total={evictions.total}>
-      <Rows {...evictions} row={row} />
+      <Rows {...evictions} row={row} first={FIRST_ROWS} />
       {evictions.total === 0 && <Empty sources={[sources.evictionrequests]}>None.</Empty>}
     </Card>
   );

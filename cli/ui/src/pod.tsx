@@ -15,15 +15,16 @@ export function PodRow({ pod }: { pod: Explanation }) {
         <a href={`#pod/${name}`}>{name}</a>
         <Badge state={stateOf(pod)} />
       </div>
-      <p class="excerpt">
-        {pod.blocked?.message ?? pod.turns.find((turn) => turn.state === "Active")?.message}
-      </p>
+      <p>{pod.blocked?.message ?? pod.turns.find((turn) => turn.state === "Active")?.message}</p>
     </li>
   );
 }
 
 export function Pod({ pod }: { pod: Explanation }) {
   const { blocked } = pod;
+  // The plugin's sentence about the only PDB says what the controller's does, and whether it can ever change.
+  const message =
+    blocked?.reason === "Budget" && pod.budgets?.length === 1 ? pod.budgets[0] : blocked?.message;
   return (
     <>
       {pod.pod && (
@@ -42,11 +43,11 @@ export function Pod({ pod }: { pod: Explanation }) {
             <b>{blocked.reason}</b>
             <Time at={blocked.since} />
           </p>
-          <p>{blocked.message}</p>
+          <p>{message}</p>
         </div>
       )}
       {pod.budgets
-        ?.filter((text) => text !== blocked?.message)
+        ?.filter((text) => text !== message)
         .map((text) => (
           <p key={text}>{text}</p>
         ))}
@@ -58,7 +59,7 @@ export function Pod({ pod }: { pod: Explanation }) {
       )}
       {pod.cancellationForbidden && <p>The active interceptor forbids cancellation.</p>}
       {pod.habits?.map((habit) => (
-        <p key={habit}>The pod has {habit}, which Drydock does not act on.</p>
+        <p key={habit}>The pod has the annotation {habit}, which Drydock does not act on.</p>
       ))}
       {pod.requestedAt && (
         <>
@@ -122,7 +123,7 @@ function Step({ turn, pod }: { turn: Turn; pod: Explanation }) {
       </p>
       {isRejected ? (
         <p class="muted">
-          {count(pod.failedAttempts, "attempt")} rejected{pod.nextAttempt && ", next "}
+          {count(pod.failedAttempts, "attempt")} rejected{pod.nextAttempt && ". Next attempt: "}
           <Time at={pod.nextAttempt} until />
         </p>
       ) : (

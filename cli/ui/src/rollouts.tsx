@@ -22,11 +22,9 @@ export function Rollouts({ state, onSearch }: { state: State; onSearch: (text: s
       <div>
         <div class="line">
           <a href={`#rollout/${one.name}`}>{one.name}</a>
-          <Badge state={one.state} />
+          <Badge state={one.state} label={one.displayState} />
         </div>
-        <p class="excerpt" title={one.reason}>
-          {one.reason}
-        </p>
+        <p>{one.reason}</p>
         <Progress rollout={one} />
       </div>
       <div>
@@ -58,7 +56,7 @@ export function RolloutDetails({ rollout }: { rollout?: Rollout }) {
   return (
     <>
       <p class="muted">
-        <Badge state={rollout.state} /> Action: {rollout.action}
+        <Badge state={rollout.state} label={rollout.displayState} /> Action: {rollout.action}
       </p>
       {rollout.reason && <p>{rollout.reason}</p>}
       <div>
@@ -70,6 +68,12 @@ export function RolloutDetails({ rollout }: { rollout?: Rollout }) {
         <Member key={node.name} node={node} />
       ))}
       <Advices advice={rollout.advice} />
+      {rollout.settings && <h3>Settings</h3>}
+      {rollout.settings?.map(({ name, text }) => (
+        <p key={name + text}>
+          <b>{name}:</b> {text}
+        </p>
+      ))}
     </>
   );
 }
@@ -98,7 +102,7 @@ function Waits({ rollout: { state, blocked, nextWindow } }: { rollout: Rollout }
   return (
     <>
       {blocked && !(nextWindow && blocked.reason === "Window") && (
-        <p class="excerpt" title={blocked.message}>
+        <p>
           <b class={`tone ${state}`}>{words(blocked.reason)}:</b> {blocked.message}
         </p>
       )}
@@ -116,12 +120,8 @@ function Member({ node: { name, phase, phaseTime, message } }: { node: RolloutNo
     <p class="member">
       <a href={`#node/${name}`}>{name}</a>
       <Badge state={phase} />
-      <span class="muted" title={message}>
-        {message}
-      </span>
-      <span class="muted">
-        <Time at={phaseTime} />
-      </span>
+      <Time at={phaseTime} />
+      <span class="muted message">{message}</span>
     </p>
   );
 }

@@ -34,6 +34,8 @@ export type RolloutNode = { name: string; phase: Phase; phaseTime?: string; mess
 export type Rollout = {
   name: string;
   state: "Stopped" | "Blocked" | "Running" | "Canceling" | "Paused" | "Waiting" | "Idle" | "Complete";
+  /** As `kubectl get noderollouts` shows it. `state` only chooses the colour. */
+  displayState: string;
   reason: string;
   action: string;
   since: string | null;
@@ -41,6 +43,7 @@ export type Rollout = {
   nodes: RolloutNode[];
   blocked: { reason: string; message: string } | null;
   nextWindow: string | null;
+  settings?: { name: string; text: string }[];
   advice: Advice[];
 };
 

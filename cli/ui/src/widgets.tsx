@@ -40,7 +40,11 @@ export function Command({ text }: { text: string }) {
   };
   return (
     <div class="command">
-      <code ref={code}>{text}</code>
+      <code ref={code}>
+        {text
+          .split(/( )/)
+          .map((word, index) => (word === " " ? word : <span key={`${index} ${word}`}>{word}</span>))}
+      </code>
       <button type="button" aria-live="polite" onClick={copy} onBlur={() => setLabel("Copy")}>
         {label}
       </button>

@@ -47,7 +47,23 @@ async function tabTo(target: Locator) {
   }
 }
 
+/** No card scrolls, no text is cut off, and no word of a command that fits into a line is broken. */
+async function nothingIsClipped() {
+  const clipped = await page.evaluate(() => {
+    const all = (selector: string) => [...document.querySelectorAll<HTMLElement>(selector)];
+    const overflows = (one: HTMLElement) =>
+      one.scrollWidth > one.clientWidth + 1 || one.scrollHeight > one.clientHeight + 1;
+    const isBroken = (word: HTMLElement) => word.textContent.length < 40 && word.offsetHeight > 30;
+    return [
+      ...all("main .card, .rows p, .member > .message").filter(overflows),
+      ...all("code > span").filter(isBroken),
+    ].map((one) => one.textContent);
+  });
+  assert.deepEqual(clipped, []);
+}
+
 async function screenshot(name: string) {
+  await nothingIsClipped();
   const directory = process.env.DRYDOCK_SCREENSHOTS;
   if (!directory) return;
   for (const colorScheme of ["dark", "light"] as const) {
@@ -149,10 +165,10 @@ async function aRolloutShowsItsPhasesAndWhyItWaits() {
   const day = new Date(Date.now() + 3 * 86_400_000).toUTCString().slice(0, 3);
   await sh(`kubectl drydock rollout start worker-c11 worker-c12 --name firmware --reason 'Update the firmware' \\
     --window '${day} 22:00-04:00'`);
-  await shows(rollouts, new RegExp(`firmware\\s*Waiting.*Next window: ${day}`));
+  await shows(rollouts, new RegExp(`firmware\\s*Blocked\\(Window\\).*Next window: ${day}`));
   await sh(`kubectl drydock rollout start -l pool=old --name kernel --reason 'Upgrade the old pool to Linux 6.12' \\
     --topology-key topology.kubernetes.io/zone --exec 'test $NODE != worker-b01' --skip-node worker-a02; test $? = 9`);
-  await shows(rollouts, /kernel\s*Stopped.*worker-b01\s*Failed.*exit status: 1/);
+  await shows(rollouts, /kernel\s*Failed.*worker-b01\s*Failed.*exit status: 1/);
   await link("kernel").first().click();
   await shows(details, "kubectl drydock rollout retry kernel worker-b01");
   await screenshot("rollout-stopped");
