@@ -448,6 +448,10 @@ rules:
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch]
+# Whether a reboot should take its node out of load balancers first.
+- apiGroups: [""]
+  resources: [services]
+  verbs: [list]
 # How it finds Drydock's own pods, and whether the controller runs.
 - apiGroups: [apiregistration.k8s.io]
   resources: [apiservices]
