@@ -162,7 +162,7 @@ pub struct PodSpec {
     /// The termination grace period.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
-    /// Interceptors in order, under the name of the design's second revision.
+    /// Interceptors in order, under the name of the second revision of KEP-4563.
     #[serde(default)]
     pub eviction_interceptors: Vec<InterceptorReference>,
     /// Interceptors in order, under the name of Kubernetes 1.37.

@@ -1,4 +1,4 @@
-//! The metrics of the process, under the names of the designs and of Kubernetes' work queues.
+//! The metrics of the process, under the names of KEP-4563, of KEP-4212 and of Kubernetes' work queues.
 //!
 //! Label values are names of interceptors, requesters, stages and queues: they grow with the software of a cluster,
 //! not with its pods. Each controller adds its own as a [`MetricSet`].
@@ -24,7 +24,7 @@ use crate::runtime::sync::lock;
 /// One label and its value.
 pub type Label = [(&'static str, String); 1];
 
-/// A counter whose name has no `_total` suffix, as the designs name it. It is exposed as an unknown metric, since
+/// A counter whose name has no `_total` suffix, as KEP-4563 names it. It is exposed as an unknown metric, since
 /// `OpenMetrics` appends the suffix to counters.
 #[derive(Debug, Clone, Default)]
 pub struct PlainCounter(pub Counter);
@@ -379,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metrics_have_the_names_of_the_designs() {
+    fn metrics_have_the_names_of_the_proposals() {
         let metrics = Metrics::default();
         metrics.queue("evictionrequests").added(3);
         metrics.set_leader(true);

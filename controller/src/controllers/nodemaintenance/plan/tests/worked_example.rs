@@ -1,4 +1,4 @@
-//! The worked example of the design: maintenance a on nodes one and two, b on one and three, later c on one and four.
+//! The worked example of KEP-4212: maintenance a on nodes one and two, b on one and three, later c on one and four.
 
 use super::*;
 
