@@ -13,4 +13,4 @@ impl Backend for Memory {
     }
 }
 
-drydock_storage::conformance_suite!(crate::Memory);
+drydock_storage::conformance_suite!(crate::memory::Memory);

@@ -1,7 +1,4 @@
 //! Errors of the engine, injected at failpoints.
-//!
-//! Failpoints are global, so tests run one at a time.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 use std::future::Future;
 use std::path::Path;
@@ -13,11 +10,14 @@ use drydock_storage::rocks::{OpenError, RocksStore};
 use drydock_storage::{Events, KeyRange, Options, Revision, Signal, Store, Transaction, Value};
 use tempfile::TempDir;
 
+use crate::failpoints::Faults;
+
 const GRACE: Duration = Duration::from_secs(10);
 
 fn options(folder: &Path) -> Options {
     Options {
         background_work: false,
+        lock_wait: GRACE,
         ..Options::for_tests(folder)
     }
 }
@@ -33,7 +33,7 @@ fn refusal(point: &str, folder: &Path) -> OpenError {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_at_the_start_names_the_ballast_and_is_not_damage() {
-    let scenario = fail::FailScenario::setup();
+    let _faults = Faults::exclusively().await;
     let root = TempDir::new().unwrap();
     let check = |refused: OpenError| {
         assert!(matches!(refused, OpenError::NoSpace { .. }), "{refused}");
@@ -55,13 +55,12 @@ async fn a_full_disk_at_the_start_names_the_ballast_and_is_not_damage() {
     fail::remove("engine-open");
     let (_, opened) = RocksStore::open(options(root.path())).unwrap();
     assert_eq!(opened.objects, 1);
-    scenario.teardown();
 }
 
 /// Compaction does not go on after an error in the background, for example of a full disk: the start waited without end.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_does_not_wait_for_a_stall_that_cannot_end() {
-    let scenario = fail::FailScenario::setup();
+    let _faults = Faults::exclusively().await;
     let root = TempDir::new().unwrap();
     fail::cfg("engine-write", "return(stalled)").unwrap();
     fail::cfg("engine-background-errors", "return").unwrap();
@@ -73,13 +72,12 @@ async fn a_start_does_not_wait_for_a_stall_that_cannot_end() {
         .unwrap()
         .unwrap_err();
     assert!(refused.to_string().contains("writes are stalled"), "{refused}");
-    scenario.teardown();
 }
 
 /// The read of a dropped watch runs to its end, and keeps its permit until then.
 #[tokio::test(flavor = "multi_thread")]
 async fn at_most_four_reads_of_history_run_even_if_their_watches_are_dropped() {
-    let scenario = fail::FailScenario::setup();
+    let _faults = Faults::exclusively().await;
     let root = TempDir::new().unwrap();
     let store = RocksStore::open(options(root.path())).unwrap().0;
     // More than the tail in memory holds.
@@ -111,5 +109,4 @@ async fn at_most_four_reads_of_history_run_even_if_their_watches_are_dropped() {
         fail::remove("history-read");
         assert!(matches!(fifth.await, Some(Signal::Change(_))));
     }
-    scenario.teardown();
 }

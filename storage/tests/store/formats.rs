@@ -1,8 +1,7 @@
 //! Stores of every released format open in this build with their content.
 //!
 //! `storage/tests/fixtures/format-N` is a store written by format N. A new format adds a folder:
-//! `cargo test -p drydock-storage --test formats -- --ignored` writes the one of the current format.
-#![expect(clippy::unwrap_used, reason = "tests")]
+//! with `UPDATE_GOLDEN=1`, the test writes the one of the current format if it is missing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,8 +54,6 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "writes the fixture of the current format"]
 async fn write_the_fixture() {
     let folder = fixture(CURRENT);
     let (store, opened) = RocksStore::open(options(&folder)).unwrap();
@@ -83,6 +80,9 @@ async fn write_the_fixture() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_released_format_opens() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() && !fixture(CURRENT).exists() {
+        write_the_fixture().await;
+    }
     for format in 1..=CURRENT {
         let root = tempfile::tempdir().unwrap();
         copy(&fixture(format), root.path());

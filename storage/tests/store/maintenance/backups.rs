@@ -8,7 +8,7 @@ use drydock_storage::rocks::{MaintenanceError, OpenError, RocksStore, restore, v
 use drydock_storage::{At, KeyRange, Options, Page, Revision, Store, StoreError};
 use tempfile::TempDir;
 
-use crate::fixture::{GRACE, JUMP, content, expected, file_of, filled, open, options, put, quiet, seal};
+use super::fixture::{GRACE, JUMP, content, expected, file_of, filled, open, options, put, quiet, seal};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_backup_holds_everything_at_higher_revisions() {

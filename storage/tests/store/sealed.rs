@@ -1,5 +1,4 @@
 //! A store whose values are sealed: it keeps every guarantee, and nothing on disk is in clear.
-#![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -83,7 +82,7 @@ impl Backend for Sealed {
     }
 }
 
-drydock_storage::conformance_suite!(crate::Sealed(tempfile::tempdir().unwrap()));
+drydock_storage::conformance_suite!(crate::sealed::Sealed(tempfile::tempdir().unwrap()));
 
 /// Writes, overwrites and deletes, and backs everything up.
 async fn filled(root: &Path, seal: &Arc<Sealer>) {

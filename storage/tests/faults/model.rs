@@ -1,14 +1,5 @@
 //! Random programs, run on the embedded engine, on etcd and on the in-memory store: all results and errors must be equal,
 //! across compactions, reopenings and failures of the engine.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests"
-)]
-
-#[path = "support/etcd_process.rs"]
-mod etcd_process;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +10,11 @@ use drydock_storage::rocks::RocksStore;
 use drydock_storage::{
     At, Events, Key, KeyRange, Options, Page, Revision, Signal, Store, StoreError, Transaction, Value,
 };
-use etcd_process::EtcdProcess;
 use proptest::prelude::*;
 use tempfile::TempDir;
+
+use crate::etcd_process::EtcdProcess;
+use crate::failpoints::Faults;
 
 /// Keys of two namespaces with a common prefix, and cluster-scoped ones.
 const KEYS: [(&str, &str); 8] = [
@@ -236,6 +229,7 @@ async fn reopen(store: RocksStore, root: &TempDir, model: &MemoryStore) -> Resul
 }
 
 async fn run(steps: Vec<Step>) -> Result<(), TestCaseError> {
+    let _faults = Faults::exclusively().await;
     let root = TempDir::new().unwrap();
     let model = MemoryStore::new();
     let mut store = RocksStore::open(options(&root)).unwrap().0;

@@ -1,5 +1,4 @@
 //! Failures while a store runs: no write of unknown outcome is shown, nothing waits forever, every failure is visible.
-#![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,34 +7,12 @@ use drydock_storage::conformance::{thing as key, value};
 use drydock_storage::rocks::{self, RocksStore};
 use drydock_storage::{Durability, Health, Options, Outcome, Revision, Store, StoreError, Transaction};
 use tempfile::TempDir;
-use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
+
+use crate::failpoints::Faults;
 
 /// The limit for everything that must end.
 const LONGEST: Duration = Duration::from_secs(30);
-
-/// Failpoints are global, so tests run one at a time.
-static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
-
-struct Faults {
-    _exclusive: MutexGuard<'static, ()>,
-}
-
-impl Faults {
-    async fn exclusively() -> Self {
-        Self {
-            _exclusive: EXCLUSIVE.lock().await,
-        }
-    }
-}
-
-impl Drop for Faults {
-    fn drop(&mut self) {
-        for (point, _) in fail::list() {
-            fail::remove(point);
-        }
-    }
-}
 
 fn inject(point: &str, actions: &str) {
     fail::cfg(point, actions).unwrap();

@@ -15,6 +15,7 @@ use drydock_storage::seal::{Seal, SealError, Sealed};
 use drydock_storage::{At, Health, Key, KeyRange, Options, Page, Store, StoreError, Transaction, Value};
 
 use crate::etcd_process::EtcdProcess;
+use crate::failpoints::Faults;
 
 const NOW_MS: u64 = 1_000_000;
 
@@ -80,6 +81,7 @@ async fn values<S: Store>(store: &S) -> Vec<(Key, Value)> {
 /// An export that had read everything at first would not notice the compaction.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_of_etcd_reads_while_it_writes_and_begins_again_when_its_state_is_compacted() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let etcd = EtcdProcess::start().await;
     let store = etcd.store().await;
@@ -119,6 +121,7 @@ async fn an_export_of_etcd_reads_while_it_writes_and_begins_again_when_its_state
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_move_to_etcd_and_back() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("all.export");
     let (source, _) = RocksStore::open(options(&root.path().join("source"))).unwrap();
@@ -182,6 +185,7 @@ async fn objects_move_to_etcd_and_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_objects_move_within_two_minutes_each_way() {
     const LIMIT: Duration = Duration::from_mins(2);
+    let _no_faults = Faults::none().await;
     let count = std::env::var("DRYDOCK_MOVED_OBJECTS").map_or(3_000, |count| count.parse().unwrap());
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("all.export");
@@ -234,6 +238,7 @@ async fn many_objects_move_within_two_minutes_each_way() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_export_is_refused_before_anything_is_written() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("all.export");
     let etcd = EtcdProcess::start().await;
@@ -257,6 +262,7 @@ async fn a_damaged_export_is_refused_before_anything_is_written() {
 /// What was written was not what was read back. The prefix looked like a store all the same, and a server served it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_with_an_unfinished_import_does_not_open_and_takes_another_import() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let (file, etcd) = export_of(root.path(), numbered(250)).await;
     // A server that began while the prefix was empty.
@@ -299,6 +305,7 @@ async fn a_prefix_with_an_unfinished_import_does_not_open_and_takes_another_impo
 /// The other remedy that the error names.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_import_is_removed_as_its_error_says() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let (file, etcd) = export_of(root.path(), numbered(3)).await;
     let changing = EtcdOptions {
@@ -309,7 +316,7 @@ async fn an_unfinished_import_is_removed_as_its_error_says() {
     let text = EtcdStore::open(etcd.options()).await.unwrap_err().to_string();
     let commands: Vec<&str> = text.split("etcdctl ").skip(1).collect();
     assert_eq!(commands.len(), 2, "{text}");
-    let page = include_str!("../../../docs/operations/etcd.md");
+    let page = include_str!("../../../../docs/operations/etcd.md");
     for command in commands {
         let written = command.replace(" and ", "");
         assert!(page.contains(&format!("\netcdctl {written}\n")), "{written}");
@@ -323,6 +330,7 @@ async fn an_unfinished_import_is_removed_as_its_error_says() {
 /// Two operators import at once: one store results, of one file.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_that_another_one_overtakes_fails() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let (file, etcd) = export_of(root.path(), numbered(1_000)).await;
     let (other, _) = export_of(root.path(), numbered(5)).await;
@@ -344,6 +352,7 @@ async fn an_import_that_another_one_overtakes_fails() {
 /// The check of a file takes minutes. A server that began on the empty prefix had its objects deleted.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_leaves_alone_what_was_written_while_it_checked_its_file() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let (file, etcd) = export_of(root.path(), numbered(10)).await;
     let (other, _) = export_of(root.path(), numbered(5)).await;
@@ -386,6 +395,7 @@ async fn an_import_leaves_alone_what_was_written_while_it_checked_its_file() {
 /// A look at the marker, on its way while an import wrote its own, ended the import.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_is_not_disturbed_by_the_looks_of_servers() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let (file, etcd) = export_of(root.path(), numbered(10)).await;
     for number in 0..10 {
@@ -419,6 +429,7 @@ impl Seal for Padding {
 /// Requests were filled by the bytes of values: 100 values of 4 KiB are few, and as many bodies were too much.
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_as_large_as_what_is_written() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let objects = (0..300).map(|number| (format!("n{number}"), random(4 << 10)));
     let (file, etcd) = export_of(root.path(), objects).await;
@@ -431,6 +442,7 @@ async fn batches_are_as_large_as_what_is_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_that_is_too_large_for_etcd_is_named_before_anything_is_written() {
+    let _no_faults = Faults::none().await;
     let root = tempfile::tempdir().unwrap();
     let largest = random(Value::MAX_BYTES);
     let objects = numbered(300).chain([("too-large".to_owned(), largest)]);

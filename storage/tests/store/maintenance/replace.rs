@@ -8,7 +8,7 @@ use drydock_storage::Store as _;
 use drydock_storage::rocks::{ImportReport, MaintenanceError, replace_once};
 use tempfile::TempDir;
 
-use crate::fixture::{GRACE, content, filled, open, options, put, quiet};
+use super::fixture::{GRACE, content, filled, open, options, put, quiet};
 
 /// `backups` has two objects, and the store in `data` three.
 async fn backed_up() -> TempDir {

@@ -1,5 +1,4 @@
 //! A real etcd for a test: a folder of its own, ports from the operating system, killed when dropped.
-#![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;

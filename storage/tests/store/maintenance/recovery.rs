@@ -7,7 +7,7 @@ use drydock_storage::rocks::{MaintenanceError, OpenError, RocksStore, recover, v
 use drydock_storage::{Durability, Options, Revision, Store};
 use tempfile::TempDir;
 
-use crate::fixture::{GRACE, JUMP, content, expected, file_of, filled, open, options, put, quiet};
+use super::fixture::{GRACE, JUMP, content, expected, file_of, filled, open, options, put, quiet};
 
 /// A store whose log ends in the middle of a write that its mark does not cover.
 async fn torn_store(folder: &Path, durability: Durability) {

@@ -2,7 +2,6 @@
 //!
 //! `/dev/full` stands for a file that cannot grow: every write to it fails with `ENOSPC`. Where a process may mount, the
 //! same is tested on a real file system of 160 MiB.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -179,12 +178,14 @@ async fn errors_that_say_nothing_about_the_data_are_not_damage() {
     assert_eq!(opened.objects, 1);
 }
 
-/// Runs `on_the_small_disk` with a file system of its own; does nothing where a process may not mount.
-#[test]
-fn a_real_disk_fills_up() {
+/// Runs itself again with a file system of its own; does nothing where a process may not mount.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_real_disk_fills_up() {
+    if let Ok(disk) = std::env::var(SMALL_DISK) {
+        return on_the_small_disk(disk).await;
+    }
     let root = TempDir::new().unwrap();
-    let script =
-        "mount -t tmpfs -o size=160m none \"$1\" || exit 99; exec \"$2\" --exact on_the_small_disk --ignored";
+    let script = "mount -t tmpfs -o size=160m none \"$1\" || exit 99; exec \"$2\" --exact full_disk::a_real_disk_fills_up";
     let ran = Command::new("unshare")
         .args(["--map-root-user", "--mount", "sh", "-c", script, "sh"])
         .arg(root.path())
@@ -208,10 +209,7 @@ fn a_real_disk_fills_up() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a small file system of its own: a_real_disk_fills_up runs it"]
-async fn on_the_small_disk() {
-    let disk = std::env::var(SMALL_DISK).unwrap();
+async fn on_the_small_disk(disk: String) {
     let folder = Path::new(&disk).join("store");
     let measured = Options::new(&folder).measure_disk;
     let options = || Options {

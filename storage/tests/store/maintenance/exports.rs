@@ -11,7 +11,7 @@ use drydock_storage::rocks::{
 use drydock_storage::{Options, Store};
 use tempfile::TempDir;
 
-use crate::fixture::{GRACE, JUMP, content, expected, filled, key, open, options, quiet, value};
+use super::fixture::{GRACE, JUMP, content, expected, filled, key, open, options, quiet, value};
 
 /// Restore or import.
 type Fill = fn(&Path, &Options, &dyn Fn(Progress)) -> Result<ImportReport, MaintenanceError>;

@@ -7,7 +7,7 @@ use drydock_storage::rocks::{MaintenanceError, RocksStore, restore};
 use drydock_storage::{FreeSpace, Options, Revision, Store, StoreError};
 use tempfile::TempDir;
 
-use crate::fixture::{JUMP, content, file_of, filled, open, options, put, quiet};
+use super::fixture::{JUMP, content, file_of, filled, open, options, put, quiet};
 
 fn names(folder: &Path) -> Vec<String> {
     let mut names: Vec<String> = std::fs::read_dir(folder)

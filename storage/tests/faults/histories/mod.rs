@@ -1,15 +1,7 @@
 //! Concurrent clients on all backends: their history is strictly serializable and every watch is complete. Planted
 //! violations show that the checker works.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests"
-)]
 
 mod brute_force;
-#[path = "../support/etcd_process.rs"]
-mod etcd_process;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,16 +17,14 @@ use drydock_storage::{
     Event, Events, Key, KeyRange, Options, Outcome, Revision, Signal, Store, StoreError, Transaction, Value,
     Write,
 };
-use etcd_process::EtcdProcess;
 use tempfile::TempDir;
-use tokio::sync::Mutex;
+
+use crate::etcd_process::EtcdProcess;
+use crate::failpoints::Faults;
 
 const CLIENTS: u64 = 8;
 const KEYS: u64 = 6;
 const PATIENCE: Duration = Duration::from_secs(20);
-
-/// Failpoints are global, so tests of the engine run one at a time.
-static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 
 /// How many operations all clients run together: `DRYDOCK_HISTORY_OPERATIONS`, or about a thousand.
 fn operations() -> u64 {
@@ -238,7 +228,7 @@ async fn record<S: Store>(store: &S, seed: u64) -> (Vec<Operation>, Truth) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_engine_is_strictly_serializable() {
-    let _exclusive = EXCLUSIVE.lock().await;
+    let _faults = Faults::exclusively().await;
     let root = tempfile::tempdir().unwrap();
     let store = RocksStore::open(options(&root)).unwrap().0;
     let (operations, truth) = record(&store, 1).await;
@@ -264,7 +254,7 @@ const FAULTS: [(&str, &str, bool); 5] = [
 /// not, and all clients agree about it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_engine_is_strictly_serializable_across_failures_and_reopenings() {
-    let _exclusive = EXCLUSIVE.lock().await;
+    let _faults = Faults::exclusively().await;
     let root = tempfile::tempdir().unwrap();
     let recorder = Arc::new(Recorder::default());
     let mut watches = Watches::new();

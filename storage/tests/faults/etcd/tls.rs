@@ -161,7 +161,7 @@ async fn a_role_needs_the_keys_that_are_documented_and_may_lack_those_around_the
         let flags = flags.iter().map(String::as_str);
         etcd.etcdctl(&flags.chain(command.split(' ')).collect::<Vec<_>>());
     };
-    let page = include_str!("../../../docs/operations/etcd.md");
+    let page = include_str!("../../../../docs/operations/etcd.md");
     let documented = page.lines().filter_map(|line| line.strip_prefix("etcdctl "));
     let documented =
         documented.filter(|command| command.starts_with("role ") || command.starts_with("user "));

@@ -1,5 +1,4 @@
 //! The conformance suite on the embedded engine.
-#![expect(clippy::unwrap_used, reason = "tests")]
 
 use drydock_storage::Options;
 use drydock_storage::conformance::Backend;
@@ -23,4 +22,4 @@ impl Backend for Rocks {
     }
 }
 
-drydock_storage::conformance_suite!(crate::Rocks::new());
+drydock_storage::conformance_suite!(crate::rocks::Rocks::new());

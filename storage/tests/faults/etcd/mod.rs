@@ -1,9 +1,6 @@
 //! The conformance suite on etcd, one process for each case, and what only etcd has.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 mod clocks;
-#[path = "../support/etcd_process.rs"]
-mod etcd_process;
 mod faults;
 mod moving;
 mod scans;
@@ -13,8 +10,9 @@ mod tls;
 
 use drydock_storage::conformance::Backend;
 use drydock_storage::etcd::EtcdStore;
-use etcd_process::EtcdProcess;
 use tokio::sync::OnceCell;
+
+use crate::etcd_process::EtcdProcess;
 
 #[derive(Default)]
 struct Etcd(OnceCell<EtcdProcess>);
@@ -29,4 +27,4 @@ impl Backend for Etcd {
     }
 }
 
-drydock_storage::conformance_suite!(crate::Etcd::default());
+drydock_storage::conformance_suite!(crate::etcd::Etcd::default());

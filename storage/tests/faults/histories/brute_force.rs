@@ -7,7 +7,7 @@ use drydock_storage::{
     Entry, Event, EventKind, Found, Key, KeyRange, Outcome, Revision, Scan, Transaction, Write,
 };
 
-use crate::value;
+use super::value;
 
 const KEYS: usize = 3;
 const OPERATIONS: usize = 8;
