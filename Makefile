@@ -152,7 +152,7 @@ test-all: test test-integrations ## Runs test and test-integrations
 
 .PHONY: crash
 crash: tools ## Runs 1000 rounds of kill -9 against the storage engine
-	@DRYDOCK_CRASH_ROUNDS=1000 $(CARGO_TEST) --release --test crash -- --nocapture
+	@DRYDOCK_CRASH_ROUNDS=1000 $(CARGO_TEST) --release --test crash -- --include-ignored --nocapture
 
 .PHONY: soak
 soak: build ## Runs 8 h of load with every event checked; options in tests/src/bin/drydock-soak.rs
@@ -162,7 +162,7 @@ soak: build ## Runs 8 h of load with every event checked; options in tests/src/b
 .PHONY: histories
 histories: export DRYDOCK_HISTORY_OPERATIONS ?= 1000000
 histories: tools ## Runs a million concurrent operations with engine failures and checks every result
-	@$(CARGO_TEST) --release --test histories -- --nocapture
+	@$(CARGO_TEST) --release --test faults -- histories:: --nocapture
 
 .PHONY: faults
 faults: export DRYDOCK_FAULT_ROUNDS ?= 100
@@ -175,12 +175,12 @@ faults: build ## Runs 100 rounds of faults of three servers and three members of
 .PHONY: drains
 drains: export DRYDOCK_DRAIN_ROUNDS ?= 20
 drains: tools cluster-binaries ## Runs 20 drains while their parts are killed and stopped, and cancels 5000 requests in one
-	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored faults --nocapture
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored controller::faults --nocapture
 
 .PHONY: moving
 moving: export DRYDOCK_MOVED_OBJECTS ?= 150000
 moving: tools ## Moves 150,000 objects from RocksDB to etcd and back, within two minutes each
-	@$(CARGO_TEST) --release --test etcd -- many_objects_move --nocapture
+	@$(CARGO_TEST) --release --test faults -- many_objects_move --nocapture
 
 .PHONY: abuse
 abuse: build ## Runs 10 min of abuse by 20 users beside an honest client; options in tests/src/bin/drydock-abuse.rs

@@ -32,7 +32,7 @@ const TARGET_BYTES: usize = 100_000;
 const TERMS: usize = 5000;
 
 /// Built once: it blocks the task for a second or two, and meanwhile the TLS handshakes of other abusers time out.
-static HEAVY_CALLS: LazyLock<Vec<Call>> =
+static HEAVY_CALLS: LazyLock<Vec<(Call, u16)>> =
     LazyLock::new(|| heavy::calls("default", "00000000-0000-4000-ab05-00000000beef"));
 
 /// How often an abuser does what it does.
@@ -88,7 +88,7 @@ impl Abuser {
             self.exceed().await?;
         }
         for _ in 0..volume.heavy {
-            for call in HEAVY_CALLS.iter() {
+            for (call, _) in HEAVY_CALLS.iter() {
                 self.send(1, call).await?;
             }
         }

@@ -24,8 +24,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::cluster::pki::Credential;
-
 /// The time between two checks of [`eventually`].
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -57,6 +55,15 @@ pub async fn eventually<T>(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A certificate and its private key, both PEM.
+#[derive(Clone, Debug)]
+pub struct Credential {
+    /// The certificate.
+    pub certificate: String,
+    /// Its private key, PKCS #8.
+    pub key: String,
 }
 
 /// A `kubectl` for one cluster and one user.

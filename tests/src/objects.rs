@@ -101,3 +101,28 @@ pub fn filling(object: u64, bytes: usize) -> String {
     });
     words.take(bytes).map(char::from).collect()
 }
+
+/// A UID from a number of the test file and one of the object.
+#[must_use]
+pub fn uid(file: u16, number: u64) -> String {
+    format!("{file:08x}-0000-4000-8000-{number:012x}")
+}
+
+/// An object after a JSON merge patch (RFC 7386): `null` removes a member, and a list replaces a list.
+#[must_use]
+pub fn merged(object: Value, patch: Value) -> Value {
+    let Value::Object(patch) = patch else {
+        return patch;
+    };
+    let mut members = match object {
+        Value::Object(members) => members,
+        _ => serde_json::Map::new(),
+    };
+    for (key, value) in patch {
+        let before = members.remove(&key).unwrap_or_default();
+        if !value.is_null() {
+            members.insert(key, merged(before, value));
+        }
+    }
+    Value::Object(members)
+}

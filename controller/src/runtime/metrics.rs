@@ -24,7 +24,7 @@ use crate::runtime::sync::lock;
 /// One label and its value.
 pub type Label = [(&'static str, String); 1];
 
-/// A counter whose name has no `_total` suffix, as KEP-4563 names it. It is exposed as an unknown metric, since
+/// A counter whose name has no `_total` suffix, as in the Kubernetes proposals. It is exposed as an unknown metric, since
 /// `OpenMetrics` appends the suffix to counters.
 #[derive(Debug, Clone, Default)]
 pub struct PlainCounter(pub Counter);

@@ -1,15 +1,14 @@
 //! Requests of a few kilobytes or megabytes that once cost a server hundreds of megabytes, or seconds of a processor.
 
 use bytes::Bytes;
-use http::Method;
 use serde_json::{Value, json};
 
+use crate::calls::{JSON_PATCH, MERGE_PATCH};
 use crate::load::Call;
 use crate::objects::{ROOT, eviction_request};
 
 /// A UID that no pod has.
 const UID: &str = "00000000-0000-4000-ab05-00000000dead";
-const JSON_PATCH: &str = "application/json-patch+json";
 
 fn owner(number: usize) -> Value {
     json!({
@@ -31,10 +30,9 @@ fn filled(count: usize, one: impl Fn(usize) -> Value) -> Value {
     Value::Array((0..count).map(one).collect())
 }
 
-/// Everything once, for requests in a namespace of which one, named `existing`, is there. All are refused, but the last ones,
-/// which change nothing or are dry runs.
+/// Each call with the status that it must get, for a namespace whose only request is named `existing`.
 #[must_use]
-pub fn calls(namespace: &str, existing: &str) -> Vec<Call> {
+pub fn calls(namespace: &str, existing: &str) -> Vec<(Call, u16)> {
     let collection = format!("{ROOT}/namespaces/{namespace}/evictionrequests");
     let post = |body| Call::post(collection.clone(), body);
     let maintenances = format!("{ROOT}/nodemaintenances");
@@ -60,43 +58,41 @@ pub fn calls(namespace: &str, existing: &str) -> Vec<Call> {
     };
     let any_node =
         json!([{ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "Exists" }] }]);
+    let patch = |path: String, media_type, body: Value| Call {
+        content_type: Some(media_type),
+        ..Call::merge_patch(path, Bytes::from(body.to_string()))
+    };
+    let growing = json!({ "status": { "conditions": [{
+        "type": "example.com/Grows", "status": "True", "reason": "R", "message": "x".repeat(30_000),
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }] } });
+    let other_name = json!("11111111-0000-4000-ab05-00000000dead");
+    let foreign = json!(["foreign.example.com/never"]);
+    let dry_run = |path: &str, body| Call::post(format!("{path}?dryRun=All"), body);
     vec![
         // Errors that repeat their input.
-        post(with_owners(1_500)),
-        Call {
-            path: format!("{collection}?dryRun=All"),
-            ..post(with_owners(1_500))
-        },
-        post(request(namespace, "labels", labels.into())),
-        post(request(namespace, "finalizers", finalizers)),
-        Call::post(maintenances.clone(), Bytes::from(maintenance(terms))),
+        (post(with_owners(1_500)), 422),
+        (dry_run(&collection, with_owners(1_500)), 422),
+        (post(request(namespace, "labels", labels.into())), 422),
+        (post(request(namespace, "finalizers", finalizers)), 422),
+        (Call::post(maintenances.clone(), maintenance(terms).into()), 422),
         // Checks that are not linear in their input.
-        post(with_owners(10_000)),
-        Call {
-            method: Method::PATCH,
-            path: format!("{collection}/{existing}"),
-            content_type: Some(JSON_PATCH),
-            body: Bytes::from(moves.to_string()),
-        },
+        (post(with_owners(10_000)), 422),
+        (patch(format!("{collection}/{existing}"), JSON_PATCH, moves), 413),
         // Another pod's name, and a foreign finalizer.
-        post(request(namespace, "name", json!("11111111-0000-4000-ab05-00000000dead"))),
-        post(request(namespace, "finalizers", json!(["foreign.example.com/never"]))),
+        (post(request(namespace, "name", other_name)), 422),
+        (post(request(namespace, "finalizers", foreign)), 201),
         // A status that declares what nobody may, and one that grows.
-        Call {
-            method: Method::PATCH,
-            path: format!("{collection}/{existing}/status"),
-            content_type: Some(crate::calls::MERGE_PATCH),
-            body: Bytes::from(
-                json!({ "status": { "conditions": [{
-                    "type": "example.com/Grows", "status": "True", "reason": "R", "message": "x".repeat(30_000),
-                    "lastTransitionTime": "2026-01-01T00:00:00Z",
-                }] } })
-                .to_string(),
-            ),
-        },
+        (
+            patch(format!("{collection}/{existing}/status"), MERGE_PATCH, growing),
+            200,
+        ),
         // What a dry run tells about nodes, and backups that remove those of others.
-        Call::post(format!("{maintenances}?dryRun=All"), Bytes::from(maintenance(any_node))),
-        Call::post("/storage/backups?keep=-1", Bytes::new()),
-        Call::get(format!("{collection}?labelSelector={}", "k%2C".repeat(3_000))),
+        (dry_run(&maintenances, maintenance(any_node).into()), 201),
+        (Call::post("/storage/backups?keep=-1", Bytes::new()), 400),
+        (
+            Call::get(format!("{collection}?labelSelector={}", "k%2C".repeat(3_000))),
+            400,
+        ),
     ]
 }

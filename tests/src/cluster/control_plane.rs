@@ -183,7 +183,16 @@ impl ControlPlane {
     /// # Errors
     /// It ended or was not ready in time.
     pub async fn start_component(&self, component: Component) -> Result<()> {
-        let command = self.command_of(component)?;
+        self.start_component_with(component, &[]).await
+    }
+
+    /// The same with further flags, for this start only.
+    ///
+    /// # Errors
+    /// It ended or was not ready in time.
+    pub async fn start_component_with(&self, component: Component, flags: &[&str]) -> Result<()> {
+        let mut command = self.command_of(component)?;
+        command.args(flags);
         let mut process = Process::spawn(
             command,
             component.command(),

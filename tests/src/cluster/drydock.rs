@@ -180,7 +180,17 @@ impl<'a> Drydock<'a> {
     /// # Errors
     /// It ended or was not ready in time.
     pub async fn start_part(&self, part: Part) -> Result<()> {
-        self.start_command(part, self.command_of(part)).await
+        self.start_part_with(part, &[]).await
+    }
+
+    /// The same with further flags, for this start only.
+    ///
+    /// # Errors
+    /// It ended or was not ready in time.
+    pub async fn start_part_with(&self, part: Part, flags: &[&str]) -> Result<()> {
+        let mut command = self.command_of(part);
+        command.args(flags);
+        self.start_command(part, command).await
     }
 
     /// Starts the controller on one of its roads, and waits until it leads.

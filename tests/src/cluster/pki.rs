@@ -18,17 +18,10 @@ use rcgen::{
     KeyUsagePurpose, SanType, SigningKey as _, date_time_ymd,
 };
 
+pub use crate::clients::Credential;
+
 /// The common name of the aggregator's client certificate, as in kubeadm.
 pub const FRONT_PROXY_NAME: &str = "front-proxy-client";
-
-/// A certificate and its private key, both PEM.
-#[derive(Clone, Debug)]
-pub struct Credential {
-    /// The certificate.
-    pub certificate: String,
-    /// Its private key, PKCS #8.
-    pub key: String,
-}
 
 /// The validity of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -46,12 +46,12 @@ const MODIFIED: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
 /// Makes a test of every rule. `$endpoints` is an async function that takes the rule's name and returns the endpoints
-/// to run it on, with a guard that is held meanwhile.
+/// to run it on, with a guard that is held meanwhile. `$slow` is the same for the tests of `make test-all`.
 #[macro_export]
 macro_rules! conformance_suite {
-    ($endpoints:ident) => {
+    ($endpoints:ident, slow: $slow:ident) => {
         $crate::conformance_tests! {
-            $endpoints;
+            $endpoints, $slow;
             discovery::resources_are_listed,
             discovery::resources_of_the_older_version_are_listed,
             discovery::groups_are_listed_in_both_forms,
@@ -150,7 +150,7 @@ macro_rules! conformance_suite {
 /// The tests of [`conformance_suite!`](crate::conformance_suite).
 #[macro_export]
 macro_rules! conformance_tests {
-    ($endpoints:ident; $($module:ident::$rule:ident,)*) => {
+    ($endpoints:ident, $slow:ident; $($module:ident::$rule:ident,)*) => {
         $(
             #[tokio::test]
             async fn $rule() -> anyhow::Result<()> {
@@ -158,6 +158,16 @@ macro_rules! conformance_tests {
                 $crate::conformance::check_each(endpoints, $crate::conformance::$module::$rule).await
             }
         )*
+        mod $slow {
+            $(
+                #[tokio::test]
+                #[ignore = "slow: make test-all"]
+                async fn $rule() -> anyhow::Result<()> {
+                    let (_guard, endpoints) = super::$slow(stringify!($rule)).await?;
+                    $crate::conformance::check_each(endpoints, $crate::conformance::$module::$rule).await
+                }
+            )*
+        }
     };
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::shared::Shared;
 use super::{PATIENCE, Settings};
 use crate::clients::{Protocol, eventually};
-use crate::cluster::EtcdMembers;
+use crate::cluster::Etcd;
 use crate::ledger::run::Phase;
 
 /// How long a killed process stays away, and a link down.
@@ -99,14 +99,14 @@ pub(super) fn deck(count: usize, can_cut_off: bool, random: &mut Rng) -> Vec<Fau
 
 pub(super) struct Injection {
     shared: Arc<Shared>,
-    members: EtcdMembers,
+    members: Etcd,
     random: Rng,
     /// Each server's process when certificates were renewed, and the length of its log then.
     renewed: Vec<(Option<u32>, usize)>,
 }
 
 impl Injection {
-    pub(super) fn new(shared: Arc<Shared>, members: EtcdMembers, random: Rng) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, members: Etcd, random: Rng) -> Self {
         Self {
             shared,
             members,

@@ -35,7 +35,7 @@ use self::injection::{Injection, deck};
 use self::shared::{Shared, Turns};
 use self::watchers::Watcher;
 use crate::clients::{Protocol, eventually};
-use crate::cluster::EtcdMembers;
+use crate::cluster::Etcd;
 use crate::ledger::run::Phase;
 use crate::ledger::wire::Place;
 use crate::ledger::{Group, Ledger, Selection};
@@ -105,7 +105,7 @@ impl fmt::Display for Summary {
 /// # Errors
 /// Servers or etcd cannot be set up or do not recover. What clients saw is in the summary.
 pub async fn run(settings: &Settings, say: impl Fn(&str)) -> Result<Summary> {
-    let members = EtcdMembers::start(MEMBERS, &["--unsafe-no-fsync", QUOTA]).await?;
+    let members = Etcd::start(MEMBERS, &["--unsafe-no-fsync", QUOTA]).await?;
     let mut flags = members.server_flags();
     flags.push("--etcd-compaction-interval=30s".to_owned());
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();

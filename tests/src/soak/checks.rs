@@ -10,8 +10,7 @@ use http::StatusCode;
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
-use super::shared::Shared;
-use super::watchers::open;
+use super::shared::{Shared, open};
 use crate::ledger::run::Phase;
 use crate::ledger::wire::{frame, page};
 use crate::ledger::{Checker, ClassId, Digest, Frame, Rule, Selection, Violation};

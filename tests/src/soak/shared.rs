@@ -1,19 +1,21 @@
-//! What do all tasks of a soak have in common?
+//! The state and the calls that all tasks of a soak share.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use http::StatusCode;
+use http_body_util::BodyExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::settings::Settings;
 use crate::ledger::run::Run;
 use crate::ledger::wire::Place;
-use crate::ledger::{Ledger, Violation};
+use crate::ledger::{Ledger, Rule, Selection, Violation};
+use crate::lines::Lines;
 use crate::load::{Call, Histogram, Response, Sender};
 use crate::lock;
 
@@ -128,5 +130,25 @@ impl Shared {
     pub(super) async fn back_off(&self) {
         self.counters.put_off.fetch_add(1, Ordering::Relaxed);
         sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Opens a watch; `None` after a 429.
+pub(super) async fn open(
+    shared: &Shared,
+    sender: &mut Sender,
+    selection: Selection,
+    parameters: &str,
+) -> Result<Option<Lines>> {
+    let path = format!("{}&watch=true{parameters}", shared.place.path(selection));
+    let response = sender.stream(Call::get(path)).await?;
+    match response.status() {
+        StatusCode::OK => Ok(Some(Lines::new(response.into_body()))),
+        StatusCode::TOO_MANY_REQUESTS => Ok(None),
+        status => {
+            let text = response.into_body().collect().await.context("read a refusal")?;
+            let text = String::from_utf8_lossy(&text.to_bytes()).into_owned();
+            Err(Violation::new(Rule::Open, format!("the watch was rejected: {status}: {text}")).into())
+        }
     }
 }

@@ -5,20 +5,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use http::StatusCode;
-use http_body_util::BodyExt as _;
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::checks::list;
 use super::scatter;
 use super::settings::Settings;
-use super::shared::Shared;
+use super::shared::{Shared, open};
 use crate::ledger::run::Phase;
 use crate::ledger::wire::frame;
 use crate::ledger::{Checker, ClassId, Event, Frame, Group, Kind, Rule, Selection, Violation};
 use crate::lines::Lines;
-use crate::load::{Call, Sender};
+use crate::load::Sender;
 
 /// One watch of so many is of everything, of a group, of one object; the rest are of a namespace.
 const OF_EVERYTHING: usize = 2500;
@@ -58,26 +56,6 @@ pub(super) fn selection(number: usize, is_slow: bool, settings: &Settings) -> Se
         Selection {
             namespace: Some(below(settings.namespaces())),
             ..everything
-        }
-    }
-}
-
-/// Opens a watch; `None` after a 429.
-pub(super) async fn open(
-    shared: &Shared,
-    sender: &mut Sender,
-    selection: Selection,
-    parameters: &str,
-) -> Result<Option<Lines>> {
-    let path = format!("{}&watch=true{parameters}", shared.place.path(selection));
-    let response = sender.stream(Call::get(path)).await?;
-    match response.status() {
-        StatusCode::OK => Ok(Some(Lines::new(response.into_body()))),
-        StatusCode::TOO_MANY_REQUESTS => Ok(None),
-        status => {
-            let text = response.into_body().collect().await.context("read a refusal")?;
-            let text = String::from_utf8_lossy(&text.to_bytes()).into_owned();
-            Err(Violation::new(Rule::Open, format!("the watch was rejected: {status}: {text}")).into())
         }
     }
 }

@@ -261,6 +261,16 @@ impl Disk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_are_synced_with_every_name_on_their_path() {
+    power_cuts(5).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
+async fn acknowledged_writes_survive_many_power_cuts() {
+    power_cuts(rounds() * 2 / 5).await;
+}
+
+async fn power_cuts(rounds: u64) {
     let _shared = FAILPOINTS.read().await;
     let mut disk = Disk::new();
     let (store, _) = open(&disk.store(), false);
@@ -268,8 +278,7 @@ async fn acknowledged_writes_are_synced_with_every_name_on_their_path() {
     let mut truth = Truth::default();
     let mut random = fastrand::Rng::with_seed(11);
     let (mut loss, mut acknowledged, mut backups_compared) = (Loss::default(), 0, 0);
-    // 12 rounds by default.
-    for round in 0..rounds() * 2 / 5 {
+    for round in 0..rounds {
         disk.settle();
         let (job, injection) = match round % 3 {
             0 => (

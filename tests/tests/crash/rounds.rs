@@ -1,4 +1,4 @@
-//! Rounds of killing the child, checking its store, and starting again: `DRYDOCK_CRASH_ROUNDS`, 30 by default.
+//! Rounds of killing the child, checking its store, and starting again. The slow tests run `DRYDOCK_CRASH_ROUNDS`, or 30.
 //!
 //! A child writes, takes backups, or closes and reopens; it is killed at a random time, at a failpoint or some time
 //! after one, or its engine fails.
@@ -253,10 +253,22 @@ async fn crash_rounds(is_relaxed: bool, rounds: u64, salt: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_store_has_every_acknowledged_write_and_no_partial_ones() {
-    crash_rounds(false, rounds(), 1).await;
+    crash_rounds(false, 5, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_store_in_relaxed_mode_loses_nothing() {
+    crash_rounds(true, 2, 1_000_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
+async fn a_store_loses_nothing_in_many_kills() {
+    crash_rounds(false, rounds(), 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
+async fn a_store_in_relaxed_mode_loses_nothing_in_many_kills() {
     crash_rounds(true, rounds() / 5, 1_000_000).await;
 }

@@ -26,6 +26,7 @@ const HELD: usize = 1100;
 const ANONYMOUS: usize = 450;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn an_honest_client_notices_no_abuse() -> Result<()> {
     let server = Standalone::start().await?;
     let collection = requests_of("default");

@@ -6,14 +6,17 @@ use drydock_tests::conformance::Endpoint;
 use drydock_tests::conformance_suite;
 use drydock_tests::standalone::shared;
 
-async fn endpoints(rule: &str) -> Result<((), Vec<Endpoint>)> {
-    let standalone = shared().await?;
-    let mut endpoints = Vec::new();
-    for (suffix, protocol) in [("h1", Protocol::Http1), ("h2", Protocol::Http2)] {
-        let caller = standalone.caller(protocol)?;
-        endpoints.push(Endpoint::new(caller.clone(), &caller, rule, suffix).await?);
-    }
-    Ok(((), endpoints))
+async fn endpoint(rule: &str, suffix: &str, protocol: Protocol) -> Result<Endpoint> {
+    let caller = shared().await?.caller(protocol)?;
+    Endpoint::new(caller.clone(), &caller, rule, suffix).await
 }
 
-conformance_suite!(endpoints);
+async fn http1(rule: &str) -> Result<((), Vec<Endpoint>)> {
+    Ok(((), vec![endpoint(rule, "h1", Protocol::Http1).await?]))
+}
+
+async fn http2(rule: &str) -> Result<((), Vec<Endpoint>)> {
+    Ok(((), vec![endpoint(rule, "h2", Protocol::Http2).await?]))
+}
+
+conformance_suite!(http1, slow: http2);

@@ -13,6 +13,7 @@ mod encryption;
 mod etcd;
 mod folders;
 mod full;
+mod invalid;
 mod large;
 mod probes;
 mod released;

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drydock_tests::clients::Protocol;
-use drydock_tests::cluster::{EtcdMembers, own_binaries};
+use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::objects::ROOT;
 use drydock_tests::standalone::Standalone;
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ async fn exports_are_imported() -> Result<()> {
 
 #[tokio::test]
 async fn the_etcd_layout_is_served() -> Result<()> {
-    let etcd = EtcdMembers::start(1, &[]).await?;
+    let etcd = Etcd::start(1, &[]).await?;
     let values: BTreeMap<String, String> =
         serde_json::from_slice(&std::fs::read(format!("{FIXTURES}/etcd-layout-1.json"))?)?;
     for (key, value) in values {

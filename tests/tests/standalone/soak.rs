@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use drydock_tests::soak::{Settings, run, server};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn a_short_soak_finds_no_fault() -> Result<()> {
     let settings = Settings {
         time: Duration::from_secs(10),

@@ -7,21 +7,24 @@ use drydock_tests::conformance_suite;
 
 use crate::fixture::Cluster;
 
-async fn endpoints(rule: &str) -> Result<(Option<Cluster>, Vec<Endpoint>)> {
+async fn through_kube_apiserver(rule: &str) -> Result<(Cluster, Vec<Endpoint>)> {
     let cluster = Cluster::shared().await?;
     let host = cluster.host()?;
-    let h1 = cluster.unmanaged(Protocol::Http1).await?;
-    let h2 = cluster.unmanaged(Protocol::Http2).await?;
-    let through_host = Endpoint {
+    let endpoint = Endpoint {
         through_host: true,
         ..Endpoint::new(host.clone(), &host, rule, "kube").await?
     };
-    let endpoints = vec![
-        Endpoint::new(h1, &host, rule, "h1").await?,
-        Endpoint::new(h2, &host, rule, "h2").await?,
-        through_host,
-    ];
-    Ok((Some(cluster), endpoints))
+    Ok((cluster, vec![endpoint]))
 }
 
-conformance_suite!(endpoints);
+async fn direct(rule: &str) -> Result<(Cluster, Vec<Endpoint>)> {
+    let cluster = Cluster::shared().await?;
+    let mut endpoints = Vec::new();
+    for (suffix, protocol) in [("h1", Protocol::Http1), ("h2", Protocol::Http2)] {
+        let caller = cluster.unmanaged(protocol).await?;
+        endpoints.push(Endpoint::new(caller, &cluster.caller, rule, suffix).await?);
+    }
+    Ok((cluster, endpoints))
+}
+
+conformance_suite!(through_kube_apiserver, slow: direct);

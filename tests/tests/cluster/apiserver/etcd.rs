@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::calls::Caller;
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Component, ControlPlane, Drydock, EtcdMembers, Options, Server};
+use drydock_tests::cluster::{Component, ControlPlane, Drydock, Etcd, Options, Server};
 use drydock_tests::conformance::{Endpoint, version};
 use serde_json::Value;
 
@@ -55,6 +55,7 @@ async fn check(endpoint: &Endpoint, expected: &BTreeMap<String, u64>, what: &str
 
 /// Whoever looks at the cluster sees which member is gone, and that it is back.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
 async fn a_member_that_is_gone_is_an_event_of_the_cluster() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let rights = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/etcd/rbac.yaml");
@@ -62,7 +63,7 @@ async fn a_member_that_is_gone_is_an_event_of_the_cluster() -> Result<()> {
     kubectl
         .ok(&["apply", "--server-side", "-f", &rights.display().to_string()])
         .await?;
-    let members = EtcdMembers::start(3, &["--unsafe-no-fsync"]).await?;
+    let members = Etcd::start(3, &["--unsafe-no-fsync"]).await?;
     let flags = members.server_flags();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let _server = Server::start_with(&cluster.drydock, "member-events", &flags).await?;
@@ -91,6 +92,7 @@ async fn a_member_that_is_gone_is_an_event_of_the_cluster() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
 async fn three_servers_over_etcd_survive_the_end_of_any_part() -> Result<()> {
     let options = Options {
         etcd_servers: SERVERS,

@@ -1,197 +1,122 @@
-//! Drydock does no harm to its cluster: namespace deletion, garbage collection, quotas, and while the server is down.
-
-use std::time::Duration;
+//! The controllers of Kubernetes with our kinds, and while our server is down: namespace deletion, garbage collection, quotas.
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::Part;
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, ROOT, TIMEOUT, eviction_request, idle_maintenance, requests_of, text, uid};
+use crate::fixture::{
+    Build as _, Cluster, GUARD, Scope, TIMEOUT, condition, eviction_request, idle_maintenance, is_active,
+    is_terminating, name, object, path_of, pod, uid,
+};
 
 /// The prefix of the UIDs of this file.
 const UIDS: u16 = 0x4a12;
+const POLICIES: [&str; 3] = ["Background", "Foreground", "Orphan"];
+
 /// The garbage collector discovers new kinds every 30 s, and the namespace controller backs off.
-const COLLECTION: Duration = Duration::from_mins(2);
-
-async fn gone(cluster: &Cluster, path: &str) -> Result<()> {
-    let host = cluster.host()?;
-    eventually(&format!("{path} to go"), COLLECTION, async || {
-        let response = host.get(path).await?;
-        ensure!(response.status == 404, "{}", response.text());
-        Ok(Some(()))
-    })
-    .await
+async fn scope(cluster: &Cluster, name: &str) -> Result<Scope> {
+    cluster.slow().scope(name).await
 }
 
-fn config_maps(namespace: &str) -> String {
-    format!("/api/v1/namespaces/{namespace}/configmaps")
+/// A request for a pod that does not exist.
+fn request(scope: &Scope, number: u64) -> Value {
+    eviction_request(&scope.name, "absent", &uid(UIDS, number))
 }
 
-fn config_map(name: &str, owner: Option<&Value>) -> Value {
-    let mut object = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } });
-    if let Some(owner) = owner {
-        object["metadata"]["ownerReferences"] = json!([reference(owner)]);
-    }
-    object
-}
-
-/// An owner reference that blocks foreground deletion.
-fn reference(owner: &Value) -> Value {
-    json!({
-        "apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": owner["metadata"]["name"],
-        "uid": owner["metadata"]["uid"], "blockOwnerDeletion": true,
-    })
+fn finalizers(names: &[&str]) -> Value {
+    json!({"metadata": {"finalizers": names}})
 }
 
 #[tokio::test]
 async fn namespace_deletion_deletes_its_requests_and_nothing_else() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let (host, kubectl) = (cluster.host()?, cluster.kubectl());
-    let namespace = cluster.namespace("harm-namespace").await?;
-    let maintenances = format!("{ROOT}/nodemaintenances");
-    host.post(&maintenances, &idle_maintenance("harm-bystander", "nowhere"))
-        .await?
-        .expect(201)?;
-    let path = requests_of(&namespace);
-    for number in 0..5 {
-        let request = eviction_request(&namespace, "absent", &uid(UIDS, number));
-        host.post(&path, &request).await?.expect(201)?;
-    }
-    let held = uid(UIDS, 100);
-    let mut request = eviction_request(&namespace, "absent", &held);
-    request["metadata"]["finalizers"] = json!(["example.com/hold"]);
-    host.post(&path, &request).await?.expect(201)?;
-
-    kubectl
-        .ok(&["delete", "namespace", &namespace, "--wait=false"])
-        .await?;
-    eventually("the namespace to report what holds it", COLLECTION, async || {
-        let status = host
-            .get(&format!("/api/v1/namespaces/{namespace}"))
-            .await?
-            .expect(200)?;
-        let conditions = status["status"]["conditions"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
-        let holds = conditions.iter().any(|it| {
-            it["type"] == "NamespaceFinalizersRemaining"
-                && it["status"] == "True"
-                && it["message"]
-                    .as_str()
-                    .is_some_and(|text| text.contains("example.com/hold"))
-        });
-        ensure!(holds, "{conditions:?}");
-        Ok(Some(()))
-    })
-    .await?;
-    let left = host.get(&path).await?.expect(200)?;
-    assert_eq!(left["items"].as_array().map(Vec::len), Some(1));
-    // Nothing new can be created.
-    let late = uid(UIDS, 200);
-    let response = host
-        .post(&path, &eviction_request(&namespace, "absent", &late))
-        .await?;
-    let message = format!(
-        "evictionrequests.coordination.k8s.io \"{late}\" is forbidden: unable to create new content in namespace \
-         {namespace} because it is being terminated"
+    let scope = scope(&cluster, "deleted-namespace").await?;
+    let (namespace, requests) = (
+        scope.path("Namespace", &scope.name),
+        scope.path("EvictionRequest", ""),
     );
-    let status = response.expect_error(403, "Forbidden", &message)?;
+    let bystander = scope.create(idle_maintenance("bystander", "nowhere")).await?;
+    for number in 0..5 {
+        scope.create(request(&scope, number)).await?;
+    }
+    let held = scope
+        .create(request(&scope, 100).with(finalizers(&["example.com/hold"])))
+        .await?;
+
+    scope.delete(&namespace).await?;
+    let names_the_finalizer = |it: &Value| {
+        let remaining = condition(it, "NamespaceFinalizersRemaining");
+        remaining
+            .is_ok_and(|it| it["status"] == "True" && it["message"].to_string().contains("example.com/hold"))
+    };
+    scope.until(&namespace, names_the_finalizer).await?;
+    assert_eq!(scope.list(&requests).await?.len(), 1);
+    // Nothing new can be created.
+    let late = request(&scope, 200);
+    let message = format!(
+        "evictionrequests.coordination.k8s.io \"{}\" is forbidden: unable to create new content in namespace \
+         deleted-namespace because it is being terminated",
+        name(&late)
+    );
+    let status = scope
+        .caller
+        .post(&requests, &late)
+        .await?
+        .expect_error(403, "Forbidden", &message)?;
     assert_eq!(
         status["details"]["causes"],
         json!([{
             "reason": "NamespaceTerminating",
-            "message": format!("namespace {namespace} is being terminated"),
+            "message": "namespace deleted-namespace is being terminated",
             "field": "metadata.namespace",
         }])
     );
-    let free = json!({ "metadata": { "finalizers": null } });
-    host.patch(&format!("{path}/{held}"), MERGE_PATCH, &free)
-        .await?
-        .expect(200)?;
-    gone(&cluster, &format!("/api/v1/namespaces/{namespace}")).await?;
-    let bystander = host
-        .get(&format!("{maintenances}/harm-bystander"))
-        .await?
-        .expect(200)?;
-    assert_eq!(bystander["metadata"]["deletionTimestamp"], Value::Null);
+    scope.patch(&path_of(&held), finalizers(&[])).await?;
+    scope.gone(&namespace).await?;
+    ensure!(!is_terminating(&scope.get(&path_of(&bystander)).await?));
     Ok(())
 }
 
 #[tokio::test]
 async fn namespace_deletion_overrides_forbidden_cancellation() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let host = cluster.host()?;
-    let namespace = cluster.namespace("harm-forbid").await?;
-    let guard = "guard.example.com";
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": { "name": "held", "finalizers": ["example.com/hold"], "annotations": {
-            format!("interceptor.evictionrequest.coordination.k8s.io/priority_{guard}"): "20000",
-        } },
-        "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
-    });
-    let pod = host
-        .post(&format!("/api/v1/namespaces/{namespace}/pods"), &pod)
-        .await?
-        .expect(201)?;
-    let uid = text(&pod["metadata"]["uid"])?;
-    host.post(
-        &requests_of(&namespace),
-        &eviction_request(&namespace, "held", &uid),
-    )
-    .await?
-    .expect(201)?;
-    let item = format!("{}/{uid}", requests_of(&namespace));
-    eventually("the guard to be active", TIMEOUT, async || {
-        let request = host.get(&item).await?.expect(200)?;
-        ensure!(
-            request["status"]["activeInterceptors"] == json!([guard]),
-            "{}",
-            request["status"]
-        );
-        Ok(Some(()))
-    })
-    .await?;
+    let scope = scope(&cluster, "deleted-despite-forbid").await?;
+    let namespace = scope.path("Namespace", &scope.name);
+    let held = pod("held").unscheduled().intercepted_by(GUARD);
+    let held = scope.create(held.with(finalizers(&["example.com/hold"]))).await?;
+    let item = path_of(&scope.request_eviction(&held).await?);
+    scope.until(&item, |it| is_active(it, GUARD)).await?;
     let forbid = json!({ "status": { "evictionRequestCancellationPolicy": "Forbid" } });
-    host.patch(&format!("{item}/status"), MERGE_PATCH, &forbid)
-        .await?
-        .expect(200)?;
-    assert_eq!(host.delete(&item).await?.status, 403);
-    cluster
-        .kubectl()
-        .ok(&["delete", "namespace", &namespace, "--wait=false"])
-        .await?;
+    scope.patch(&format!("{item}/status"), forbid).await?;
+    scope.caller.delete(&item).await?.expect(403)?;
+    scope.delete(&namespace).await?;
     // The pod still exists, but in a terminating namespace the request can be deleted.
-    let conditions = eventually("the request to be deletable", TIMEOUT, async || {
-        let request = host.get(&item).await?.expect(200)?;
-        host.delete(&item).await?.expect(200)?;
-        Ok(Some(request["status"]["conditions"].clone()))
+    let request = eventually("the request to be deletable", TIMEOUT, async || {
+        let request = scope.get(&item).await?;
+        scope.delete(&item).await?;
+        Ok(Some(request))
     })
     .await?;
     ensure!(
-        !conditions.to_string().contains("Evicted"),
-        "it was deleted because its pod was evicted: {conditions}"
+        condition(&request, "Evicted").is_err(),
+        "it was deleted because its pod was evicted: {request}"
     );
-    let pod = format!("/api/v1/namespaces/{namespace}/pods/held");
-    host.get(&pod).await?.expect(200)?;
-    let free = json!({ "metadata": { "finalizers": null } });
-    host.patch(&pod, MERGE_PATCH, &free).await?.expect(200)?;
-    gone(&cluster, &format!("/api/v1/namespaces/{namespace}")).await
+    scope.patch(&path_of(&held), finalizers(&[])).await?;
+    scope.gone(&namespace).await
 }
 
 /// Deletes an owner, and checks that the policy is applied to its dependent.
-async fn delete_owner(cluster: &Cluster, policy: &str, owner: &str, dependent: &str) -> Result<()> {
-    let host = cluster.host()?;
+async fn delete_owner(scope: &Scope, policy: &str, owner: &Value, dependent: &Value) -> Result<()> {
+    let (owner, dependent) = (path_of(owner), path_of(dependent));
+    scope.get(&dependent).await?;
     let options = json!({ "propagationPolicy": policy });
-    host.delete_with(owner, &options).await?.expect(200)?;
-    gone(cluster, owner).await?;
+    scope.caller.delete_with(&owner, &options).await?.expect(200)?;
+    scope.gone(&owner).await?;
     if policy != "Orphan" {
-        return gone(cluster, dependent).await;
+        return scope.gone(&dependent).await;
     }
-    let left = host.get(dependent).await?.expect(200)?;
+    let left = scope.get(&dependent).await?;
     assert_eq!(left["metadata"]["ownerReferences"], Value::Null, "{left}");
     Ok(())
 }
@@ -199,29 +124,19 @@ async fn delete_owner(cluster: &Cluster, policy: &str, owner: &str, dependent: &
 #[tokio::test]
 async fn dependents_of_our_objects_are_collected() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let host = cluster.host()?;
-    let namespace = cluster.namespace("harm-owned").await?;
-    let path = config_maps(&namespace);
-    for policy in ["Background", "Foreground", "Orphan"] {
-        let name = format!("harm-owner-{}", policy.to_lowercase());
-        let owner = host
-            .post(
-                &format!("{ROOT}/nodemaintenances"),
-                &idle_maintenance(&name, "nowhere"),
-            )
-            .await?
-            .expect(201)?;
-        host.post(&path, &config_map(&name, Some(&owner)))
-            .await?
-            .expect(201)?;
+    let scope = scope(&cluster, "collected-dependents").await?;
+    let mut pairs = Vec::new();
+    for policy in POLICIES {
+        let name = format!("owner-{}", policy.to_lowercase());
+        let owner = scope.create(idle_maintenance(&name, "nowhere")).await?;
+        pairs.push((
+            policy,
+            scope.create(object("ConfigMap", &name).owned_by(&owner)).await?,
+            owner,
+        ));
     }
-    for policy in ["Background", "Foreground", "Orphan"] {
-        let name = format!("harm-owner-{}", policy.to_lowercase());
-        let (owner, dependent) = (
-            format!("{ROOT}/nodemaintenances/{name}"),
-            format!("{path}/{name}"),
-        );
-        delete_owner(&cluster, policy, &owner, &dependent).await?;
+    for (policy, dependent, owner) in pairs {
+        delete_owner(&scope, policy, &owner, &dependent).await?;
     }
     Ok(())
 }
@@ -229,30 +144,22 @@ async fn dependents_of_our_objects_are_collected() -> Result<()> {
 #[tokio::test]
 async fn our_objects_are_collected_with_their_owners() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let host = cluster.host()?;
-    let namespace = cluster.namespace("harm-owners").await?;
-    let (owners, requests) = (config_maps(&namespace), requests_of(&namespace));
+    let scope = scope(&cluster, "collected-requests").await?;
     let mut pairs = Vec::new();
-    for (number, policy) in ["Background", "Foreground", "Orphan"].into_iter().enumerate() {
-        let name = policy.to_lowercase();
-        let owner = host.post(&owners, &config_map(&name, None)).await?.expect(201)?;
-        let uid = uid(UIDS, 1000 + number as u64);
-        let mut request = eviction_request(&namespace, "absent", &uid);
-        request["metadata"]["ownerReferences"] = json!([reference(&owner)]);
-        host.post(&requests, &request).await?.expect(201)?;
-        pairs.push((policy, format!("{owners}/{name}"), format!("{requests}/{uid}")));
+    for (number, policy) in (1000..).zip(POLICIES) {
+        let owner = scope.create(object("ConfigMap", &policy.to_lowercase())).await?;
+        pairs.push((
+            policy,
+            scope.create(request(&scope, number).owned_by(&owner)).await?,
+            owner,
+        ));
     }
     // The dependent of an owner that never existed is deleted.
-    let lost = uid(UIDS, 2000);
-    let mut request = eviction_request(&namespace, "absent", &lost);
-    request["metadata"]["ownerReferences"] = json!([{
-        "apiVersion": "v1", "kind": "ConfigMap", "name": "never-was", "uid": "00000000-0000-4000-8000-00000000dead",
-    }]);
-    host.post(&requests, &request).await?.expect(201)?;
-    gone(&cluster, &format!("{requests}/{lost}")).await?;
-    for (policy, owner, dependent) in pairs {
-        host.get(&dependent).await?.expect(200)?;
-        delete_owner(&cluster, policy, &owner, &dependent).await?;
+    let absent = object("ConfigMap", "never-was").with(json!({"metadata": {"uid": uid(UIDS, 0xdead)}}));
+    let lost = scope.create(request(&scope, 2000).owned_by(&absent)).await?;
+    scope.gone(&path_of(&lost)).await?;
+    for (policy, dependent, owner) in pairs {
+        delete_owner(&scope, policy, &owner, &dependent).await?;
     }
     Ok(())
 }
@@ -260,61 +167,38 @@ async fn our_objects_are_collected_with_their_owners() -> Result<()> {
 #[tokio::test]
 async fn a_quota_counts_requests() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let host = cluster.host()?;
-    let namespace = cluster.namespace("harm-quota").await?;
+    let scope = scope(&cluster, "quota").await?;
     let key = "count/evictionrequests.coordination.k8s.io";
-    let quota = json!({
-        "apiVersion": "v1", "kind": "ResourceQuota",
-        "metadata": { "name": "requests", "namespace": namespace }, "spec": { "hard": { key: "50" } },
-    });
-    cluster.kubectl().apply(&quota.to_string()).await?;
-    let used = async |expected: &str| {
-        let path = format!("/api/v1/namespaces/{namespace}/resourcequotas/requests");
-        eventually(&format!("{expected} to be counted"), COLLECTION, async || {
-            let quota = host.get(&path).await?.expect(200)?;
-            ensure!(quota["status"]["used"][key] == expected, "{}", quota["status"]);
-            Ok(Some(()))
-        })
-        .await
-    };
+    let mut limit = 50;
     // The quota controller discovers new kinds every 30 s, and recounts a quota only when it changes.
-    let mut attempt = 50;
-    eventually(
+    let quota = eventually(
         "the quota controller to discover our kind",
-        COLLECTION,
+        TIMEOUT * 2,
         async || {
-            attempt += 1;
-            let patch = json!({ "spec": { "hard": { key: attempt.to_string() } } });
-            let path = format!("/api/v1/namespaces/{namespace}/resourcequotas/requests");
-            let quota = host.patch(&path, MERGE_PATCH, &patch).await?.expect(200)?;
+            limit += 1;
+            let quota = object("ResourceQuota", "requests").spec(json!({"hard": {key: limit.to_string()}}));
+            let quota = scope.apply(quota).await?;
             ensure!(quota["status"]["used"][key] == "0", "{}", quota["status"]);
-            Ok(Some(()))
+            Ok(Some(path_of(&quota)))
         },
     )
     .await?;
-    let path = requests_of(&namespace);
     for number in 3000..3003 {
-        let request = eviction_request(&namespace, "absent", &uid(UIDS, number));
-        host.post(&path, &request).await?.expect(201)?;
+        scope.create(request(&scope, number)).await?;
     }
     // It recounts after deletions, not after creations: those are counted by admission.
-    host.delete(&format!("{path}/{}", uid(UIDS, 3000)))
-        .await?
-        .expect(200)?;
-    used("2").await
+    scope.delete(&path_of(&request(&scope, 3000))).await?;
+    scope
+        .until(&quota, |it| it["status"]["used"][key] == "2")
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
 async fn the_cluster_works_while_the_server_is_down() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
-    let (host, kubectl) = (cluster.host()?, cluster.kubectl());
-    let namespace = cluster.namespace("harm-absence").await?;
-    host.post(
-        &format!("{ROOT}/nodemaintenances"),
-        &idle_maintenance("harm-absence", "nowhere"),
-    )
-    .await?
-    .expect(201)?;
+    let scope = scope(&cluster, "server-outage").await?;
+    let planned = path_of(&scope.create(idle_maintenance("server-outage", "nowhere")).await?);
     let status = cluster
         .drydock
         .stop_part(Part::ApiServer)
@@ -322,31 +206,20 @@ async fn the_cluster_works_while_the_server_is_down() -> Result<()> {
         .context("the server ran")?;
     ensure!(status.success(), "{status}");
 
-    let response = host.get(&format!("{ROOT}/nodemaintenances")).await?;
-    assert_eq!(response.status, 503, "{}", response.text());
-    kubectl.ok(&["get", "pods", "-A"]).await?;
-    cluster.pod(&namespace, "unrelated").await?;
-    kubectl
-        .ok(&["delete", "pod", "unrelated", "-n", &namespace, "--timeout=50s"])
-        .await?;
+    assert_eq!(scope.caller.get(&planned).await?.status, 503);
+    cluster.kubectl().ok(&["get", "pods", "-A"]).await?;
+    cluster.pod(&scope.name, "unrelated").await?;
+    let delete = ["delete", "pod", "unrelated", "-n", &scope.name, "--timeout=50s"];
+    cluster.kubectl().ok(&delete).await?;
     // Garbage collection of other kinds works too.
-    let owner = host
-        .post(&config_maps(&namespace), &config_map("owner", None))
-        .await?
-        .expect(201)?;
-    host.post(&config_maps(&namespace), &config_map("dependent", Some(&owner)))
-        .await?
-        .expect(201)?;
-    host.delete(&format!("{}/owner", config_maps(&namespace)))
-        .await?
-        .expect(200)?;
-    gone(&cluster, &format!("{}/dependent", config_maps(&namespace))).await?;
+    let owner = scope.create(object("ConfigMap", "owner")).await?;
+    let dependent = scope
+        .create(object("ConfigMap", "dependent").owned_by(&owner))
+        .await?;
+    delete_owner(&scope, "Background", &owner, &dependent).await?;
 
     cluster.drydock.start_part(Part::ApiServer).await?;
     cluster.drydock.available().await?;
-    kubectl.ok(&["get", "nm", "harm-absence"]).await?;
-    kubectl
-        .ok(&["delete", "namespace", &namespace, "--timeout=55s"])
-        .await?;
-    Ok(())
+    scope.get(&planned).await?;
+    scope.delete_and_wait(&scope.path("Namespace", &scope.name)).await
 }

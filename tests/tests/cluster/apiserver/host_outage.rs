@@ -2,28 +2,23 @@
 
 use anyhow::{Result, ensure};
 use drydock_tests::calls::Caller;
-use drydock_tests::clients::{Protocol, eventually};
+use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::pki::Validity;
-use drydock_tests::cluster::{Component, ControlPlane, Drydock, Options, Part};
-use serde_json::json;
+use drydock_tests::cluster::{Component, Part};
 
-use crate::fixture::{ROOT, TIMEOUT, eviction_request, idle_maintenance, requests_of, uid};
+use crate::fixture::{Cluster, ROOT, eviction_request, idle_maintenance, object, path_of, uid};
 
 #[tokio::test]
 async fn requests_that_need_a_review_fail_until_the_host_is_back() -> Result<()> {
-    // A control plane of its own, since other tests need kube-apiserver.
-    let plane = ControlPlane::start(Options::default()).await?;
-    let drydock = Drydock::start(&plane).await?;
+    let cluster = Cluster::restartable().await?;
+    let (plane, drydock) = (cluster.control_plane(), &cluster.drydock);
     let pki = plane.pki();
     let maintenances = format!("{ROOT}/nodemaintenances");
     let stranger = pki.cluster.client("stranger", None, Validity::Current)?;
     let caller =
         |identity| Ok::<_, anyhow::Error>(Caller::new(drydock.raw_client(Some(identity), Protocol::Http2)?));
     let (admin, stranger) = (caller(&pki.admin)?, caller(&stranger)?);
-    admin
-        .post(&maintenances, &idle_maintenance("before", "nowhere"))
-        .await?
-        .expect(201)?;
+    cluster.create(idle_maintenance("before", "nowhere")).await?;
 
     plane.kill_component(Component::ApiServer);
     // Requests that need no review work, including the aggregator's availability check.
@@ -56,28 +51,16 @@ async fn requests_that_need_a_review_fail_until_the_host_is_back() -> Result<()>
     drydock.available().await?;
     let response = stranger.get(&maintenances).await?;
     ensure!(response.status == 403, "{} {}", response.status, response.text());
-    let host = Caller::new(plane.raw_client(Some(&pki.admin))?);
     for name in ["before", "meanwhile"] {
-        host.get(&format!("{maintenances}/{name}")).await?.expect(200)?;
+        cluster.get(&format!("{maintenances}/{name}")).await?;
     }
     // The controller may have lost its lease and exited; a cluster restarts it.
-    drydock.kill_part(Part::Controller);
+    drydock.stop_part(Part::Controller).await?;
     drydock.start_part(Part::Controller).await?;
-    let namespace = json!({ "metadata": { "name": "after" } });
-    host.post("/api/v1/namespaces", &namespace).await?.expect(201)?;
-    let uid = uid(0xa3a7, 1);
-    let item = format!("{}/{uid}", requests_of("after"));
     // A new namespace is known or looked up.
-    host.post(&requests_of("after"), &eviction_request("after", "absent", &uid))
-        .await?
-        .expect(201)?;
-    eventually("the controller to act again", TIMEOUT, async || {
-        let request = host.get(&item).await?.expect(200)?;
-        ensure!(
-            request["status"]["conditions"][0]["type"] == "Canceled",
-            "{request}"
-        );
-        Ok(Some(()))
-    })
-    .await
+    cluster.create(object("Namespace", "after")).await?;
+    let request = cluster
+        .create(eviction_request("after", "absent", &uid(0xa3a7, 1)))
+        .await?;
+    cluster.becomes(&path_of(&request), "Canceled").await.map(drop)
 }

@@ -9,7 +9,6 @@ mod encryption;
 mod etcd;
 mod host_controllers;
 mod host_outage;
-mod invalid;
 mod oracle;
 mod policies;
 mod rbac;

@@ -11,9 +11,10 @@ use drydock_tests::cluster::Server;
 use drydock_tests::cluster::pki::Credential;
 use serde_json::{Value, json};
 
-use crate::apiserver::security::{grant, person};
+use crate::apiserver::security::person;
 use crate::fixture::{
-    Cluster, ROOT, TIMEOUT, eviction_request, idle_maintenance, interceptor, requests_of, text,
+    Build as _, Cluster, ROOT, TIMEOUT, eviction_request, idle_maintenance, interceptor, is_active, path_of,
+    pod, requests_of, text,
 };
 
 /// A refusal is cached for 10 s by our server.
@@ -26,48 +27,19 @@ fn callers(cluster: &Cluster, user: &Credential) -> Result<[Caller; 2]> {
     ])
 }
 
-/// Grants verbs on cluster-scoped objects.
-async fn grant_everywhere(cluster: &Cluster, user: &str, rules: &Value) -> Result<()> {
-    let role = json!({ "apiVersion": "v1", "kind": "List", "items": [
-        {
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
-            "metadata": { "name": user }, "rules": rules,
-        },
-        {
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding",
-            "metadata": { "name": user },
-            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": user },
-            "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user }],
-        },
-    ] });
-    cluster.kubectl().apply(&role.to_string()).await?;
-    Ok(())
-}
-
 /// A request whose interceptor `acme.io/guard` is active; returns its path and name.
 async fn intercepted(cluster: &Cluster, namespace: &str) -> Result<(String, String)> {
-    let host = cluster.host()?;
-    let pod = json!({
-        "metadata": {
-            "name": "guarded",
-            "annotations": { "evictionrequest.coordination.k8s.io/interceptors": "acme.io/guard" },
-        },
-        "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
-    });
-    let pods = format!("/api/v1/namespaces/{namespace}/pods");
-    let uid = text(&host.post(&pods, &pod).await?.expect(201)?["metadata"]["uid"])?;
-    let request = eviction_request(namespace, "guarded", &uid);
-    host.post(&requests_of(namespace), &request).await?.expect(201)?;
-    let path = format!("{}/{uid}", requests_of(namespace));
-    eventually("the guard to be active", TIMEOUT, async || {
-        let request = host.get(&path).await?.expect(200)?;
-        ensure!(
-            request["status"]["activeInterceptors"] == json!(["acme.io/guard"]),
-            "{request}"
-        );
-        Ok(Some(()))
-    })
-    .await?;
+    let guarded = pod("guarded")
+        .namespace(namespace)
+        .unscheduled()
+        .intercepted_by("acme.io/guard");
+    let uid = text(&cluster.create(guarded).await?["metadata"]["uid"])?;
+    let path = path_of(
+        &cluster
+            .create(eviction_request(namespace, "guarded", &uid))
+            .await?,
+    );
+    cluster.until(&path, |it| is_active(it, "acme.io/guard")).await?;
     Ok((path, uid))
 }
 
@@ -146,7 +118,7 @@ async fn the_status_of_a_request_belongs_to_its_interceptor_and_its_coordinator(
         "resources": ["evictionrequests", "evictionrequests/status"],
         "verbs": ["get", "update", "patch"],
     }]);
-    grant(&cluster, &namespace, "reporter", &on_requests).await?;
+    cluster.grant(&namespace, "reporter", &on_requests).await?;
     let (path, name) = intercepted(&cluster, &namespace).await?;
     let status = format!("{path}/status");
     let may_not_decide = may_not(
@@ -165,7 +137,7 @@ async fn the_status_of_a_request_belongs_to_its_interceptor_and_its_coordinator(
         "resourceNames": ["acme.io.guard"],
         "verbs": ["intercept"],
     }]);
-    grant_everywhere(&cluster, "reporter", &intercept).await?;
+    cluster.grant("", "reporter", &intercept).await?;
     for caller in &callers {
         eventually("the interceptor to report", GRANTED, async || {
             let live = caller.get(&path).await?.expect(200)?;
@@ -228,7 +200,7 @@ async fn planning_a_maintenance_needs_the_right_to_maintain_the_nodes() -> Resul
     let callers = callers(&cluster, &user)?;
     let on_maintenances =
         json!({ "apiGroups": ["coordination.k8s.io"], "resources": ["nodemaintenances"], "verbs": ["*"] });
-    grant_everywhere(&cluster, "planner", &json!([on_maintenances])).await?;
+    cluster.grant("", "planner", &json!([on_maintenances])).await?;
     let all = format!("{ROOT}/nodemaintenances");
     for caller in &callers {
         eventually("the role to be in force", GRANTED, async || {
@@ -271,7 +243,9 @@ async fn planning_a_maintenance_needs_the_right_to_maintain_the_nodes() -> Resul
     let one_node = json!({
         "apiGroups": [""], "resources": ["nodes"], "resourceNames": ["rights-node"], "verbs": ["maintain"],
     });
-    grant_everywhere(&cluster, "planner", &json!([on_maintenances, one_node])).await?;
+    cluster
+        .grant("", "planner", &json!([on_maintenances, one_node]))
+        .await?;
     for caller in &callers {
         eventually("the right to be in force", GRANTED, async || {
             let path = format!("{all}?dryRun=All");
@@ -318,7 +292,9 @@ async fn an_apply_that_creates_needs_the_right_to_create() -> Result<()> {
     let requests =
         json!({ "apiGroups": ["coordination.k8s.io"], "resources": ["evictionrequests"], "verbs": verbs });
     let pods = json!({ "apiGroups": [""], "resources": ["pods"], "verbs": ["delete"] });
-    grant(&cluster, &namespace, "applier", &json!([requests, pods])).await?;
+    cluster
+        .grant(&namespace, "applier", &json!([requests, pods]))
+        .await?;
     let callers = callers(&cluster, &applier)?;
     eventually("the role to be in force", TIMEOUT, async || {
         callers[0].get(&requests_of(&namespace)).await?.expect(200)?;
@@ -350,7 +326,7 @@ async fn blocking_the_deletion_of_an_owner_needs_the_right_to_its_finalizers() -
     let server = Server::start_with(&cluster.drydock, "owner-references", &[flag]).await?;
     let user = person(&cluster, "blocker", None)?;
     let interceptors = json!({ "apiGroups": ["coordination.k8s.io"], "resources": ["evictioninterceptors"], "verbs": ["*"] });
-    grant_everywhere(&cluster, "blocker", &json!([interceptors])).await?;
+    cluster.grant("", "blocker", &json!([interceptors])).await?;
     let collection = format!("{ROOT}/evictioninterceptors");
     let caller = Caller::new(server.raw_client(Some(&user), Protocol::Http2)?);
     eventually("the role to be in force", TIMEOUT, async || {
@@ -382,7 +358,9 @@ async fn blocking_the_deletion_of_an_owner_needs_the_right_to_its_finalizers() -
         response.expect_error(403, "Forbidden", &format!("{head} {rest}"))?;
     }
     let finalizers = json!({ "apiGroups": [""], "resources": ["nodes/finalizers"], "verbs": ["update"] });
-    grant_everywhere(&cluster, "blocker", &json!([interceptors, finalizers])).await?;
+    cluster
+        .grant("", "blocker", &json!([interceptors, finalizers]))
+        .await?;
     eventually("the right to be in force", GRANTED, async || {
         caller.post(&collection, &owned("Node")).await?.expect(201)?;
         Ok(Some(()))

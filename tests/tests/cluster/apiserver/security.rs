@@ -102,24 +102,6 @@ fn may_not_list(user: &str) -> String {
     may_not(user, "list", "nodemaintenances", "", CLUSTER)
 }
 
-/// Grants verbs on resources of ours (and pods) in a namespace.
-pub(crate) async fn grant(cluster: &Cluster, namespace: &str, user: &str, rules: &Value) -> Result<()> {
-    let role = json!({ "apiVersion": "v1", "kind": "List", "items": [
-        {
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role",
-            "metadata": { "name": user, "namespace": namespace }, "rules": rules,
-        },
-        {
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
-            "metadata": { "name": user, "namespace": namespace },
-            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": user },
-            "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user }],
-        },
-    ] });
-    cluster.kubectl().apply(&role.to_string()).await?;
-    Ok(())
-}
-
 #[tokio::test]
 async fn a_user_without_rights_is_forbidden_by_kube_apiserver_and_by_us() -> Result<()> {
     let cluster = Cluster::shared().await?;
@@ -361,7 +343,7 @@ async fn requesting_an_eviction_needs_the_right_to_delete_the_pod() -> Result<()
         "resources": ["evictionrequests", "evictionrequests/status"],
         "verbs": ["*"],
     });
-    grant(&cluster, &namespace, "asker", &json!([requests])).await?;
+    cluster.grant(&namespace, "asker", &json!([requests])).await?;
     let callers = [
         cluster.host_as(Some(&asker))?,
         cluster.direct_as(Some(&asker), Protocol::Http2)?,
@@ -378,7 +360,9 @@ async fn requesting_an_eviction_needs_the_right_to_delete_the_pod() -> Result<()
     let item = format!("{path}/{}", uid(UIDS, 1));
     let one_pod =
         json!({ "apiGroups": [""], "resources": ["pods"], "resourceNames": ["web-0"], "verbs": ["delete"] });
-    grant(&cluster, &namespace, "asker", &json!([requests, one_pod])).await?;
+    cluster
+        .grant(&namespace, "asker", &json!([requests, one_pod]))
+        .await?;
     eventually("the right to be in force", Duration::from_secs(30), async || {
         let dry_run = format!("{item}?dryRun=All");
         callers[1].delete(&dry_run).await?.expect(200)?;
@@ -506,7 +490,7 @@ async fn extras_are_accepted_in_access_reviews() -> Result<()> {
     // RBAC ignores extras, so only their acceptance can be observed.
     let namespace = cluster.namespace("security-extras").await?;
     let rules = json!([{ "apiGroups": ["coordination.k8s.io"], "resources": ["evictionrequests"], "verbs": ["list"] }]);
-    grant(&cluster, &namespace, "with-extras", &rules).await?;
+    cluster.grant(&namespace, "with-extras", &rules).await?;
     let caller = cluster
         .direct_as(Some(&cluster.control_plane().pki().aggregator), Protocol::Http2)?
         .with_header("x-remote-user", "with-extras")?
@@ -561,7 +545,7 @@ async fn paths_are_authorized_as_they_are_served() -> Result<()> {
     let namespace = cluster.namespace("security-paths").await?;
     let reader = person(&cluster, "reader", None)?;
     let rules = json!([{ "apiGroups": ["coordination.k8s.io"], "resources": ["*"], "verbs": ["*"] }]);
-    grant(&cluster, &namespace, "reader", &rules).await?;
+    cluster.grant(&namespace, "reader", &rules).await?;
     let caller = cluster.direct_as(Some(&reader), Protocol::Http1)?;
     eventually("the role to be in force", TIMEOUT, async || {
         caller.get(&requests_of(&namespace)).await?.expect(200)?;

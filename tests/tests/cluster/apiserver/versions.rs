@@ -1,5 +1,5 @@
-//! The older versions on a real control plane: kubectl, OpenAPI, garbage collection, namespace deletion, and the stories of
-//! the designs with requesters and interceptors that speak only their version.
+//! The older versions on a real control plane: kubectl, OpenAPI, garbage collection, namespace deletion, and the user
+//! stories of KEP-4563 with requesters and interceptors that speak only their version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use drydock_tests::calls::{Caller, MERGE_PATCH};
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, ROOT, TIMEOUT, is_true, requests_of, text};
+use crate::fixture::{Build as _, Cluster, ROOT, TIMEOUT, is_true, pod, requests_of, text};
 
 const OLD: &str = "/apis/coordination.k8s.io/v1alpha1";
 const OLD_VERSION: &str = "coordination.k8s.io/v1alpha1";
@@ -47,36 +47,21 @@ fn evacuation(pod: &str, uid: &str) -> Value {
 }
 
 /// Creates a Pod that stays pending, with evacuators of these priorities; returns its UID.
-async fn pod(cluster: &Cluster, namespace: &str, name: &str, evacuators: &[(&str, &str)]) -> Result<String> {
+async fn pending_pod(
+    cluster: &Cluster,
+    namespace: &str,
+    name: &str,
+    evacuators: &[(&str, &str)],
+) -> Result<String> {
     let annotations: BTreeMap<String, &str> = evacuators
         .iter()
         .map(|(name, priority)| (format!("{PRIORITY}{name}"), *priority))
         .collect();
-    let pod = json!({
-        "metadata": { "name": name, "annotations": annotations },
-        "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
-    });
-    let path = format!("/api/v1/namespaces/{namespace}/pods");
-    let pod = cluster.host()?.post(&path, &pod).await?.expect(201)?;
+    let pod = pod(name).namespace(namespace).unscheduled();
+    let pod = cluster
+        .create(pod.with(json!({ "metadata": { "annotations": annotations } })))
+        .await?;
     text(&pod["metadata"]["uid"])
-}
-
-async fn becomes(host: &Caller, path: &str, what: &str, check: impl Fn(&Value) -> bool) -> Result<Value> {
-    eventually(what, TIMEOUT, async || {
-        let object = host.get(path).await?.expect(200)?;
-        ensure!(check(&object), "{object}");
-        Ok(Some(object))
-    })
-    .await
-}
-
-async fn vanishes(host: &Caller, path: &str) -> Result<()> {
-    eventually(&format!("{path} to be gone"), TIMEOUT, async || {
-        let response = host.get(path).await?;
-        ensure!(response.status == 404, "{}", response.text());
-        Ok(Some(()))
-    })
-    .await
 }
 
 /// Creates a `ConfigMap` with an owner.
@@ -140,8 +125,8 @@ async fn kubectl_creates_and_shows_objects_of_every_version() -> Result<()> {
     let namespace = cluster.namespace("versions-kubectl").await?;
     let kubectl = cluster.kubectl();
     let guard = [("guard.example.com", "20000")];
-    let first = pod(&cluster, &namespace, "first", &guard).await?;
-    let second = pod(&cluster, &namespace, "second", &guard).await?;
+    let first = pending_pod(&cluster, &namespace, "first", &guard).await?;
+    let second = pending_pod(&cluster, &namespace, "second", &guard).await?;
     let maintenance = json!({
         "apiVersion": OLD_VERSION, "kind": "NodeMaintenance", "metadata": { "name": "versions-kubectl" },
         "spec": { "nodeSelector": { "nodeSelectorTerms": [
@@ -271,7 +256,7 @@ async fn dependents_of_an_evacuation_live_as_long_as_it() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let namespace = cluster.namespace("versions-owners").await?;
     let host = cluster.host()?;
-    let uid = pod(&cluster, &namespace, "owner", &[("guard.example.com", "20000")]).await?;
+    let uid = pending_pod(&cluster, &namespace, "owner", &[("guard.example.com", "20000")]).await?;
     let created = host
         .post(&evacuations(&namespace), &evacuation("owner", &uid))
         .await?
@@ -298,7 +283,7 @@ async fn dependents_of_an_evacuation_live_as_long_as_it() -> Result<()> {
         .enumerate()
     {
         let absent = owned(&host, &namespace, &format!("absent-{number}"), &owner(other)).await?;
-        vanishes(&host, &absent).await?;
+        cluster.gone(&absent).await?;
     }
     host.get(&kept).await?.expect(200)?;
     host.get(&twin).await?.expect(200)?;
@@ -307,18 +292,19 @@ async fn dependents_of_an_evacuation_live_as_long_as_it() -> Result<()> {
     let path = format!("{}/{name}", evacuations(&namespace));
     let options = json!({ "propagationPolicy": "Foreground", "preconditions": { "uid": own_uid } });
     host.delete_with(&path, &options).await?.expect(200)?;
-    vanishes(&host, &kept).await?;
-    becomes(&host, &path, "only the instigators to hold it", |object| {
-        !object["metadata"]["finalizers"]
-            .to_string()
-            .contains("foreground")
-    })
-    .await?;
+    cluster.gone(&kept).await?;
+    cluster
+        .until(&path, |object| {
+            !object["metadata"]["finalizers"]
+                .to_string()
+                .contains("foreground")
+        })
+        .await?;
     host.get(&twin).await?.expect(200)?;
     let none = json!({ "metadata": { "finalizers": null } });
     host.patch(&path, MERGE_PATCH, &none).await?.expect(200)?;
-    vanishes(&host, &path).await?;
-    vanishes(&host, &twin).await?;
+    cluster.gone(&path).await?;
+    cluster.gone(&twin).await?;
     Ok(())
 }
 
@@ -329,7 +315,7 @@ async fn a_namespace_with_requests_and_evacuations_is_deleted() -> Result<()> {
     let host = cluster.host()?;
     for number in 0..6 {
         let name = format!("pod-{number}");
-        let uid = pod(&cluster, &namespace, &name, &[("guard.example.com", "20000")]).await?;
+        let uid = pending_pod(&cluster, &namespace, &name, &[("guard.example.com", "20000")]).await?;
         if number % 2 == 0 {
             let object = evacuation(&name, &uid);
             host.post(&evacuations(&namespace), &object).await?.expect(201)?;
@@ -345,7 +331,7 @@ async fn a_namespace_with_requests_and_evacuations_is_deleted() -> Result<()> {
     }
     let path = format!("/api/v1/namespaces/{namespace}");
     host.delete(&path).await?.expect(200)?;
-    vanishes(&host, &path).await
+    cluster.gone(&path).await
 }
 
 /// The first revision: a requester and an interceptor that know only EvictionRequests of v1alpha1. The interceptor first
@@ -356,7 +342,7 @@ async fn an_interceptor_of_the_first_revision_moves_a_pod() -> Result<()> {
     let namespace = cluster.namespace("versions-first").await?;
     let host = cluster.host()?;
     let evacuators = [("mover.example.com", "20000"), ("rescue.example.com", "2000")];
-    let uid = pod(&cluster, &namespace, "moved", &evacuators).await?;
+    let uid = pending_pod(&cluster, &namespace, "moved", &evacuators).await?;
     let collection = old_requests(&namespace);
     let missing = old_request("no-such-pod", &uid);
     host.post(&collection, &missing).await?.expect(404)?;
@@ -368,10 +354,11 @@ async fn an_interceptor_of_the_first_revision_moves_a_pod() -> Result<()> {
         { "name": "mover.example.com" }]);
     assert_eq!(created["spec"]["interceptors"], interceptors);
     let path = format!("{collection}/{uid}");
-    let request = becomes(&host, &path, "the mover to be active", |request| {
-        request["status"]["activeInterceptorName"] == "mover.example.com"
-    })
-    .await?;
+    let request = cluster
+        .until(&path, |request| {
+            request["status"]["activeInterceptorName"] == "mover.example.com"
+        })
+        .await?;
     assert_eq!(request["spec"]["interceptors"], interceptors);
     assert_eq!(request["spec"]["heartbeatDeadlineSeconds"], 1800);
 
@@ -401,13 +388,15 @@ async fn an_interceptor_of_the_first_revision_moves_a_pod() -> Result<()> {
     host.delete(&format!("/api/v1/namespaces/{namespace}/pods/moved"))
         .await?
         .expect(200)?;
-    let request = becomes(&host, &path, "Complete", |request| is_true(request, "Complete")).await?;
+    let request = cluster
+        .until(&path, |request| is_true(request, "Complete"))
+        .await?;
     ensure!(
         request["status"].get("activeInterceptorName").is_none(),
         "{request}"
     );
     host.delete(&path).await?.expect(200)?;
-    vanishes(&host, &path).await
+    cluster.gone(&path).await
 }
 
 /// The ancestor: an instigator and an evacuator that know only Evacuations. The evacuator withdraws, so that the pod is
@@ -421,7 +410,7 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
         ("operator.example.com", "11000"),
         ("owner.example.com", "10000/controller"),
     ];
-    let uid = pod(&cluster, &namespace, "evacuated", &evacuators).await?;
+    let uid = pending_pod(&cluster, &namespace, "evacuated", &evacuators).await?;
     let collection = evacuations(&namespace);
     let mut object = evacuation("evacuated", &uid);
     object["metadata"]["finalizers"] = json!([OBSERVER, INSTIGATOR]);
@@ -429,7 +418,7 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
     let path = format!("{collection}/{}", text(&object["metadata"]["name"])?);
     for evacuator in ["operator.example.com", "owner.example.com"] {
         let active = |object: &Value| object["status"]["activeEvacuatorClass"] == evacuator;
-        let shown = becomes(&host, &path, &format!("{evacuator} to be active"), active).await?;
+        let shown = cluster.until(&path, active).await?;
         let classes: Vec<&Value> = shown["spec"]["evacuators"]
             .as_array()
             .context("evacuators")?
@@ -449,11 +438,10 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
             .await?
             .expect(200)?;
     }
-    vanishes(&host, &format!("/api/v1/namespaces/{namespace}/pods/evacuated")).await?;
-    becomes(&host, &path, "the evacuation to end", |object| {
-        is_true(object, "Evicted")
-    })
-    .await?;
+    cluster
+        .gone(&format!("/api/v1/namespaces/{namespace}/pods/evacuated"))
+        .await?;
+    cluster.until(&path, |object| is_true(object, "Evicted")).await?;
     let listed = host.get(&collection).await?.expect(200)?;
     assert_eq!(
         listed["items"][0]["metadata"]["finalizers"],
@@ -461,7 +449,7 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
     );
     let seen = json!({ "metadata": { "finalizers": [INSTIGATOR] } });
     host.patch(&path, MERGE_PATCH, &seen).await?.expect(200)?;
-    vanishes(&host, &path).await
+    cluster.gone(&path).await
 }
 
 /// An instigator cancels: it removes its finalizer. The Evacuation is deleted and can be created again; the pod stays.
@@ -470,26 +458,24 @@ async fn an_instigator_cancels_an_evacuation() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let namespace = cluster.namespace("versions-cancel").await?;
     let host = cluster.host()?;
-    let uid = pod(&cluster, &namespace, "stays", &[("guard.example.com", "20000")]).await?;
+    let uid = pending_pod(&cluster, &namespace, "stays", &[("guard.example.com", "20000")]).await?;
     let collection = evacuations(&namespace);
     host.post(&collection, &evacuation("stays", &uid))
         .await?
         .expect(201)?;
     let path = format!("{collection}/{uid}-stays");
-    becomes(&host, &path, "the guard to be active", |object| {
-        object["status"]["activeEvacuatorClass"] == "guard.example.com"
-    })
-    .await?;
+    cluster
+        .until(&path, |object| {
+            object["status"]["activeEvacuatorClass"] == "guard.example.com"
+        })
+        .await?;
     let without = json!({ "metadata": { "finalizers": [OBSERVER] } });
     host.patch(&path, MERGE_PATCH, &without).await?.expect(200)?;
-    let ended = becomes(&host, &path, "the cancellation", |object| {
-        is_true(object, "Canceled")
-    })
-    .await?;
+    let ended = cluster.until(&path, |object| is_true(object, "Canceled")).await?;
     ensure!(ended["status"].get("activeEvacuatorClass").is_none(), "{ended}");
     let seen = json!({ "metadata": { "finalizers": null } });
     host.patch(&path, MERGE_PATCH, &seen).await?.expect(200)?;
-    vanishes(&host, &path).await?;
+    cluster.gone(&path).await?;
     host.post(&format!("{collection}?dryRun=All"), &evacuation("stays", &uid))
         .await?
         .expect(201)?;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::calls::{Caller, MERGE_PATCH};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster;
 use k8s_openapi::jiff::Timestamp;
@@ -13,9 +12,9 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::bridge::drains::Workload;
-use crate::bridge::{INTERCEPTOR, REQUESTER, bridged_namespace};
-use crate::fixture::{Actor, Cluster, TIMEOUT, is_true, requests_of};
+use crate::bridge::drains::{deletion_by, one_replica};
+use crate::bridge::{REQUESTER, bridged_scope};
+use crate::fixture::{Actor, Build as _, Cluster, GUARD, SURGE, Scope, TIMEOUT, deployment, is_true, node};
 
 const IN_PROGRESS: &str = "descheduler.alpha.kubernetes.io/eviction-in-progress";
 const EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
@@ -32,72 +31,41 @@ enum Strategy {
     Taints,
 }
 
-/// A namespace, its pool of nodes of the same name, and a Deployment of intercepted pods there.
-struct Scene<'a> {
+/// The descheduler, confined to one scope.
+struct Descheduler<'a> {
     cluster: &'a Cluster,
-    host: Caller,
-    name: String,
+    scope: Scope,
 }
 
-impl<'a> Scene<'a> {
-    /// Four pods on two nodes with a taint that none tolerates.
+impl<'a> Descheduler<'a> {
+    /// For four intercepted pods on two nodes with a taint that none tolerates.
     async fn new(cluster: &'a Cluster, name: &str) -> Result<Self> {
-        let name = bridged_namespace(cluster, name).await?;
+        let scope = bridged_scope(cluster, name).await?;
         for suffix in ["a", "b"] {
-            let node = format!("{name}-{suffix}");
-            cluster
-                .control_plane()
-                .add_node(&node, &[("pool", &name)])
-                .await?;
+            scope.add_node(node(&format!("{name}-{suffix}"))).await?;
         }
-        let deployment = json!({
-            "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "web", "namespace": name },
-            "spec": {
-                "replicas": REPLICAS,
-                "selector": { "matchLabels": { "app": "web" } },
-                "template": {
-                    "metadata": { "labels": { "app": "web" }, "annotations": {
-                        "evictionrequest.coordination.k8s.io/interceptors": INTERCEPTOR, EVICT_ONLY: "true",
-                    } },
-                    "spec": {
-                        "nodeSelector": { "pool": name }, "terminationGracePeriodSeconds": 1,
-                        "containers": [{ "name": "main", "image": "main" }],
-                    },
-                },
-            },
-        });
-        let kubectl = cluster.kubectl();
-        kubectl.apply(&deployment.to_string()).await?;
-        kubectl
-            .ok(&[
-                "rollout",
-                "status",
-                "deployment/web",
-                "-n",
-                &name,
-                "--timeout=50s",
-            ])
+        scope
+            .create(
+                deployment("web", REPLICAS)
+                    .intercepted_by(GUARD)
+                    .pod_annotation(EVICT_ONLY, "true"),
+            )
             .await?;
-        let scene = Self {
-            cluster,
-            host: cluster.host()?,
-            name,
-        };
-        scene.pods_are_old().await?;
-        let pool = format!("pool={}", scene.name);
-        kubectl
+        scope.ready_pods(REPLICAS).await?;
+        let descheduler = Self { cluster, scope };
+        descheduler.pods_are_old().await?;
+        let pool = format!("pool={name}");
+        cluster
+            .kubectl()
             .ok(&["taint", "nodes", "-l", &pool, "old=yes:NoSchedule"])
             .await?;
-        Ok(scene)
+        Ok(descheduler)
     }
 
     /// Waits until every pod is too old for its strategy.
     async fn pods_are_old(&self) -> Result<()> {
         eventually("the pods to be old", TIMEOUT, async || {
-            let list = self
-                .host
-                .get(&format!("/api/v1/namespaces/{}/pods", self.name))
-                .await?;
+            let list = self.scope.caller.get(&self.scope.path("Pod", "")).await?;
             let now: Timestamp = list.time()?.parse()?;
             let list = list.expect(200)?;
             let items = list["items"].as_array().context("items")?;
@@ -113,7 +81,7 @@ impl<'a> Scene<'a> {
 
     /// One pass of a newly started descheduler. Returns its log.
     async fn pass(&self, strategy: Strategy, limits: &Value, gate: bool) -> Result<String> {
-        let namespaces = json!({ "include": [self.name] });
+        let namespaces = json!({ "include": [self.scope.name] });
         let (plugin, arguments) = match strategy {
             Strategy::Age => (
                 "PodLifeTime",
@@ -126,7 +94,7 @@ impl<'a> Scene<'a> {
         };
         let mut policy = json!({
             "apiVersion": "descheduler/v1alpha2", "kind": "DeschedulerPolicy",
-            "nodeSelector": format!("pool={}", self.name),
+            "nodeSelector": format!("pool={}", self.scope.name),
             "profiles": [{
                 "name": "suite",
                 "pluginConfig": [
@@ -140,7 +108,7 @@ impl<'a> Scene<'a> {
             policy[name] = limit.clone();
         }
         let folder = self.cluster.control_plane().folder();
-        let policy = folder.write(&format!("{}-policy.yaml", self.name), policy.to_string())?;
+        let policy = folder.write(&format!("{}-policy.yaml", self.scope.name), policy.to_string())?;
         let output = Command::new(cluster::descheduler().await?)
             .arg("--kubeconfig")
             .arg(self.cluster.control_plane().admin_kubeconfig())
@@ -161,8 +129,7 @@ impl<'a> Scene<'a> {
 
     /// The requests that have not ended, by the UID of their pod.
     async fn live(&self) -> Result<BTreeSet<String>> {
-        let list = self.host.get(&requests_of(&self.name)).await?.expect(200)?;
-        let items = list["items"].as_array().context("items")?;
+        let items = self.scope.list(&self.request("")).await?;
         Ok(items
             .iter()
             .filter(|item| !is_true(item, "Canceled") && !is_true(item, "Evicted"))
@@ -173,12 +140,7 @@ impl<'a> Scene<'a> {
 
     /// The pods, and those of them whose eviction is in progress, by UID.
     async fn pods(&self) -> Result<[BTreeSet<String>; 2]> {
-        let list = self
-            .host
-            .get(&format!("/api/v1/namespaces/{}/pods", self.name))
-            .await?
-            .expect(200)?;
-        let items = list["items"].as_array().context("items")?;
+        let items = self.scope.pods().await?;
         let uids = |is_wanted: &dyn Fn(&Value) -> bool| {
             let items = items.iter().filter(|item| is_wanted(item));
             items
@@ -206,13 +168,8 @@ impl<'a> Scene<'a> {
 
     /// The UIDs of the pods of each node.
     async fn pods_by_node(&self) -> Result<BTreeMap<String, BTreeSet<String>>> {
-        let list = self
-            .host
-            .get(&format!("/api/v1/namespaces/{}/pods", self.name))
-            .await?
-            .expect(200)?;
         let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for item in list["items"].as_array().context("items")? {
+        for item in self.scope.pods().await? {
             let node = item["spec"]["nodeName"].as_str().context("a node")?;
             let uid = item["metadata"]["uid"].as_str().context("a UID")?;
             nodes.entry(node.to_owned()).or_default().insert(uid.to_owned());
@@ -230,18 +187,7 @@ impl<'a> Scene<'a> {
     }
 
     fn request(&self, uid: &str) -> String {
-        format!("{}/{uid}", requests_of(&self.name))
-    }
-
-    async fn remove(self) -> Result<()> {
-        let kubectl = self.cluster.kubectl();
-        kubectl
-            .ok(&["delete", "deployment", "web", "-n", &self.name])
-            .await?;
-        kubectl
-            .ok(&["delete", "nodes", "-l", &format!("pool={}", self.name)])
-            .await?;
-        Ok(())
+        self.scope.path("EvictionRequest", uid)
     }
 }
 
@@ -249,14 +195,14 @@ impl<'a> Scene<'a> {
 #[ignore = "needs the descheduler: make test-all"]
 async fn limits_of_the_descheduler_hold_across_restarts() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let scene = Scene::new(&cluster, "descheduler").await?;
-    let [all, none] = scene.pods().await?;
+    let descheduler = Descheduler::new(&cluster, "descheduler").await?;
+    let [all, none] = descheduler.pods().await?;
     ensure!(none.is_empty(), "{none:?}");
     // In all, also the evictions of other tests count.
     let limits = json!({ "maxNoOfPodsToEvictPerNamespace": 2 });
-    let log = scene.pass(Strategy::Age, &limits, true).await?;
+    let log = descheduler.pass(Strategy::Age, &limits, true).await?;
     ensure!(log.contains("Eviction in background assumed"), "{log}");
-    let first = scene.in_progress(2).await?;
+    let first = descheduler.in_progress(2).await?;
 
     // A descheduler that was restarted finds them, asks for none again, and has no place for others.
     for (strategy, limits) in [
@@ -264,96 +210,91 @@ async fn limits_of_the_descheduler_hold_across_restarts() -> Result<()> {
         (Strategy::Taints, limits.clone()),
         (Strategy::Taints, json!({ "maxNoOfPodsToEvictTotal": 2 })),
     ] {
-        let log = scene.pass(strategy, &limits, true).await?;
+        let log = descheduler.pass(strategy, &limits, true).await?;
         ensure!(!log.contains("Eviction in background assumed"), "{log}");
-        assert_eq!(scene.in_progress(2).await?, first);
+        assert_eq!(descheduler.in_progress(2).await?, first);
     }
 
     // A request that ends without its pod frees its place, and what the user wrote stays.
     let ended = first.first().context("a request")?;
     let withdrawn = json!({ "spec": { "requesters": [] } });
-    scene
-        .host
-        .patch(&scene.request(ended), MERGE_PATCH, &withdrawn)
-        .await?
-        .expect(200)?;
-    let rest = scene.in_progress(1).await?;
-    scene.pass(Strategy::Taints, &limits, true).await?;
-    let second = scene.in_progress(2).await?;
+    cluster.patch(&descheduler.request(ended), withdrawn).await?;
+    let rest = descheduler.in_progress(1).await?;
+    descheduler.pass(Strategy::Taints, &limits, true).await?;
+    let second = descheduler.in_progress(2).await?;
     ensure!(second.is_superset(&rest), "{second:?} without {rest:?}");
 
     // A pod whose interceptor is done leaves once, and frees its place.
     let leaving = rest.first().context("a request")?;
-    let actor = Actor {
-        caller: cluster.host()?,
-        name: INTERCEPTOR,
-        path: scene.request(leaving),
-    };
+    let actor = Actor::new(&cluster, GUARD, &descheduler.request(leaving));
     actor.begin("moving", &json!({})).await?;
     actor.complete().await?;
     eventually("the pod to be gone", TIMEOUT, async || {
-        Ok((!scene.pods().await?[0].contains(leaving)).then_some(()))
+        Ok((!descheduler.pods().await?[0].contains(leaving)).then_some(()))
     })
     .await?;
-    let left = scene.pods().await?[0].clone();
+    let left = descheduler.pods().await?[0].clone();
     assert_eq!(
         all.difference(&left).collect::<Vec<_>>(),
         [leaving],
         "evicted twice"
     );
-    scene.pass(Strategy::Age, &limits, true).await?;
-    scene.in_progress(2).await?;
-    scene.remove().await
+    descheduler.pass(Strategy::Age, &limits, true).await?;
+    descheduler.in_progress(2).await?;
+    descheduler.scope.remove().await
 }
 
 #[tokio::test]
 #[ignore = "needs the descheduler: make test-all"]
 async fn the_limit_of_the_descheduler_per_node_counts_what_is_in_progress() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let scene = Scene::new(&cluster, "descheduler-nodes").await?;
+    let descheduler = Descheduler::new(&cluster, "descheduler-nodes").await?;
     let limits = json!({ "maxNoOfPodsToEvictPerNode": 1 });
-    scene.pass(Strategy::Age, &limits, true).await?;
+    descheduler.pass(Strategy::Age, &limits, true).await?;
     // The scheduler may have put all pods on one of the nodes.
-    let nodes = scene.nodes(|_| true).await?;
-    let first = scene.in_progress(nodes.len()).await?;
+    let nodes = descheduler.nodes(|_| true).await?;
+    let first = descheduler.in_progress(nodes.len()).await?;
     assert_eq!(
-        scene.nodes(|uid| first.contains(uid)).await?,
+        descheduler.nodes(|uid| first.contains(uid)).await?,
         nodes,
         "one on each node"
     );
 
     // Also after a restart, and by another strategy, nothing is added.
     for strategy in [Strategy::Age, Strategy::Taints] {
-        scene.pass(strategy, &limits, true).await?;
-        assert_eq!(scene.in_progress(nodes.len()).await?, first);
+        descheduler.pass(strategy, &limits, true).await?;
+        assert_eq!(descheduler.in_progress(nodes.len()).await?, first);
     }
     let more = json!({ "maxNoOfPodsToEvictPerNode": 2 });
-    scene.pass(Strategy::Taints, &more, true).await?;
-    let count: usize = scene
+    descheduler.pass(Strategy::Taints, &more, true).await?;
+    let count: usize = descheduler
         .pods_by_node()
         .await?
         .values()
         .map(|pods| pods.len().min(2))
         .sum();
-    ensure!(scene.in_progress(count).await?.is_superset(&first));
-    scene.remove().await
+    ensure!(descheduler.in_progress(count).await?.is_superset(&first));
+    descheduler.scope.remove().await
 }
 
 #[tokio::test]
 #[ignore = "needs the descheduler: make test-all"]
 async fn without_the_feature_gate_the_descheduler_evicts_no_intercepted_pod_either() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let scene = Scene::new(&cluster, "descheduler-plain").await?;
-    let [all, _] = scene.pods().await?;
+    let descheduler = Descheduler::new(&cluster, "descheduler-plain").await?;
+    let [all, _] = descheduler.pods().await?;
     let limits = json!({ "maxNoOfPodsToEvictPerNamespace": 2 });
     for strategy in [Strategy::Age, Strategy::Taints] {
-        let log = scene.pass(strategy, &limits, false).await?;
+        let log = descheduler.pass(strategy, &limits, false).await?;
         ensure!(log.contains("Eviction triggered evacuation"), "{log}");
         // It takes the answers for failures, which its limits do not count: every pod is requested to leave, once.
-        let live = scene.in_progress(REPLICAS).await?;
-        assert_eq!([live, scene.pods().await?[0].clone()], [all.clone(), all.clone()]);
+        let live = descheduler.in_progress(REPLICAS).await?;
+        assert_eq!(
+            [live, descheduler.pods().await?[0].clone()],
+            [all.clone(), all.clone()]
+        );
     }
-    scene.remove().await
+    descheduler.scope.remove().await
 }
 
 #[tokio::test]
@@ -361,24 +302,26 @@ async fn without_the_feature_gate_the_descheduler_evicts_no_intercepted_pod_eith
 async fn the_descheduler_gets_a_ready_replacement_first() -> Result<()> {
     let cluster = Cluster::shared().await?;
     for gate in [false, true] {
-        let web = Workload::new(&cluster, &format!("descheduler-surge-{gate}"), "Deployment").await?;
-        let node = format!("{}-a", web.name);
+        let scope = bridged_scope(&cluster, &format!("descheduler-surge-{gate}")).await?;
+        let web = one_replica(&scope, deployment("web", 1).annotation(SURGE, "true")).await?;
+        let node = format!("{}-a", scope.name);
         cluster
             .kubectl()
             .ok(&["taint", "node", &node, "old=yes:NoSchedule"])
             .await?;
-        let scene = Scene {
+        let descheduler = Descheduler {
             cluster: &cluster,
-            host: cluster.host()?,
-            name: web.name.clone(),
+            scope,
         };
-        let pass = async { scene.pass(Strategy::Taints, &json!({}), gate).await.map(drop) };
-        assert_eq!(
-            web.deletion_by(pass).await?.1,
-            1,
-            "ready replacements when the pod was evicted"
-        );
-        web.remove().await?;
+        let pass = async {
+            descheduler
+                .pass(Strategy::Taints, &json!({}), gate)
+                .await
+                .map(drop)
+        };
+        let (_, ready) = deletion_by(&descheduler.scope, &web, pass).await?;
+        assert_eq!(ready, 1, "ready replacements when the pod was evicted");
+        descheduler.scope.remove().await?;
     }
     Ok(())
 }

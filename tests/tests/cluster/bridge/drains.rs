@@ -2,182 +2,108 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, ensure};
-use drydock_tests::calls::Caller;
-use drydock_tests::clients::eventually;
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use crate::bridge::{INTERCEPTOR, bridged_namespace, drain};
-use crate::fixture::{Actor, Cluster, TIMEOUT, is_true, requests_of, text};
+use crate::bridge::{bridged_scope, drain};
+use crate::fixture::{
+    Actor, Build as _, Cluster, GUARD, SURGE, Scope, deployment, is_terminating, is_true, node, path_of,
+    request_of, text, workload,
+};
 
-/// One replica of a workload `web` on the node `NAME-a`, and an empty node `NAME-b`.
-pub(crate) struct Workload<'a> {
-    cluster: &'a Cluster,
-    host: Caller,
-    pub(crate) name: String,
-    pod: Value,
+/// Runs the one replica of a workload on the node `NAME-a`, and adds an empty node `NAME-b`. Returns the pod.
+pub(super) async fn one_replica(scope: &Scope, workload: Value) -> Result<Value> {
+    scope.add_node(node(&format!("{}-a", scope.name))).await?;
+    scope.create(workload).await?;
+    let pod = scope.ready_pods(1).await?.remove(0);
+    scope.add_node(node(&format!("{}-b", scope.name))).await?;
+    Ok(pod)
 }
 
-impl<'a> Workload<'a> {
-    /// A Deployment is surged; the pod of a `StatefulSet` names an interceptor.
-    pub(crate) async fn new(cluster: &'a Cluster, name: &str, kind: &str) -> Result<Self> {
-        let name = bridged_namespace(cluster, name).await?;
-        let (plane, host) = (cluster.control_plane(), cluster.host()?);
-        plane.add_node(&format!("{name}-a"), &[("pool", &name)]).await?;
-        let mut object = json!({
-            "apiVersion": "apps/v1", "kind": kind, "metadata": { "name": "web", "namespace": name },
-            "spec": {
-                "selector": { "matchLabels": { "app": "web" } },
-                "template": {
-                    "metadata": { "labels": { "app": "web" } },
-                    "spec": { "nodeSelector": { "pool": name }, "containers": [{ "name": "main", "image": "main" }] },
-                },
-            },
-        });
-        if kind == "Deployment" {
-            object["metadata"]["annotations"] =
-                json!({ "evictionrequest.coordination.k8s.io/surge": "true" });
-        } else {
-            object["spec"]["serviceName"] = json!("web");
-            object["spec"]["template"]["metadata"]["annotations"] =
-                json!({ "evictionrequest.coordination.k8s.io/interceptors": INTERCEPTOR });
-        }
-        cluster.kubectl().apply(&object.to_string()).await?;
-        let mut workload = Self {
-            cluster,
-            host,
-            name,
-            pod: Value::Null,
-        };
-        workload.pod = workload.next_pod().await?;
-        let name = &workload.name;
-        plane.add_node(&format!("{name}-b"), &[("pool", name)]).await?;
-        Ok(workload)
-    }
-
-    fn pods(&self) -> String {
-        format!("/api/v1/namespaces/{}/pods", self.name)
-    }
-
-    /// Waits for a ready pod other than `self.pod`.
-    async fn next_pod(&self) -> Result<Value> {
-        eventually("a new ready pod", TIMEOUT, async || {
-            let list = self.host.get(&self.pods()).await?.expect(200)?;
-            let mut pods = list["items"].as_array().context("items")?.iter();
-            Ok(pods
-                .find(|pod| is_true(pod, "Ready") && pod["metadata"]["uid"] != self.pod["metadata"]["uid"])
-                .cloned())
-        })
-        .await
-    }
-
-    /// Runs `evict`, and returns the pod as its deletion began and how many others were ready then.
-    pub(crate) async fn deletion_by(
-        &self,
-        evict: impl Future<Output = Result<()>>,
-    ) -> Result<(Value, usize)> {
-        let list = self.host.get(&self.pods()).await?.expect(200)?;
-        let version = text(&list["metadata"]["resourceVersion"])?;
-        let mut watch = self
-            .host
-            .watch(&format!("{}?watch=true&resourceVersion={version}", self.pods()))
-            .await?;
-        evict.await?;
-        let mut ready = BTreeSet::new();
-        loop {
-            let pod = watch.event().await?["object"].take();
-            let is_old = pod["metadata"]["uid"] == self.pod["metadata"]["uid"];
-            if is_old && pod["metadata"]["deletionTimestamp"].is_string() {
-                return Ok((pod, ready.len()));
-            }
-            if !is_old && is_true(&pod, "Ready") {
-                ready.insert(text(&pod["metadata"]["uid"])?);
-            }
-        }
-    }
-
-    async fn drain(&self, suffix: &str) -> Result<()> {
-        let node = format!("{}-{suffix}", self.name);
-        let output = drain(&self.cluster.kubectl(), &[&node, "--grace-period=7"]).await?;
-        ensure!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        Ok(())
-    }
-
-    /// After a `Retry-After`, client-go repeats a call without returning to kubectl, which then overruns its timeout.
-    async fn drain_times_out(&self, suffix: &str) -> Result<()> {
-        let node = format!("{}-{suffix}", self.name);
-        let output = drain(&self.cluster.kubectl(), &[&node, "--timeout=3s", "-v=6"]).await?;
-        let log = String::from_utf8_lossy(&output.stderr);
-        ensure!(log.contains("global timeout reached"), "{log}");
-        let count = |words: [&str; 2]| {
-            let has_words = |line: &&str| words.iter().all(|word| line.contains(word));
-            log.lines().filter(has_words).count()
-        };
-        let calls = count(["POST", "/eviction"]);
-        let shown = count(["error when evicting", "will retry after"]);
-        ensure!(calls > 0 && calls == shown, "{calls} calls, {shown} shown: {log}");
-        Ok(())
-    }
-
-    /// Acts as the interceptor of the pod.
-    async fn intercept(&self) -> Result<()> {
-        let path = format!(
-            "{}/{}",
-            requests_of(&self.name),
-            text(&self.pod["metadata"]["uid"])?
-        );
-        eventually("the request", TIMEOUT, async || {
-            self.host.get(&path).await?.expect(200).map(Some)
-        })
+/// Runs `evict`, and returns the pod as its deletion began and how many others were ready then.
+pub(super) async fn deletion_by(
+    scope: &Scope,
+    old: &Value,
+    evict: impl Future<Output = Result<()>>,
+) -> Result<(Value, usize)> {
+    let pods = scope.path("Pod", "");
+    let version = text(&scope.get(&pods).await?["metadata"]["resourceVersion"])?;
+    let mut watch = scope
+        .caller
+        .watch(&format!("{pods}?watch=true&resourceVersion={version}"))
         .await?;
-        let actor = Actor {
-            caller: self.cluster.host()?,
-            name: INTERCEPTOR,
-            path,
-        };
-        actor.begin("saving", &json!({})).await?;
-        actor.complete().await
+    evict.await?;
+    let mut ready = BTreeSet::new();
+    loop {
+        let pod = watch.event().await?["object"].take();
+        let is_old = pod["metadata"]["uid"] == old["metadata"]["uid"];
+        if is_old && is_terminating(&pod) {
+            return Ok((pod, ready.len()));
+        }
+        if !is_old && is_true(&pod, "Ready") {
+            ready.insert(text(&pod["metadata"]["uid"])?);
+        }
     }
+}
 
-    pub(crate) async fn remove(&self) -> Result<()> {
-        let kubectl = self.cluster.kubectl();
-        kubectl
-            .ok(&["delete", "deployments,statefulsets", "--all", "-n", &self.name])
-            .await?;
-        kubectl
-            .ok(&["delete", "nodes", "-l", &format!("pool={}", self.name)])
-            .await
-            .map(drop)
-    }
+async fn drains(cluster: &Cluster, node: &str) -> Result<()> {
+    let output = drain(&cluster.kubectl(), &[node, "--grace-period=7"]).await?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(())
+}
+
+/// After a `Retry-After`, client-go repeats a call without returning to kubectl, which then overruns its timeout.
+async fn drain_times_out(cluster: &Cluster, node: &str) -> Result<()> {
+    let output = drain(&cluster.kubectl(), &[node, "--timeout=3s", "-v=6"]).await?;
+    let log = String::from_utf8_lossy(&output.stderr);
+    ensure!(log.contains("global timeout reached"), "{log}");
+    let count = |words: [&str; 2]| {
+        let has_words = |line: &&str| words.iter().all(|word| line.contains(word));
+        log.lines().filter(has_words).count()
+    };
+    let calls = count(["POST", "/eviction"]);
+    let shown = count(["error when evicting", "will retry after"]);
+    ensure!(calls > 0 && calls == shown, "{calls} calls, {shown} shown: {log}");
+    Ok(())
 }
 
 #[tokio::test]
 async fn kubectl_drain_gets_a_ready_replacement_first_and_its_grace_period() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let web = Workload::new(&cluster, "bridge-surge", "Deployment").await?;
-    let (deleted, ready) = web.deletion_by(web.drain("a")).await?;
+    let scope = bridged_scope(&cluster, "bridge-surge").await?;
+    let web = one_replica(&scope, deployment("web", 1).annotation(SURGE, "true")).await?;
+    let (deleted, ready) = deletion_by(&scope, &web, drains(&cluster, "bridge-surge-a")).await?;
     assert_eq!(ready, 1, "ready replacements when the pod was evicted");
     assert_eq!(deleted["metadata"]["deletionGracePeriodSeconds"], 7);
-    web.remove().await
+    scope.remove().await
 }
 
 #[tokio::test]
 async fn each_kubectl_drain_evicts_the_pod_of_a_stateful_set_once() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let mut web = Workload::new(&cluster, "bridge-stateful", "StatefulSet").await?;
-    for (drains, from, to) in [(1, "a", "b"), (2, "b", "a")] {
-        let to = format!("{}-{to}", web.name);
-        cluster.kubectl().ok(&["uncordon", &to]).await?;
-        tokio::try_join!(web.drain(from), web.intercept())?;
-        web.pod = web.next_pod().await?;
-        assert_eq!(web.pod["spec"]["nodeName"], to);
-        let requests = web.host.get(&requests_of(&web.name)).await?.expect(200)?;
-        assert_eq!(requests["items"].as_array().map(Vec::len), Some(drains));
+    let scope = bridged_scope(&cluster, "bridge-stateful").await?;
+    let mut web = one_replica(&scope, workload("StatefulSet", "web", 1).intercepted_by(GUARD)).await?;
+    let (a, b) = ("bridge-stateful-a", "bridge-stateful-b");
+    for (requests, from, to) in [(1, a, b), (2, b, a)] {
+        scope.set_unschedulable(to, false).await?;
+        let actor = Actor::new(&scope, GUARD, &request_of(&web));
+        let intercept = async {
+            actor.begin("saving", &json!({})).await?;
+            actor.complete().await
+        };
+        tokio::try_join!(drains(&cluster, from), intercept)?;
+        let is_new = |pod: &Value| is_true(pod, "Ready") && pod["metadata"]["uid"] != web["metadata"]["uid"];
+        web = scope.until(&path_of(&web), is_new).await?;
+        assert_eq!(web["spec"]["nodeName"], to);
+        assert_eq!(
+            scope.list(&scope.path("EvictionRequest", "")).await?.len(),
+            requests
+        );
     }
-    web.drain_times_out("a").await?;
-    web.remove().await
+    drain_times_out(&cluster, a).await?;
+    scope.remove().await
 }

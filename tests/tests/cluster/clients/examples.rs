@@ -15,24 +15,24 @@ use futures_util::future::try_join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Api, Client, Config, ResourceExt};
+use kube::{Api, Client, Config, ResourceExt as _};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::fixture::{Cluster, TIMEOUT, go_client, page, repository};
+use crate::fixture::{Build as _, Cluster, TIMEOUT, go_client, page, pod, repository};
 
 const GUIDE: &str = "docs/guides/write-an-interceptor.md";
 const NAME: &str = "backup.example.com";
 
 /// A namespace with the account of the guide, and one of a requester.
-struct Scene<'a> {
+struct Accounts<'a> {
     cluster: &'a Cluster,
     namespace: String,
     pods: Api<Pod>,
     requests: Api<EvictionRequest>,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Accounts<'a> {
     async fn new(cluster: &'a Cluster, name: &str) -> Result<Self> {
         let (namespace, kubectl) = (cluster.namespace(name).await?, cluster.kubectl());
         let permissions = manual::block(GUIDE, "permissions")?;
@@ -86,13 +86,10 @@ impl<'a> Scene<'a> {
 
     /// Creates a pod that names the interceptor, or changes the state of its backup.
     async fn pod(&self, name: &str, backup: &str) -> Result<Pod> {
-        let pod = json!({
-            "apiVersion": "v1", "kind": "Pod",
-            "metadata": { "name": name, "annotations": {
-                "evictionrequest.coordination.k8s.io/interceptors": NAME, "example.com/backup": backup,
-            } },
-            "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
-        });
+        let pod = pod(name)
+            .unscheduled()
+            .intercepted_by(NAME)
+            .annotation("example.com/backup", backup);
         Ok(self
             .pods
             .patch(name, &PatchParams::apply("test"), &Patch::Apply(pod))
@@ -123,26 +120,28 @@ async fn outcome(requester: &Requester, request: &EvictionRequest) -> Result<Out
 }
 
 async fn exercise(cluster: &Cluster, language: &str, command_line: &[PathBuf]) -> Result<()> {
-    let scene = Scene::new(cluster, &format!("example-{language}")).await?;
-    let kubeconfig = scene.kubeconfig("backup").await?;
+    let accounts = Accounts::new(cluster, &format!("example-{language}")).await?;
+    let kubeconfig = accounts.kubeconfig("backup").await?;
     let (program, arguments) = command_line.split_first().context("a program")?;
     let start = || {
         let mut command = Command::new(program);
         command
             .args(arguments)
-            .arg(&scene.namespace)
+            .arg(&accounts.namespace)
             .env("KUBECONFIG", &kubeconfig);
         let logs = cluster.control_plane().folder().path();
-        Process::spawn(command, &scene.namespace, logs, Lifetime::WithParent)
+        Process::spawn(command, &accounts.namespace, logs, Lifetime::WithParent)
     };
     let process = start()?;
-    let requester = Requester::new(scene.client("default").await?, "test.example.com");
-    let resumed = requester.request(&scene.pod("resumed", "running").await?).await?;
+    let requester = Requester::new(accounts.client("default").await?, "test.example.com");
+    let resumed = requester
+        .request(&accounts.pod("resumed", "running").await?)
+        .await?;
     let canceled = requester
-        .request(&scene.pod("canceled", "running").await?)
+        .request(&accounts.pod("canceled", "running").await?)
         .await?;
     for request in [&resumed, &canceled] {
-        scene.reports(request, "Waiting for the backup.").await?;
+        accounts.reports(request, "Waiting for the backup.").await?;
     }
 
     requester.withdraw(&canceled).await?;
@@ -151,19 +150,21 @@ async fn exercise(cluster: &Cluster, language: &str, command_line: &[PathBuf]) -
         matches!(&ended, Outcome::Canceled { reason, .. } if reason == "NoRequesters"),
         "{ended:?}"
     );
-    let again = requester.request(&scene.pod("canceled", "done").await?).await?;
+    let again = requester
+        .request(&accounts.pod("canceled", "done").await?)
+        .await?;
     ensure!(again.name_any() == canceled.name_any() && again.uid() != canceled.uid());
     ensure!(outcome(&requester, &again).await? == Outcome::Evicted);
 
     // Kills it.
     drop(process);
     ensure!(
-        scene.pod("resumed", "done").await?.uid() == resumed.metadata.name,
+        accounts.pod("resumed", "done").await?.uid() == resumed.metadata.name,
         "evicted before its backup"
     );
     let _process = start()?;
     ensure!(outcome(&requester, &resumed).await? == Outcome::Evicted);
-    scene.reports(&resumed, "The backup is done.").await
+    accounts.reports(&resumed, "The backup is done.").await
 }
 
 #[tokio::test]
@@ -199,11 +200,11 @@ async fn each_example_delays_evictions_through_a_cancellation_and_a_crash() -> R
 #[tokio::test]
 async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let scene = Scene::new(&cluster, "sdk-requesters").await?;
-    let client = scene.client("default").await?;
+    let accounts = Accounts::new(&cluster, "sdk-requesters").await?;
+    let client = accounts.client("default").await?;
     let [first, second, invalid] =
         ["a.example.com", "example.com/b", "c"].map(|name| Requester::new(client.clone(), name));
-    let pod = scene.pod("shared", "running").await?;
+    let pod = accounts.pod("shared", "running").await?;
     assert!(matches!(
         first.request(&Pod::default()).await,
         Err(Error::Missing(_))
@@ -214,7 +215,7 @@ async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden(
     assert_eq!(request.spec.requesters.len(), 2);
 
     let (sender, mut turns) = tokio::sync::mpsc::channel(1);
-    let requests = Api::namespaced(scene.client("backup").await?, &scene.namespace);
+    let requests = Api::namespaced(accounts.client("backup").await?, &accounts.namespace);
     tokio::spawn(interceptor::run(requests, NAME, move |turn| {
         sender.try_send(turn).ok();
         std::future::pending()
@@ -236,7 +237,10 @@ async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden(
     let name = request.name_any();
     let set_finalizers = async |finalizers: &[&str]| {
         let patch = Patch::Merge(json!({ "metadata": { "finalizers": finalizers } }));
-        scene.requests.patch(&name, &PatchParams::default(), &patch).await
+        accounts
+            .requests
+            .patch(&name, &PatchParams::default(), &patch)
+            .await
     };
     set_finalizers(&["example.com/audit"]).await?;
     let obstacle = first.request(&pod).await.unwrap_err().to_string();
@@ -244,7 +248,7 @@ async fn requesters_share_a_request_and_cannot_withdraw_while_that_is_forbidden(
     set_finalizers(&[]).await?;
     let (one, other) = tokio::try_join!(first.request(&pod), second.request(&pod))?;
     assert_eq!(one.uid(), other.uid());
-    scene.requests.delete(&name, &DeleteParams::default()).await?;
+    accounts.requests.delete(&name, &DeleteParams::default()).await?;
     assert_eq!(outcome(&first, &one).await?, Outcome::Deleted);
     Ok(first.withdraw(&one).await?)
 }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Part, Road};
 
-use crate::fixture::{Cluster, TIMEOUT, eviction_request};
+use crate::fixture::{Cluster, TIMEOUT, eviction_request, path_of};
 
 const NAMESPACE: &str = "direct";
 
@@ -12,18 +12,15 @@ const NAMESPACE: &str = "direct";
 #[tokio::test]
 async fn controller_reaches_the_server_without_the_aggregator() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
-    let (drydock, kubectl) = (&cluster.drydock, cluster.kubectl());
+    let drydock = &cluster.drydock;
     cluster.namespace(NAMESPACE).await?;
     let uid = cluster.pod(NAMESPACE, "web").await?;
     drydock.stop_part(Part::Controller).await?;
     let log = cluster.control_plane().audit_log();
     let before = std::fs::metadata(&log).context("find the audit log")?.len();
     drydock.start_controller(Road::Direct).await?;
-    kubectl
-        .apply(&eviction_request(NAMESPACE, "web", &uid).to_string())
-        .await?;
-    let name = format!("evictionrequest/{uid}");
-    kubectl.wait(&name, NAMESPACE, "condition=Evicted").await?;
+    let request = cluster.create(eviction_request(NAMESPACE, "web", &uid)).await?;
+    cluster.becomes(&path_of(&request), "Evicted").await?;
     drydock.stop_part(Part::Controller).await?;
 
     let text = eventually("the audit log", TIMEOUT, async || {
@@ -40,9 +37,5 @@ async fn controller_reaches_the_server_without_the_aggregator() -> Result<()> {
         .filter(|line| line.contains("/apis/coordination.k8s.io/v1alpha3"))
         .collect();
     ensure!(proxied.is_empty(), "went through the aggregator: {proxied:?}");
-    drydock.start_part(Part::Controller).await?;
-    kubectl
-        .ok(&["delete", "namespace", NAMESPACE, "--wait=false"])
-        .await?;
     Ok(())
 }

@@ -240,15 +240,13 @@ async fn a_server_over_etcd_with_encryption_has_the_further_metrics_that_are_lis
              providers: [{{kms: {{apiVersion: v2, name: main, endpoint: '{endpoint}'}}}}]\n"
         ),
     )?;
-    let etcd = Etcd::start().await?;
-    let [backend, servers] = etcd.server_flags();
-    let flags = [
-        backend,
-        servers,
+    let etcd = Etcd::start(1, &[]).await?;
+    let mut flags = etcd.server_flags();
+    flags.extend([
         format!("--encryption-provider-config={}", configuration.display()),
         "--encryption-provider-config-automatic-reload".to_owned(),
-    ];
-    let server = Standalone::start_with(&flags.each_ref().map(String::as_str)).await?;
+    ]);
+    let server = Standalone::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let caller = server.caller(Protocol::Http2)?;
     let collection = format!("{ROOT}/evictioninterceptors");
     caller

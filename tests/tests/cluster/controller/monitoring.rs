@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::fixture::{Cluster, TIMEOUT, is_true};
+use crate::bridge::{bridged_scope, evict, guarded, nominate};
+use crate::fixture::{Cluster, TIMEOUT, node, pdb, pod};
 
 const NODE: &str = "monitored";
 const ACCOUNT: &str = "monitoring";
@@ -176,60 +177,27 @@ pub(crate) async fn token(cluster: &Cluster) -> Result<String> {
 
 /// Drains a node with one pod, which its budget holds until the request is in the metrics.
 async fn drain(cluster: &Cluster, prometheus: &Prometheus) -> Result<()> {
-    let (kubectl, host) = (cluster.kubectl(), cluster.host()?);
-    cluster.control_plane().add_node(NODE, &[]).await?;
-    let namespace = cluster.namespace(NODE).await?;
-    let pod = json!({
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": { "name": "web", "namespace": namespace, "labels": { "app": "web" } },
-        "spec": {
-            "nodeSelector": { "kubernetes.io/hostname": NODE },
-            "terminationGracePeriodSeconds": 1,
-            "containers": [{ "name": "main", "image": "main" }],
-        },
-    });
-    let budget = json!({
-        "apiVersion": "policy/v1",
-        "kind": "PodDisruptionBudget",
-        "metadata": { "name": "web", "namespace": namespace },
-        "spec": { "minAvailable": 1, "selector": { "matchLabels": { "app": "web" } } },
-    });
-    kubectl.apply(&pod.to_string()).await?;
-    kubectl.apply(&budget.to_string()).await?;
-    kubectl.wait("pod/web", &namespace, "condition=Ready").await?;
-    let mut maintenance = crate::fixture::idle_maintenance(NODE, NODE);
-    maintenance["spec"]["stage"] = json!("Drain");
-    let path = format!("{}/nodemaintenances", crate::fixture::ROOT);
-    host.post(&path, &maintenance).await?.expect(201)?;
+    let scope = cluster.scope(NODE).await?;
+    scope.add_node(node(NODE)).await?;
+    scope.run(pod("web")).await?;
+    let budget = scope.protect(pdb("web", "minAvailable", 1), 1).await?;
+    let drain = scope.drain(json!({})).await?;
     let active = "evictionrequest_controller_active_interceptor";
     eventually("the request is in the metrics", TIMEOUT, async || {
         Ok(prometheus.has_values(active).await?.then_some(()))
     })
     .await?;
-    kubectl
-        .ok(&["delete", "poddisruptionbudget", "web", "-n", &namespace])
-        .await?;
-    let drained = async || {
-        let object = host.get(&format!("{path}/{NODE}")).await?.expect(200)?;
-        Ok(is_true(&object, "Drained").then_some(()))
-    };
-    eventually("the node is drained", TIMEOUT, drained).await
+    scope.delete(&budget).await?;
+    scope.becomes(&drain, "Drained").await.map(drop)
 }
 
 /// A program evicts a pod with an interceptor, and another one nominates it.
 async fn evict_and_nominate(cluster: &Cluster) -> Result<()> {
-    let namespace = crate::bridge::bridged_namespace(cluster, "monitored-bridge").await?;
-    let host = cluster.host()?;
-    let pods = format!("/api/v1/namespaces/{namespace}/pods");
-    let web = crate::bridge::pod(&namespace, "web", None, true);
-    let web = host.post(&pods, &web).await?.expect(201)?;
-    let eviction = json!({ "metadata": { "name": "web" } });
-    host.post(&format!("{pods}/web/eviction"), &eviction)
-        .await?
-        .expect(429)?;
-    let nomination = json!({ "namespace": namespace, "name": "web", "uid": web["metadata"]["uid"] });
-    crate::bridge::nominate(cluster, &namespace, &json!({ "nominations": [nomination] })).await?;
+    let scope = bridged_scope(cluster, "monitored-bridge").await?;
+    let web = scope.create(guarded("web")).await?;
+    evict(&scope, "web").await?.expect(429)?;
+    let nomination = json!({ "namespace": scope.name, "name": "web", "uid": web["metadata"]["uid"] });
+    nominate(cluster, &scope.name, &json!({ "nominations": [nomination] })).await?;
     Ok(())
 }
 

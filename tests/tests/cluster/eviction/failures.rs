@@ -1,35 +1,22 @@
 //! Evictions that fail, and evictions that must not happen, on a real control plane.
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::calls::{Caller, MERGE_PATCH};
+use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::Part;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::fixture::{Answer, Cluster, TIMEOUT, Webhook, condition, eviction_request, is_true, requests_of};
+use crate::fixture::{
+    Answer, Cluster, TIMEOUT, Webhook, condition, eviction_request, is_true, path_of, requests_of, signal,
+};
 
-/// Creates a pod that stays pending and a request for it, as drainers do: with the labels and annotations that the
-/// controller would add. Returns the path of the request.
+/// Creates a pod that stays pending and a request for it. Returns the path of the request.
 async fn request(cluster: &Cluster, namespace: &str, name: &str) -> Result<String> {
     let uid = cluster.pod(namespace, name).await?;
-    let request = eviction_request(namespace, name, &uid);
-    cluster
-        .host()?
-        .post(&requests_of(namespace), &request)
-        .await?
-        .expect(201)?;
-    Ok(format!("{}/{uid}", requests_of(namespace)))
-}
-
-/// Waits until an object fulfils a condition.
-async fn becomes(host: &Caller, path: &str, what: &str, check: impl Fn(&Value) -> bool) -> Result<Value> {
-    eventually(what, TIMEOUT, async || {
-        let object = host.get(path).await?.expect(200)?;
-        ensure!(check(&object), "{object}");
-        Ok(Some(object))
-    })
-    .await
+    Ok(path_of(
+        &cluster.create(eviction_request(namespace, name, &uid)).await?,
+    ))
 }
 
 fn refusals(request: &Value) -> u64 {
@@ -55,12 +42,12 @@ async fn a_webhook_that_denies_fails_or_hangs_holds_the_pod_with_its_text() -> R
     let cluster = Cluster::shared().await?;
     let namespace = cluster.namespace("evictions-webhook").await?;
     let webhook = Webhook::start(&cluster, &namespace, Answer::Deny).await?;
-    let host = cluster.host()?;
     let path = request(&cluster, &namespace, "web").await?;
-    let denied = becomes(&host, &path, "the denial to be told", |request| {
-        is_refused(request, "denied the request: not today", 0)
-    })
-    .await?;
+    let denied = cluster
+        .until(&path, |request| {
+            is_refused(request, "denied the request: not today", 0)
+        })
+        .await?;
     let since = condition(&denied, "Blocked")?["lastTransitionTime"].clone();
     let row = cluster
         .kubectl()
@@ -75,10 +62,9 @@ async fn a_webhook_that_denies_fails_or_hangs_holds_the_pod_with_its_text() -> R
     ] {
         webhook.answer(answer);
         let before = refusals(&last);
-        last = becomes(&host, &path, &format!("{answer:?} to be told"), |request| {
-            is_refused(request, text, before)
-        })
-        .await?;
+        last = cluster
+            .until(&path, |request| is_refused(request, text, before))
+            .await?;
     }
     assert_eq!(condition(&last, "Blocked")?["lastTransitionTime"], since);
     // Every attempt was told before the next one, and each was announced.
@@ -95,7 +81,7 @@ async fn a_webhook_that_denies_fails_or_hangs_holds_the_pod_with_its_text() -> R
     );
 
     webhook.answer(Answer::Allow);
-    let evicted = becomes(&host, &path, "Evicted", |request| is_true(request, "Evicted")).await?;
+    let evicted = cluster.becomes(&path, "Evicted").await?;
     assert_eq!(condition(&evicted, "Blocked")?["status"], "False");
     webhook.remove(&cluster).await
 }
@@ -106,15 +92,15 @@ async fn a_webhook_that_takes_twelve_seconds_is_told_and_counted() -> Result<()>
     let cluster = Cluster::shared().await?;
     let namespace = cluster.namespace("evictions-slow").await?;
     let webhook = Webhook::start_with(&cluster, &namespace, Answer::DenyLate, 14).await?;
-    let host = cluster.host()?;
     let path = request(&cluster, &namespace, "web").await?;
-    let denied = becomes(&host, &path, "the denial to be told", |request| {
-        is_refused(request, "denied the request: not today", 0)
-    })
-    .await?;
+    let denied = cluster
+        .until(&path, |request| {
+            is_refused(request, "denied the request: not today", 0)
+        })
+        .await?;
     webhook.answer(Answer::Allow);
     assert_eq!(refusals(&denied), 1);
-    becomes(&host, &path, "Evicted", |request| is_true(request, "Evicted")).await?;
+    cluster.becomes(&path, "Evicted").await?;
     webhook.remove(&cluster).await
 }
 
@@ -158,11 +144,6 @@ async fn an_eviction_takes_three_writes() -> Result<()> {
     Ok(())
 }
 
-fn signal(process: Option<u32>, signal: Signal) -> Result<()> {
-    let id = i32::try_from(process.context("a running process")?)?;
-    kill_process_group(Pid::from_raw(id).context("an id")?, signal).context("signal the process")
-}
-
 #[tokio::test]
 async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controller_was_away() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
@@ -173,10 +154,9 @@ async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controlle
 
     // While the server is away nothing is evicted, although the host would let the pod go.
     let path = request(&cluster, &namespace, "away").await?;
-    becomes(&host, &path, "the denial", |request| {
-        is_refused(request, "not today", 0)
-    })
-    .await?;
+    cluster
+        .until(&path, |request| is_refused(request, "not today", 0))
+        .await?;
     drydock.kill_part(Part::ApiServer);
     webhook.answer(Answer::Allow);
     let calls = webhook.calls();
@@ -196,9 +176,9 @@ async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controlle
         "evictions without the server: {} calls after {calls}",
         webhook.calls()
     );
-    host.get(&format!("/api/v1/namespaces/{namespace}/pods/away"))
-        .await?
-        .expect(200)?;
+    cluster
+        .get(&format!("/api/v1/namespaces/{namespace}/pods/away"))
+        .await?;
 
     // Cancellations that the controller has not seen: it is stopped while they are written.
     webhook.answer(Answer::Deny);
@@ -206,12 +186,11 @@ async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controlle
     drydock.available().await?;
     let withdrawn = json!({ "spec": { "requesters": [] } });
     host.patch(&path, MERGE_PATCH, &withdrawn).await?.expect(200)?;
-    becomes(&host, &path, "Canceled", |request| is_true(request, "Canceled")).await?;
+    cluster.becomes(&path, "Canceled").await?;
     let path = request(&cluster, &namespace, "unseen").await?;
-    let refused = becomes(&host, &path, "the denial", |request| {
-        is_refused(request, "not today", 0)
-    })
-    .await?;
+    let refused = cluster
+        .until(&path, |request| is_refused(request, "not today", 0))
+        .await?;
     signal(drydock.process_id(Part::Controller), Signal::STOP)?;
     let canceled = host.patch(&path, MERGE_PATCH, &withdrawn).await;
     webhook.answer(Answer::Allow);
@@ -227,43 +206,10 @@ async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controlle
     signal(drydock.process_id(Part::Controller), Signal::CONT)?;
     canceled?.expect(200)?;
     waited?;
-    becomes(&host, &path, "Canceled", |request| is_true(request, "Canceled")).await?;
+    cluster.becomes(&path, "Canceled").await?;
     assert_eq!(webhook.calls(), calls, "evicted after its cancellation");
-    host.get(&format!("/api/v1/namespaces/{namespace}/pods/unseen"))
-        .await?
-        .expect(200)?;
+    cluster
+        .get(&format!("/api/v1/namespaces/{namespace}/pods/unseen"))
+        .await?;
     webhook.remove(&cluster).await
-}
-
-#[tokio::test]
-async fn a_request_that_a_finalizer_holds_ends_with_its_pod() -> Result<()> {
-    let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace("held-request").await?;
-    let host = cluster.host()?;
-    let pod = format!("/api/v1/namespaces/{namespace}/pods/web");
-    let web = crate::bridge::pod(&namespace, "web", None, true);
-    let web = host
-        .post(&format!("/api/v1/namespaces/{namespace}/pods"), &web)
-        .await?
-        .expect(201)?;
-    let uid = web["metadata"]["uid"].as_str().context("a UID")?;
-    let mut request = eviction_request(&namespace, "web", uid);
-    request["metadata"]["finalizers"] = json!(["test.example.com/keep"]);
-    let list = requests_of(&namespace);
-    host.post(&list, &request).await?.expect(201)?;
-    let path = format!("{list}/{uid}");
-    becomes(&host, &path, "the interceptor to be active", |request| {
-        request["status"]["activeInterceptors"] == json!([crate::bridge::INTERCEPTOR])
-    })
-    .await?;
-    host.delete(&path).await?.expect(200)?;
-    host.delete(&pod).await?.expect(200)?;
-    let ended = becomes(&host, &path, "the request to end", |request| {
-        is_true(request, "Evicted")
-    })
-    .await?;
-    ensure!(ended["metadata"]["deletionTimestamp"].is_string(), "{ended}");
-    let patch = json!({ "metadata": { "finalizers": null } });
-    host.patch(&path, MERGE_PATCH, &patch).await?.expect(200)?;
-    Ok(())
 }

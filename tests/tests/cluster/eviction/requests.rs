@@ -2,48 +2,22 @@
 
 use anyhow::{Result, ensure};
 use drydock_tests::calls::{JSON_PATCH, MERGE_PATCH, STRATEGIC_PATCH};
-use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
 use crate::fixture::{
-    Cluster, ROOT, TIMEOUT, condition, eviction_request, interceptor, is_true, requests_of, text,
+    Build as _, Cluster, GUARD, INTERCEPTORS, Scope, condition, eviction_request, interceptor, is_active,
+    is_blocked_by, is_terminating, is_true, name, object, path_of, pdb, pod, text, texts, uid,
 };
 
-/// Creates a Pod that stays pending, and a request for it; returns the path of the request.
-async fn request(
-    cluster: &Cluster,
-    namespace: &str,
-    pod: &Value,
-    change: impl FnOnce(&mut Value),
-) -> Result<String> {
-    let host = cluster.host()?;
-    let pod = host
-        .post(&format!("/api/v1/namespaces/{namespace}/pods"), pod)
-        .await?
-        .expect(201)?;
-    let (name, uid) = (text(&pod["metadata"]["name"])?, text(&pod["metadata"]["uid"])?);
-    let mut request = eviction_request(namespace, &name, &uid);
-    change(&mut request);
-    host.post(&requests_of(namespace), &request).await?.expect(201)?;
-    Ok(format!("{}/{uid}", requests_of(namespace)))
+/// Creates a pod that stays pending, and a request with this patch of its spec. Returns the path of the request.
+async fn request(scope: &Scope, pod: Value, spec: Value) -> Result<String> {
+    let pod = scope.create(pod.unscheduled()).await?;
+    let request = eviction_request(&scope.name, name(&pod), &text(&pod["metadata"]["uid"])?);
+    Ok(path_of(&scope.create(request.spec(spec)).await?))
 }
 
-fn pod(name: &str, labels: &Value, annotations: &Value) -> Value {
-    json!({
-        "metadata": { "name": name, "labels": labels, "annotations": annotations },
-        "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
-    })
-}
-
-/// Waits until an object fulfils a condition.
-async fn becomes(cluster: &Cluster, path: &str, what: &str, check: impl Fn(&Value) -> bool) -> Result<Value> {
-    let host = cluster.host()?;
-    eventually(what, TIMEOUT, async || {
-        let object = host.get(path).await?.expect(200)?;
-        ensure!(check(&object), "{object}");
-        Ok(Some(object))
-    })
-    .await
+fn guarded(name: &str) -> Value {
+    pod(name).interceptor_priority(GUARD, "20000")
 }
 
 fn targets(request: &Value) -> Vec<String> {
@@ -76,7 +50,7 @@ const RULES: [(&str, u32, &str); 3] = [
 ];
 
 /// The interceptors of the pod, sorted by name.
-const INTERCEPTORS: [&str; 7] = [
+const NAMES: [&str; 7] = [
     "imperative-eviction.k8s.io",
     "listed.example.com",
     "middle.example.com",
@@ -86,273 +60,216 @@ const INTERCEPTORS: [&str; 7] = [
     "rule-low.example.com",
 ];
 
-/// Creates an EvictionInterceptor and waits until it is accepted.
-async fn accepted(cluster: &Cluster, name: &str, priority: u32, expression: &str) -> Result<()> {
-    let host = cluster.host()?;
-    let mut rule = interceptor(name, "ordered");
-    rule["spec"]["priority"] = json!(priority);
-    rule["spec"]["matchConditions"] = json!([{ "name": "which", "expression": expression }]);
-    let path = format!("{ROOT}/evictioninterceptors");
-    host.post(&path, &rule).await?.expect(201)?;
-    let path = format!("{path}/{name}");
-    becomes(cluster, &path, &format!("{name} to be accepted"), |rule| {
-        is_true(rule, "Accepted")
-    })
-    .await?;
-    Ok(())
-}
-
 #[tokio::test]
 async fn interceptors_of_all_sources_are_merged_into_one_order() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace("requests-order").await?;
+    let scope = cluster.scope("requests-order").await?;
     for (name, priority, expression) in RULES {
-        accepted(&cluster, name, priority, expression).await?;
+        let spec =
+            json!({"priority": priority, "matchConditions": [{"name": "which", "expression": expression}]});
+        let rule = scope.create(interceptor(name, "ordered").spec(spec)).await?;
+        scope.becomes(&path_of(&rule), "Accepted").await?;
     }
-    let prefix = "interceptor.evictionrequest.coordination.k8s.io/priority_";
-    let annotations = json!({
-        format!("{prefix}middle.example.com"): "20000",
-        format!("{prefix}owner.example.com"): "10000/controller",
-        format!("{prefix}odd.example.com"): "not a number",
-        "evictionrequest.coordination.k8s.io/interceptors": "listed.example.com,middle.example.com",
-    });
-    let labels = json!({ "app": "ordered", "color": "blue" });
-    let path = request(
-        &cluster,
-        &namespace,
-        &pod("ordered", &labels, &annotations),
-        |_| {},
-    )
-    .await?;
-    let request = becomes(&cluster, &path, "the order", |request| {
-        !targets(request).is_empty()
-    })
-    .await?;
+    let ordered = pod("ordered")
+        .label("color", "blue")
+        .interceptor_priority("middle.example.com", "20000")
+        .interceptor_priority("owner.example.com", "10000/controller")
+        .interceptor_priority("odd.example.com", "not a number")
+        .intercepted_by("listed.example.com,middle.example.com");
+    let path = request(&scope, ordered, json!({})).await?;
+    let request = scope.until(&path, |it| !targets(it).is_empty()).await?;
+    assert_eq!(texts(&request["status"]["targetInterceptors"], "/name"), NAMES);
     let order = targets(&request);
-    let mut sorted = order.clone();
-    sorted.sort_unstable();
-    assert_eq!(sorted, INTERCEPTORS);
-    for (position, name) in [
-        (0, "rule-high.example.com"),
-        (1, "middle.example.com"),
-        (5, "rule-low.example.com"),
-        (6, "imperative-eviction.k8s.io"),
-    ] {
-        assert_eq!(order.get(position).map(String::as_str), Some(name), "{order:?}");
-    }
-    becomes(&cluster, &path, "the first to be active", |request| {
-        request["status"]["activeInterceptors"] == json!(["rule-high.example.com"])
-    })
-    .await?;
-    becomes(&cluster, &path, "the pod's labels on the request", |request| {
-        request["metadata"]["labels"]["color"] == "blue"
-    })
-    .await?;
+    assert_eq!(order[..2], ["rule-high.example.com", "middle.example.com"]);
+    assert_eq!(order[5..], ["rule-low.example.com", "imperative-eviction.k8s.io"]);
+    scope
+        .until(&path, |it| is_active(it, "rule-high.example.com"))
+        .await?;
+    scope
+        .until(&path, |it| it["metadata"]["labels"]["color"] == "blue")
+        .await?;
     let managers = &request["metadata"]["managedFields"];
-    let has_manager = managers
-        .as_array()
-        .into_iter()
-        .flatten()
-        .any(|it| it["manager"] == "drydock-controller" && it["subresource"] == "status");
-    ensure!(has_manager, "{managers}");
+    let mut all = managers.as_array().into_iter().flatten();
+    ensure!(
+        all.any(|it| it["manager"] == "drydock-controller" && it["subresource"] == "status"),
+        "{managers}"
+    );
     // An EvictionInterceptor counts its pods.
-    let late = "rule-late.example.com";
-    let path = format!("{ROOT}/evictioninterceptors");
-    let rule = interceptor(late, "ordered");
-    cluster.host()?.post(&path, &rule).await?.expect(201)?;
-    becomes(
-        &cluster,
-        &format!("{path}/{late}"),
-        "the pods to be counted",
-        |rule| rule["status"]["matchedPods"] == 1,
-    )
-    .await?;
-    Ok(())
+    let late = scope
+        .create(interceptor("rule-late.example.com", "ordered"))
+        .await?;
+    scope
+        .until(&path_of(&late), |rule| rule["status"]["matchedPods"] == 1)
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
 async fn a_request_ends_with_its_pod_and_is_deleted_after_its_ttl() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace("requests-end").await?;
-    let host = cluster.host()?;
-    let prefix = "interceptor.evictionrequest.coordination.k8s.io/priority_guard.example.com";
-    let guarded = |name: &str| pod(name, &json!({}), &json!({ prefix: "20000" }));
+    let scope = cluster.scope("requests-end").await?;
     // Another client deletes the pod while its interceptor is active.
-    let path = request(&cluster, &namespace, &guarded("deleted"), |request| {
-        request["spec"]["ttlSecondsAfterFinished"] = json!(2);
-    })
-    .await?;
-    let active = |request: &Value| request["status"]["activeInterceptors"] == json!(["guard.example.com"]);
-    becomes(&cluster, &path, "the guard to be active", active).await?;
-    host.delete(&format!("/api/v1/namespaces/{namespace}/pods/deleted"))
-        .await?
-        .expect(200)?;
-    eventually("the finished request to be deleted", TIMEOUT, async || {
-        let response = host.get(&path).await?;
-        ensure!(response.status == 404, "{}", response.text());
-        Ok(Some(()))
-    })
-    .await?;
+    let path = request(&scope, guarded("deleted"), json!({"ttlSecondsAfterFinished": 2})).await?;
+    scope.until(&path, |it| is_active(it, GUARD)).await?;
+    scope.delete(&scope.path("Pod", "deleted")).await?;
+    scope.gone(&path).await?;
 
     // A pod that has completed needs no eviction.
-    let path = request(&cluster, &namespace, &guarded("done"), |_| {}).await?;
-    becomes(&cluster, &path, "the guard to be active", active).await?;
-    let status = json!({ "status": { "phase": "Succeeded" } });
-    let pod = format!("/api/v1/namespaces/{namespace}/pods/done/status");
-    host.patch(&pod, MERGE_PATCH, &status).await?.expect(200)?;
-    let request = becomes(&cluster, &path, "Evicted", |request| is_true(request, "Evicted")).await?;
+    let path = request(&scope, guarded("done"), json!({})).await?;
+    scope.until(&path, |it| is_active(it, GUARD)).await?;
+    scope
+        .patch(
+            &scope.path("Pod", "done/status"),
+            json!({"status": {"phase": "Succeeded"}}),
+        )
+        .await?;
+    let request = scope.becomes(&path, "Evicted").await?;
     assert_eq!(condition(&request, "Evicted")?["reason"], "PodTerminal");
-    host.get(&format!("/api/v1/namespaces/{namespace}/pods/done"))
-        .await?
-        .expect(200)?;
-    Ok(())
+    scope.get(&scope.path("Pod", "done")).await.map(drop)
 }
 
 #[tokio::test]
 async fn a_request_continues_until_its_last_requester_withdraws() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace("requests-two").await?;
-    let host = cluster.host()?;
-    let prefix = "interceptor.evictionrequest.coordination.k8s.io/priority_guard.example.com";
+    let scope = cluster.scope("requests-two").await?;
+    let requesters = |names: &[&str]| json!({"requesters": names.iter().map(|name| json!({"name": name})).collect::<Vec<_>>()});
     let path = request(
-        &cluster,
-        &namespace,
-        &pod("both", &json!({}), &json!({ prefix: "20000" })),
-        |request| {
-            request["spec"]["requesters"] =
-                json!([{ "name": "one.example.com" }, { "name": "two.example.com" }]);
-        },
+        &scope,
+        guarded("both"),
+        requesters(&["one.example.com", "two.example.com"]),
     )
     .await?;
-    let active = |request: &Value| request["status"]["activeInterceptors"] == json!(["guard.example.com"]);
-    becomes(&cluster, &path, "the guard to be active", active).await?;
-    let one = json!({ "spec": { "requesters": [{ "name": "two.example.com" }] } });
-    let left = host.patch(&path, MERGE_PATCH, &one).await?.expect(200)?;
-    let generation = left["metadata"]["generation"].clone();
-    let seen = |request: &Value| request["status"]["observedGeneration"] == generation;
-    let request = becomes(&cluster, &path, "the controller to have observed it", seen).await?;
-    ensure!(!is_true(&request, "Canceled") && active(&request), "{request}");
-    host.patch(&path, MERGE_PATCH, &json!({ "spec": { "requesters": [] } }))
+    let active = scope.until(&path, |it| is_active(it, GUARD)).await?;
+    assert_eq!(targets(&active), [GUARD, "imperative-eviction.k8s.io"]);
+    let left = scope
+        .patch(&path, json!({"spec": requesters(&["two.example.com"])}))
+        .await?;
+    let seen = scope
+        .until(&path, |it| {
+            it["status"]["observedGeneration"] == left["metadata"]["generation"]
+        })
+        .await?;
+    ensure!(!is_true(&seen, "Canceled") && is_active(&seen, GUARD), "{seen}");
+
+    scope.patch(&path, json!({"spec": requesters(&[])})).await?;
+    let canceled = scope.becomes(&path, "Canceled").await?;
+    assert_eq!(condition(&canceled, "Canceled")?["reason"], "NoRequesters");
+    assert_eq!(canceled["status"]["activeInterceptors"][0], Value::Null);
+    scope.get(&scope.path("Pod", "both")).await?;
+    // A canceled request cannot be revived.
+    let again = json!({"spec": requesters(&["one.example.com"])});
+    let status = scope
+        .caller
+        .patch(&path, MERGE_PATCH, &again)
         .await?
-        .expect(200)?;
-    becomes(&cluster, &path, "Canceled", |request| {
-        is_true(request, "Canceled")
-    })
-    .await?;
-    host.get(&format!("/api/v1/namespaces/{namespace}/pods/both"))
-        .await?
-        .expect(200)?;
+        .expect(422)?;
+    assert_eq!(status["details"]["causes"][0]["reason"], "FieldValueForbidden");
     Ok(())
 }
 
-fn is_blocked_by(request: &Value, reason: &str) -> bool {
-    condition(request, "Blocked").is_ok_and(|blocked| blocked["reason"] == reason)
+#[tokio::test]
+async fn a_request_for_another_pod_than_it_names_is_canceled() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = cluster.scope("requests-mistaken").await?;
+    cluster.pod(&scope.name, "present").await?;
+    for (number, name) in [(1, "present"), (2, "absent")] {
+        let request = scope
+            .create(eviction_request(&scope.name, name, &uid(0xd1a1, number)))
+            .await?;
+        let request = scope.becomes(&path_of(&request), "Canceled").await?;
+        let canceled = condition(&request, "Canceled")?;
+        assert_eq!(canceled["reason"], "ValidationFailed");
+        ensure!(text(&canceled["message"])?.contains(name), "{canceled}");
+    }
+    scope.get(&scope.path("Pod", "present")).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_request_that_a_finalizer_holds_ends_with_its_pod() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = cluster.scope("held-request").await?;
+    let path = request(&scope, guarded("web"), json!({})).await?;
+    scope
+        .patch(
+            &path,
+            json!({"metadata": {"finalizers": ["test.example.com/keep"]}}),
+        )
+        .await?;
+    scope.until(&path, |it| is_active(it, GUARD)).await?;
+    scope.delete(&path).await?;
+    scope.delete(&scope.path("Pod", "web")).await?;
+    let ended = scope.becomes(&path, "Evicted").await?;
+    ensure!(is_terminating(&ended), "{ended}");
+    scope
+        .patch(&path, json!({"metadata": {"finalizers": null}}))
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
 async fn a_misspelled_annotation_blocks_the_request_until_it_is_corrected() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace("requests-typo").await?;
+    let scope = cluster.scope("requests-typo").await?;
     let typo = "evictionrequest.coordination.k8s.io/interceptor";
-    let pod = pod("typo", &json!({}), &json!({ typo: "guard.example.com" }));
-    let path = request(&cluster, &namespace, &pod, |_| {}).await?;
-    becomes(&cluster, &path, "Blocked", |request| {
-        is_blocked_by(request, "InterceptorAnnotation")
-    })
-    .await?;
-    let patch =
-        json!({"metadata": {"annotations": {typo: null, format!("{typo}s"): " guard.example.com\n"}}});
-    let pod = format!("/api/v1/namespaces/{namespace}/pods/typo");
-    cluster
-        .host()?
-        .patch(&pod, MERGE_PATCH, &patch)
-        .await?
-        .expect(200)?;
-    becomes(&cluster, &path, "the guard to be active", |request| {
-        request["status"]["activeInterceptors"] == json!(["guard.example.com"])
-            && !is_true(request, "Blocked")
-    })
-    .await
-    .map(drop)
+    let path = request(&scope, pod("typo").annotation(typo, GUARD), json!({})).await?;
+    scope
+        .until(&path, |it| is_blocked_by(it, "InterceptorAnnotation"))
+        .await?;
+    let patch = json!({"metadata": {"annotations": {typo: null, INTERCEPTORS: format!(" {GUARD}\n")}}});
+    scope.patch(&scope.path("Pod", "typo"), patch).await?;
+    scope
+        .until(&path, |it| is_active(it, GUARD) && !is_true(it, "Blocked"))
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
 async fn a_requester_escalates_past_interceptors_and_a_broken_budget() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let (host, namespace) = (cluster.host()?, cluster.namespace("requests-escalate").await?);
-    let core = format!("/api/v1/namespaces/{namespace}");
+    let scope = cluster.scope("requests-escalate").await?;
     // An owner without a scale subresource makes the PDB fail its first sync.
-    let owner = host
-        .post(
-            &format!("{core}/configmaps"),
-            &json!({"metadata": {"name": "owner"}}),
-        )
-        .await?
-        .expect(201)?;
-    let list = json!({"evictionrequest.coordination.k8s.io/interceptors": "a.example.com b.example.com"});
-    let mut pod = pod("held", &json!({}), &list);
-    pod["metadata"]["ownerReferences"] = json!([
-        {"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner["metadata"]["uid"], "controller": true},
-    ]);
-    let path = request(&cluster, &namespace, &pod, |_| {}).await?;
+    let owner = scope.create(object("ConfigMap", "owner")).await?;
+    let held = pod("held")
+        .owned_by(&owner)
+        .intercepted_by("a.example.com b.example.com");
+    let path = request(&scope, held, json!({})).await?;
     let running =
         json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
-    host.patch(&format!("{core}/pods/held/status"), MERGE_PATCH, &running)
-        .await?
-        .expect(200)?;
-    let budgets = format!("/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets");
-    let budget = json!({"metadata": {"name": "all"}, "spec": {"selector": {}, "maxUnavailable": 1}});
-    host.post(&budgets, &budget).await?.expect(201)?;
-    becomes(&cluster, &format!("{budgets}/all"), "SyncFailed", |budget| {
-        budget.to_string().contains("SyncFailed")
-    })
-    .await?;
+    scope.patch(&scope.path("Pod", "held/status"), running).await?;
+    let budget = scope.create(pdb("held", "maxUnavailable", 1)).await?;
+    scope.shows(&path_of(&budget), "SyncFailed").await?;
 
-    becomes(&cluster, &path, "the order", |request| {
-        !targets(request).is_empty()
-    })
-    .await?;
+    scope.until(&path, |it| !targets(it).is_empty()).await?;
     let past = "2020-01-01T00:00:00Z";
     let report = json!({"status": {"evictionRequestCancellationPolicy": "Forbid", "conditions": [{
         "type": "InterceptorBlocked", "status": "True", "reason": "ReplacementNotReady", "message": "", "lastTransitionTime": past,
     }]}});
-    host.patch(&format!("{path}/status"), STRATEGIC_PATCH, &report)
+    scope
+        .caller
+        .patch(&format!("{path}/status"), STRATEGIC_PATCH, &report)
         .await?
         .expect(200)?;
-    becomes(&cluster, &path, "the report", |request| {
-        is_blocked_by(request, "ReplacementNotReady")
-    })
-    .await?;
+    scope
+        .until(&path, |it| is_blocked_by(it, "ReplacementNotReady"))
+        .await?;
 
-    let set =
-        |field: &str| json!([{"op": "add", "path": format!("/spec/requesters/0/{field}"), "value": past}]);
-    host.patch(&path, JSON_PATCH, &set("deadline"))
-        .await?
-        .expect(200)?;
-    becomes(&cluster, &path, "the PDB", |request| {
-        is_blocked_by(request, "BudgetNotComputable")
-    })
-    .await?;
-    host.patch(&path, JSON_PATCH, &set("ignoreBudgetsAfter"))
-        .await?
-        .expect(200)?;
-    let ended = becomes(&cluster, &path, "Evicted", |request| is_true(request, "Evicted")).await?;
+    let set = async |field: &str| {
+        let patch = json!([{"op": "add", "path": format!("/spec/requesters/0/{field}"), "value": past}]);
+        scope.caller.patch(&path, JSON_PATCH, &patch).await?.expect(200)
+    };
+    set("deadline").await?;
+    scope
+        .until(&path, |it| is_blocked_by(it, "BudgetNotComputable"))
+        .await?;
+    set("ignoreBudgetsAfter").await?;
+    let ended = scope.becomes(&path, "Evicted").await?;
     assert_eq!(ended["status"]["activeInterceptors"][0], Value::Null);
     assert_eq!(
         ended["status"]["processedInterceptors"],
         json!(["a.example.com", "imperative-eviction.k8s.io"])
     );
     ensure!(condition(&ended, "InterceptorBlocked").is_err(), "{ended}");
-    becomes(
-        &cluster,
-        &format!("{core}/events?fieldSelector=type=Warning"),
-        "the events",
-        |events| {
-            ["InterceptorsSkipped", "BudgetsIgnored"]
-                .iter()
-                .all(|reason| events.to_string().contains(reason))
-        },
-    )
-    .await
-    .map(drop)
+    let warnings = format!("{}?fieldSelector=type=Warning", scope.path("Event", ""));
+    scope.shows(&warnings, "InterceptorsSkipped").await?;
+    scope.shows(&warnings, "BudgetsIgnored").await.map(drop)
 }

@@ -5,7 +5,7 @@ use drydock_tests::cluster::{ControlPlane, helm};
 use drydock_tests::manual;
 use serde_json::json;
 
-use crate::fixture::{Cluster, Shell};
+use crate::fixture::{BarePlane, Cluster, Shell};
 use crate::install::pages::{bare_cluster, volume};
 
 const TEMPLATE: &str =
@@ -134,8 +134,8 @@ pub(super) async fn shell(plane: &ControlPlane) -> Result<Shell> {
     Ok(shell)
 }
 
-/// A cluster for one test, since the chart has cluster-wide objects.
-async fn own_cluster(access_mode: &str) -> Result<(ControlPlane, Shell)> {
+/// A control plane that no other test uses meanwhile, since the chart has cluster-wide objects.
+async fn own_cluster(access_mode: &str) -> Result<(BarePlane, Shell)> {
     let plane = bare_cluster(access_mode).await?;
     let shell = shell(&plane).await?;
     Ok((plane, shell))

@@ -1,25 +1,27 @@
-//! `drydock-installer` with the shipped RBAC. Each test has a control plane of its own, since it unregisters the API.
+//! `drydock-installer` with the shipped RBAC. Each test installs a Drydock of its own, since it unregisters the API.
 
-use std::path::{Path, PathBuf};
+use std::ops::Deref;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drydock_client::{nodeagent, noderollout};
-use drydock_tests::calls::{Caller, MERGE_PATCH};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::pki::Authority;
 use drydock_tests::cluster::{
-    Component, ControlPlane, Drydock, Lifetime, NAMESPACE, Options, Part, Ports, Process, Road, own_binaries,
+    Component, Drydock, Lifetime, NAMESPACE, Part, Ports, Process, Road, own_binaries,
 };
 use drydock_tests::objects::paused_rollout;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
 
-use crate::fixture::{ROOT, TIMEOUT, eviction_request, idle_maintenance, requests_of, text};
+use crate::fixture::{
+    Api, BarePlane, Build as _, ROOT, TIMEOUT, eviction_request, idle_maintenance, is_cordoned, maintenance,
+    node, page, path_of, pdb, pod, text, workload,
+};
 
 const INSTALLER: &str = "drydock-installer";
 const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
@@ -35,12 +37,10 @@ const POD: &str = "/api/v1/namespaces/default/pods/app";
 const ROLLOUT: &str = "/apis/coordination.k8s.io/v1alpha3/noderollouts/pool";
 const AGENT: &str = "/apis/apps/v1/namespaces/default/daemonsets/drydock-node-agent";
 
-static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-
 /// A Drydock that was installed without the installer: its Secret has a certificate whose CA key is not in the cluster.
-struct Cluster<'a> {
+struct Installation<'a> {
     drydock: Drydock<'a>,
-    host: Caller,
+    api: Api,
     program: PathBuf,
     kubeconfig: PathBuf,
 }
@@ -50,11 +50,10 @@ struct Installer {
     port: u16,
 }
 
-async fn with_cluster(test: impl AsyncFnOnce(&Cluster<'_>) -> Result<()>) -> Result<()> {
-    let _guard = ONE_AT_A_TIME.lock().await;
-    let plane = Box::pin(ControlPlane::start(Options::default())).await?;
-    let drydock = Drydock::start(&plane).await?;
-    for document in manifest("base/drydock.yaml")?.split("\n---\n") {
+async fn with_cluster(test: impl AsyncFnOnce(&Installation<'_>) -> Result<()>) -> Result<()> {
+    let plane = BarePlane::take().await?;
+    let drydock = Drydock::start(&*plane).await?;
+    for document in page("deploy/base/drydock.yaml")?.split("\n---\n") {
         if serde_saphyr::from_str::<Value>(document)
             .is_ok_and(|object| object["metadata"]["name"] == INSTALLER)
         {
@@ -64,13 +63,13 @@ async fn with_cluster(test: impl AsyncFnOnce(&Cluster<'_>) -> Result<()>) -> Res
     // It has no Service here, so it is registered for calls that no test makes.
     plane
         .admin()
-        .apply(&manifest("bridge/webhook.yaml")?.replace("pods/eviction", "pods/attach"))
+        .apply(&page("deploy/bridge/webhook.yaml")?.replace("pods/eviction", "pods/attach"))
         .await?;
     let token = plane
         .admin()
         .ok(&["create", "token", INSTALLER, "-n", NAMESPACE])
         .await?;
-    let host = Caller::new(plane.raw_client(Some(&plane.pki().admin))?);
+    let api = Api::new(&plane)?;
     let secret = json!({
         "metadata": { "name": "drydock-apiserver-serving" },
         "type": "kubernetes.io/tls",
@@ -80,22 +79,16 @@ async fn with_cluster(test: impl AsyncFnOnce(&Cluster<'_>) -> Result<()>) -> Res
             "tls.key": drydock.serving().key,
         },
     });
-    host.post(SECRETS, &secret).await?.expect(201)?;
+    api.caller.post(SECRETS, &secret).await?.expect(201)?;
     let program = own_binaries().await?.join(INSTALLER);
     let kubeconfig = plane.kubeconfig_with_token(INSTALLER, token.trim())?;
-    Box::pin(test(&Cluster {
+    Box::pin(test(&Installation {
         drydock,
-        host,
+        api,
         program,
         kubeconfig,
     }))
     .await
-}
-
-fn manifest(path: &str) -> Result<String> {
-    Ok(std::fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(path),
-    )?)
 }
 
 fn decoded(value: &Value) -> Result<String> {
@@ -125,7 +118,15 @@ impl Installer {
     }
 }
 
-impl Cluster<'_> {
+impl Deref for Installation<'_> {
+    type Target = Api;
+
+    fn deref(&self) -> &Api {
+        &self.api
+    }
+}
+
+impl Installation<'_> {
     fn command(&self, name: &str, flags: &str) -> Command {
         let mut command = Command::new(&self.program);
         command
@@ -164,26 +165,9 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    async fn get(&self, path: &str) -> Result<Value> {
-        self.host.get(path).await?.expect(200)
-    }
-
-    async fn patch(&self, path: &str, patch: Value) -> Result<Value> {
-        self.host.patch(path, MERGE_PATCH, &patch).await?.expect(200)
-    }
-
-    async fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
-        eventually(path, TIMEOUT, async || {
-            let object = self.host.get(path).await?.json()?;
-            ensure!(condition(&object), "{object}");
-            Ok(Some(()))
-        })
-        .await
-    }
-
     async fn are_gone(&self, paths: &[&str]) -> Result<()> {
         for path in paths {
-            self.host.get(path).await?.expect(404)?;
+            self.caller.get(path).await?.expect(404)?;
         }
         Ok(())
     }
@@ -197,44 +181,21 @@ impl Cluster<'_> {
             "addressType": "IPv4",
             "endpoints": [{ "addresses": ["192.0.2.1"], "conditions": { "ready": ready } }],
         });
-        self.drydock
-            .control_plane()
-            .admin()
-            .apply(&slice.to_string())
-            .await
-            .map(drop)
+        self.apply(slice).await.map(drop)
     }
 
     /// Starts a drain that a PDB blocks, of a pod that a user has also requested. Returns the path of the request.
     async fn start_drain(&self) -> Result<String> {
-        let plane = self.drydock.control_plane();
-        plane.add_node("worker", &[]).await?;
-        plane
-            .admin()
-            .ok(&["create", "pdb", "app", "--selector=run=app", "--min-available=1"])
+        self.add_node(node("worker")).await?;
+        self.create(pdb("app", "minAvailable", 1).namespace("default"))
             .await?;
-        plane.admin().ok(&["run", "app", "--image=app"]).await?;
-        plane
-            .admin()
-            .wait("pod/app", "default", "condition=Ready")
-            .await?;
-        let uid = text(&self.get(POD).await?["metadata"]["uid"])?;
-        self.host
-            .post(&requests_of("default"), &eviction_request("default", "app", &uid))
-            .await?
-            .expect(201)?;
-        let mut maintenance = idle_maintenance("kernel", "worker");
-        maintenance["spec"]["stage"] = json!("Drain");
-        for maintenance in [maintenance, idle_maintenance("planned", "worker")] {
-            self.host
-                .post(&format!("{ROOT}/nodemaintenances"), &maintenance)
-                .await?
-                .expect(201)?;
-        }
-        self.until(NODE, |node| node["spec"]["unschedulable"] == true)
-            .await?;
-        self.until(NODE, |node| node.to_string().contains("DrydockMaintenance"))
-            .await?;
+        self.create(pod("app").namespace("default")).await?;
+        let uid = text(&self.becomes(POD, "Ready").await?["metadata"]["uid"])?;
+        let request = self.create(eviction_request("default", "app", &uid)).await?;
+        self.create(maintenance("kernel", &["worker"])).await?;
+        self.create(idle_maintenance("planned", "worker")).await?;
+        self.until(NODE, is_cordoned).await?;
+        self.shows(NODE, "DrydockMaintenance").await?;
         self.until(POD, |pod| {
             pod["metadata"]["annotations"]
                 .to_string()
@@ -242,40 +203,30 @@ impl Cluster<'_> {
         })
         .await?;
         self.start_rollout().await?;
-        Ok(format!("{}/{uid}", requests_of("default")))
+        Ok(path_of(&request))
     }
 
     /// Starts a rollout that waits for the drain, beside a node agent whose pod has ended.
     async fn start_rollout(&self) -> Result<()> {
-        let labels = json!({ "app": "agent" });
-        let agent = json!({
-            "metadata": { "name": "drydock-node-agent" },
-            "spec": { "selector": { "matchLabels": labels }, "template": {
-                "metadata": { "labels": labels },
-                "spec": { "nodeSelector": labels, "containers": [{ "name": "main", "image": "main" }] },
-            } },
-        });
-        let daemon_sets = "/apis/apps/v1/namespaces/default/daemonsets";
-        self.host.post(daemon_sets, &agent).await?.expect(201)?;
+        let agent = workload("DaemonSet", "drydock-node-agent", 0).namespace("default");
+        self.create(agent.pod_spec(json!({ "nodeSelector": { "app": "agent" } })))
+            .await?;
         let marks = json!({ "metadata": {
             "labels": { nodeagent::REBOOT_REQUIRED_LABEL: "true" },
             "annotations": { nodeagent::DUTIES_ANNOTATION: "Reboot", nodeagent::POD_ANNOTATION: "default/agent" },
         } });
         self.patch(NODE, marks).await?;
-        let mut rollout = paused_rollout("pool", "worker");
-        rollout["spec"]["paused"] = json!(false);
-        self.host
-            .post(&format!("{ROOT}/noderollouts"), &rollout)
-            .await?
-            .expect(201)?;
-        self.until(ROLLOUT, |rollout| {
-            rollout["metadata"]["finalizers"][0] == noderollout::FINALIZER
+        self.create(paused_rollout("pool", "worker").spec(json!({ "paused": false })))
+            .await?;
+        self.until(ROLLOUT, |it| {
+            it["metadata"]["finalizers"][0] == noderollout::FINALIZER
         })
         .await?;
         self.until(NODE, |node| {
             node["spec"].to_string().contains(noderollout::PENDING_TAINT)
         })
         .await
+        .map(drop)
     }
 
     async fn is_uninstalled(&self) -> Result<()> {
@@ -375,7 +326,7 @@ async fn two_instances_take_over_a_certificate_without_a_failed_request() -> Res
 async fn only_a_server_that_works_stays_registered() -> Result<()> {
     with_cluster(async |cluster| {
         let shipped = cluster.get(CURRENT).await?["spec"].clone();
-        cluster.host.delete(CURRENT).await?.expect(200)?;
+        cluster.delete(CURRENT).await?;
         let foreign = cluster
             .patch(OLDER, json!({ "spec": { "service": { "name": "other" } } }))
             .await?;
@@ -394,11 +345,9 @@ async fn only_a_server_that_works_stays_registered() -> Result<()> {
 
         cluster.set_server_ready(true).await?;
         installer.reports("withdrew the APIService").await?;
-        cluster.until(CURRENT, |status| status["code"] == 404).await?;
+        cluster.gone(CURRENT).await?;
         cluster
-            .until("/api/v1/namespaces/drydock-system/events", |events| {
-                events.to_string().contains("x509")
-            })
+            .shows("/api/v1/namespaces/drydock-system/events", "x509")
             .await?;
         ensure!(
             cluster.get(SERVING).await? == secret,
@@ -409,7 +358,7 @@ async fn only_a_server_that_works_stays_registered() -> Result<()> {
         cluster
             .patch(SERVING, json!({ "data": { "ca.crt": shipped["caBundle"] } }))
             .await?;
-        cluster.host.delete(OLDER).await?.expect(200)?;
+        cluster.delete(OLDER).await?;
         installer.finish().await?;
         let service = cluster.get(CURRENT).await?;
         ensure!(
@@ -418,12 +367,10 @@ async fn only_a_server_that_works_stays_registered() -> Result<()> {
         );
 
         cluster
-            .host
             .delete("/apis/rbac.authorization.k8s.io/v1/clusterroles/drydock-installer")
-            .await?
-            .expect(200)?;
-        cluster.until(CURRENT, |status| status["code"] == 404).await?;
-        cluster.until(OLDER, |status| status["code"] == 404).await
+            .await?;
+        cluster.gone(CURRENT).await?;
+        cluster.gone(OLDER).await
     })
     .await
 }
@@ -476,16 +423,14 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         cluster.is_uninstalled().await?;
         changes.are_undone().await?;
         // As if the server had never started: no registration, no Lease, no node to release.
-        cluster.host.delete(LEASE).await?.expect(200)?;
+        cluster.delete(LEASE).await?;
         cluster
             .uninstall("", 0, "The Lease drydock-controller stays")
             .await?;
 
         cluster
-            .host
             .delete("/apis/policy/v1/namespaces/default/poddisruptionbudgets/app")
-            .await?
-            .expect(200)?;
+            .await?;
         cluster.drydock.start_part(Part::ApiServer).await?;
         cluster.drydock.start_controller(Road::Direct).await?;
         cluster.set_server_ready(true).await?;
@@ -518,11 +463,7 @@ async fn deleting_the_namespace_unregisters_the_api() -> Result<()> {
             .drydock
             .control_plane()
             .kill_component(Component::ControllerManager);
-        cluster
-            .host
-            .delete("/api/v1/namespaces/drydock-system")
-            .await?
-            .expect(200)?;
+        cluster.delete("/api/v1/namespaces/drydock-system").await?;
         installer.finish().await?;
         cluster.are_gone(&[CURRENT, OLDER]).await
     })

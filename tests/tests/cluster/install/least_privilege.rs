@@ -9,8 +9,10 @@ use drydock_tests::clients::eventually;
 use drydock_tests::cluster::NAMESPACE;
 use serde_json::{Value, json};
 
-use crate::bridge;
-use crate::fixture::{Cluster, ROOT, eviction_request, interceptor, requests_of, uid};
+use crate::bridge::{bridged_scope, evict_annotated_pod};
+use crate::fixture::{
+    Build as _, Cluster, GUARD, eviction_request, interceptor, node, path_of, pod, requests_of, uid, workload,
+};
 
 const NAME: &str = "least-privilege";
 /// The prefix of the UIDs of this file.
@@ -159,52 +161,29 @@ async fn every_right_is_used(cluster: &Cluster, account: &str, roles: &[&[&str]]
     .await
 }
 
-fn daemon_set(namespace: &str) -> Value {
-    json!({
-        "apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": { "name": NAME, "namespace": namespace },
-        "spec": {
-            "selector": { "matchLabels": { "app": NAME } },
-            "template": {
-                "metadata": { "labels": { "app": NAME } },
-                "spec": {
-                    "nodeSelector": { "pool": NAME }, "terminationGracePeriodSeconds": 1,
-                    "containers": [{ "name": "main", "image": "main" }],
-                },
-            },
-        },
-    })
-}
-
 /// Makes the programs do what they do.
-async fn act(cluster: &Cluster, namespace: &str) -> Result<()> {
-    let (host, kubectl) = (cluster.host()?, cluster.kubectl());
-    cluster.control_plane().add_node(NAME, &[("pool", NAME)]).await?;
-    kubectl.apply(&daemon_set(namespace).to_string()).await?;
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": { "name": "plain", "namespace": namespace, "labels": { "app": "plain" } },
-        "spec": {
-            "nodeName": NAME, "terminationGracePeriodSeconds": 1,
-            "containers": [{ "name": "main", "image": "main" }],
-        },
-    });
-    kubectl.apply(&pod.to_string()).await?;
-    let mut rule = interceptor("least-privilege.example.com", NAME);
-    rule["spec"]["matchConditions"] = json!([{ "name": "none", "expression": "pod.metadata.name == 'x'" }]);
-    host.post(&format!("{ROOT}/evictioninterceptors"), &rule)
-        .await?
-        .expect(201)?;
+async fn act(cluster: &Cluster) -> Result<()> {
+    let (scope, host, namespace) = (cluster.scope(NAME).await?, cluster.host()?, NAME);
+    scope.add_node(node(NAME)).await?;
+    scope.create(workload("DaemonSet", NAME, 0)).await?;
+    scope.create(pod("plain")).await?;
+    scope.ready_pods(2).await?;
+    let never = json!({ "matchConditions": [{ "name": "none", "expression": "pod.metadata.name == 'x'" }] });
+    scope
+        .create(interceptor("least-privilege.example.com", NAME).spec(never))
+        .await?;
     // A request for a pod that does not exist ends, and is deleted at once.
-    let mut request = eviction_request(namespace, "absent", &uid(UIDS, 1));
-    request["spec"]["ttlSecondsAfterFinished"] = json!(0);
-    host.post(&requests_of(namespace), &request).await?.expect(201)?;
+    let absent = eviction_request(namespace, "absent", &uid(UIDS, 1));
+    scope
+        .create(absent.spec(json!({ "ttlSecondsAfterFinished": 0 })))
+        .await?;
     // The labels of a pod are copied to its request.
-    let other = cluster.pod(namespace, "labeled").await?;
-    let labels = json!({ "metadata": { "labels": { "late": "yes" } } });
-    let request = eviction_request(namespace, "labeled", &other);
-    host.post(&requests_of(namespace), &request).await?.expect(201)?;
-    let path = format!("/api/v1/namespaces/{namespace}/pods/labeled");
-    host.patch(&path, drydock_tests::calls::MERGE_PATCH, &labels)
+    let labeled = scope
+        .create(pod("labeled").unscheduled().intercepted_by(GUARD))
+        .await?;
+    scope.request_eviction(&labeled).await?;
+    scope
+        .patch(&path_of(&labeled), json!({}).label("late", "yes"))
         .await?;
     // Requests of the older version name an existing pod.
     let old = json!({
@@ -222,34 +201,19 @@ async fn act(cluster: &Cluster, namespace: &str) -> Result<()> {
         .await?
         .expect(404)?;
     // The bridge annotates a pod whose eviction waits for an interceptor.
-    let bridged = bridge::bridged_namespace(cluster, "least-privilege-bridge").await?;
-    bridge::evict_annotated_pod(&host, &bridged).await?;
-    let requirement = json!({ "key": "pool", "operator": "In", "values": [NAME] });
-    let maintenance = json!({
-        "metadata": { "name": NAME },
-        "spec": {
-            "stage": "Drain", "ttlSecondsAfterComplete": 0,
-            "nodeSelector": { "nodeSelectorTerms": [{ "matchExpressions": [requirement] }] },
-        },
-    });
-    host.post(&format!("{ROOT}/nodemaintenances"), &maintenance)
-        .await?
-        .expect(201)?;
-    kubectl
-        .wait(&format!("nm/{NAME}"), "", "condition=Drained")
-        .await?;
-    let complete = r#"{"spec":{"stage":"Complete"}}"#;
-    kubectl
-        .ok(&["patch", "nm", NAME, "--type=merge", "-p", complete])
-        .await?;
-    Ok(())
+    evict_annotated_pod(&bridged_scope(cluster, "least-privilege-bridge").await?).await?;
+    let drain = scope.drain(json!({ "ttlSecondsAfterComplete": 0 })).await?;
+    scope.becomes(&drain, "Drained").await?;
+    scope
+        .patch(&drain, json!({ "spec": { "stage": "Complete" } }))
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
 async fn the_service_accounts_have_no_right_that_they_do_not_use() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace(NAME).await?;
-    act(&cluster, &namespace).await?;
+    act(&cluster).await?;
     every_right_is_used(
         &cluster,
         "drydock-apiserver",

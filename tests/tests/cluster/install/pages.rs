@@ -2,22 +2,24 @@
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::Kubectl;
-use drydock_tests::cluster::{ControlPlane, Drydock, Options, Part, Server};
+use drydock_tests::cluster::{ControlPlane, Drydock, Part, Server};
 use drydock_tests::manual;
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, Shell, is_true, page, requests_of};
+use crate::fixture::{BarePlane, Build as _, Cluster, Shell, is_true, node, page, pod, requests_of};
 
 #[tokio::test]
 async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let namespace = cluster.namespace("accounts").await?;
-    let ledger = json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": { "name": "ledger-0", "namespace": namespace, "labels": { "app": "ledger" } },
-        "spec": { "schedulerName": "nobody", "containers": [{ "name": "main", "image": "main" }] },
-    });
-    cluster.kubectl().apply(&ledger.to_string()).await?;
+    cluster
+        .create(
+            pod("ledger")
+                .named("ledger-0")
+                .namespace(&namespace)
+                .unscheduled(),
+        )
+        .await?;
     let shell = Shell::new(cluster.control_plane()).await?;
     let mut printed = String::new();
     for script in shell.interceptor_guide()? {
@@ -41,34 +43,26 @@ async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
 #[tokio::test]
 async fn the_worked_examples_of_the_kinds_can_be_followed() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let pod = |namespace: &str, name: &str, app: &str, node: Option<&str>| {
-        let mut pod = json!({
-            "apiVersion": "v1", "kind": "Pod",
-            "metadata": { "name": name, "namespace": namespace, "labels": { "app": app } },
-            "spec": {
-                "schedulerName": "nobody", "terminationGracePeriodSeconds": 1,
-                "containers": [{ "name": "main", "image": "main" }],
-            },
-        });
-        if let Some(node) = node {
-            pod["spec"]["nodeName"] = json!(node);
-        }
-        pod
-    };
     for namespace in ["carts", "orders", "racks"] {
         cluster.namespace(namespace).await?;
     }
-    for node in ["rack-1", "rack-2"] {
-        cluster.control_plane().add_node(node, &[("rack", "r7")]).await?;
+    for name in ["rack-1", "rack-2"] {
+        cluster.add_node(node(name).label("rack", "r7")).await?;
     }
-    let mut cart = pod("carts", "cart-0", "cart", None);
-    cart["metadata"]["annotations"] =
-        json!({ "evictionrequest.coordination.k8s.io/interceptors": "backup.example.com" });
-    let pods = json!({ "apiVersion": "v1", "kind": "List", "items": [
-        cart, pod("orders", "orders-0", "orders", None),
-        pod("racks", "web-0", "web", Some("rack-1")), pod("racks", "database-0", "database", Some("rack-2")),
-    ] });
-    cluster.kubectl().apply(&pods.to_string()).await?;
+    let first = |app: &str, namespace: &str| {
+        pod(app)
+            .named(&format!("{app}-0"))
+            .namespace(namespace)
+            .unscheduled()
+    };
+    for pod in [
+        first("cart", "carts").intercepted_by("backup.example.com"),
+        first("orders", "orders"),
+        first("web", "racks").on("rack-1"),
+        first("database", "racks").on("rack-2"),
+    ] {
+        cluster.create(pod).await?;
+    }
     let shell = Shell::new(cluster.control_plane()).await?;
     for (name, shows_output) in [
         ("evictionrequest", true),
@@ -216,8 +210,8 @@ async fn get_started(shell: &Shell) -> Result<()> {
 }
 
 /// A control plane with what the pages take for granted: two nodes, cert-manager, and a volume.
-pub(crate) async fn bare_cluster(access_mode: &str) -> Result<ControlPlane> {
-    let plane = ControlPlane::start(Options::default()).await?;
+pub(crate) async fn bare_cluster(access_mode: &str) -> Result<BarePlane> {
+    let plane = BarePlane::take().await?;
     for node in ["node-a", "node-b"] {
         plane.add_node(node, &[]).await?;
     }
@@ -280,6 +274,7 @@ async fn operate(shell: &Shell, drydock: &Drydock<'_>) -> Result<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn drydock_is_installed_operated_and_removed_as_the_pages_say() -> Result<()> {
     let plane = bare_cluster("ReadWriteOncePod").await?;
     let shell = Shell::new(&plane).await?;

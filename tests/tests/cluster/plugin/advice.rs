@@ -5,14 +5,14 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::fixture::{Cluster, TIMEOUT};
+use crate::fixture::{Cluster, SURGE, TIMEOUT, is_true};
 use crate::plugin::Plugin;
-use crate::plugin::scene::{SURGE, Scene, has};
+use crate::plugin::workloads::{app, budget, settled_pods, start};
 
-/// The scene, words of its explanation, and words of the command that helps.
+/// The case, words of its explanation, and words of the command that helps.
 const CASES: [(&str, &str, &str); 7] = [
     ("deadlock", "deadlock", "entryTimeoutSeconds"),
     ("single", "its only pod", "scale deployment/a"),
@@ -23,18 +23,15 @@ const CASES: [(&str, &str, &str); 7] = [
     ("surge", "replacement a-", "skipInterceptorsAfterSeconds"),
 ];
 
-fn build(scene: &mut Scene<'_>, case: &str) {
+fn objects(case: &str, node: &str) -> Vec<Value> {
     let (plain, pinned) = (json!({}), json!({"nodeSelector": {"spare": "false"}}));
     let annotations = json!({SURGE: (case == "surge").to_string()});
     let (kind, replicas, spec) = match case {
-        "comes-back" => {
-            let tolerations = json!([{"key": "scene", "operator": "Exists"}, {"operator": "Exists"}]);
-            (
-                "Deployment",
-                1,
-                json!({"nodeName": scene.name, "tolerations": tolerations}),
-            )
-        }
+        "comes-back" => (
+            "Deployment",
+            1,
+            json!({"nodeName": node, "tolerations": [{"operator": "Exists"}]}),
+        ),
         "no-room" => ("Deployment", 2, pinned),
         "surge" => ("Deployment", 1, pinned),
         "sync-failed" => ("DaemonSet", 1, pinned),
@@ -42,22 +39,18 @@ fn build(scene: &mut Scene<'_>, case: &str) {
         "two-pdbs" => ("Deployment", 2, plain),
         _ => ("Deployment", 1, plain),
     };
-    scene.workload(kind, "a", replicas, &annotations, &spec);
+    let mut objects = app(kind, "a", replicas, &annotations, &spec);
     if ["deadlock", "single", "no-room", "two-pdbs"].contains(&case) {
-        scene.pdb("a", "minAvailable", 1);
+        objects.push(budget("a", "minAvailable", 1));
     }
     if ["sync-failed", "two-pdbs"].contains(&case) {
-        scene.pdb("a", "maxUnavailable", 1);
+        objects.push(budget("a", "maxUnavailable", 1));
     }
     if case == "deadlock" {
-        scene.workload(
-            "Deployment",
-            "b",
-            1,
-            &annotations,
-            &json!({"priorityClassName": "system-cluster-critical"}),
-        );
+        let critical = json!({"priorityClassName": "system-cluster-critical"});
+        objects.extend(app("Deployment", "b", 1, &annotations, &critical));
     }
+    objects
 }
 
 async fn shows(plugin: &Plugin, line: &str, words: &[&str]) -> Result<String> {
@@ -87,10 +80,9 @@ async fn run(plugin: &Plugin, command: &str) -> Result<()> {
 }
 
 async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &str, &str)) -> Result<()> {
-    let mut scene = Scene::new(cluster, format!("advice-{case}"));
-    build(&mut scene, case);
-    scene.start().await?;
-    let name = &scene.name;
+    let name = &format!("advice-{case}");
+    let scope = start(cluster, name, &objects(case, name)).await?;
+    let drain = scope.path("NodeMaintenance", name);
     plugin
         .ok(&format!("drain {name} --name {name} --unmanaged-pods=block"))
         .await?;
@@ -130,12 +122,9 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
     // The storage of the deadlock would open its PDB once its user is gone.
     let stays = usize::from(case == "deadlock");
     eventually(&format!("the advice to work:\n{text}"), TIMEOUT, async || {
-        let pods = scene.settled_pods().await?;
+        let pods = settled_pods(&scope).await?;
         let left = pods.iter().filter(|pod| pod["spec"]["nodeName"] == *name).count();
-        Ok(
-            (left == stays && (stays > 0 || has(&scene.maintenance().await?, "Drained", "True")))
-                .then_some(()),
-        )
+        Ok((left == stays && (stays > 0 || is_true(&scope.get(&drain).await?, "Drained"))).then_some(()))
     })
     .await?;
     if case == "unmanaged" {
@@ -144,7 +133,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
         }
     }
     if case == "single" {
-        let pods = scene.settled_pods().await?;
+        let pods = settled_pods(&scope).await?;
         let pod = pods[0]["metadata"]["name"].as_str().context("a pod")?;
         run(
             plugin,
@@ -161,7 +150,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
             .ends(&format!("explain {pod} -n {name} --as nobody"), 4)
             .await?;
     }
-    scene.remove().await
+    scope.remove().await
 }
 
 #[tokio::test]

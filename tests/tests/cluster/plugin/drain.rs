@@ -10,7 +10,7 @@ use tokio::process::Child;
 use tokio::time::timeout;
 
 use crate::fixture::{Actor, Cluster, requests_of, text};
-use crate::plugin::pool::Pool;
+use crate::plugin::apps::Apps;
 use crate::plugin::{COMMAND_DEADLINE, NODE_ADMIN, Plugin, REQUESTER, VIEWER};
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn drains_say_what_they_do_and_do_no_more() -> Result<()> {
 }
 
 /// Runs lines, each with its exit code and words that it must print.
-async fn script(plugin: &Plugin, pool: &Pool<'_>, lines: &[(&str, i32, &str)]) -> Result<()> {
+async fn script(plugin: &Plugin, pool: &Apps, lines: &[(&str, i32, &str)]) -> Result<()> {
     for (line, code, words) in lines {
         plugin
             .prints(&pool.expand(line), *code, &pool.expand(words))
@@ -60,7 +60,7 @@ async fn running(plugin: &Plugin, line: &str, words: &str) -> Result<Child> {
 }
 
 async fn options_protect_pods_until_they_are_changed(cluster: &Cluster, plugin: &Plugin) -> Result<()> {
-    let pool = Pool::new(cluster, "plugin-options", &["bare scratch guarded spared daemon"]).await?;
+    let pool = Apps::new(cluster, "plugin-options", &["bare scratch guarded spared daemon"]).await?;
     let some = "drain @-0 --only-pods app!=spared --daemonset-pods ignore";
     script(
         plugin,
@@ -105,7 +105,7 @@ async fn options_protect_pods_until_they_are_changed(cluster: &Cluster, plugin: 
 }
 
 async fn drains_are_repeated_and_ended_by_node_or_selector(cluster: &Cluster, plugin: &Plugin) -> Result<()> {
-    let pool = Pool::new(cluster, "plugin-repeat", &["", ""]).await?;
+    let pool = Apps::new(cluster, "plugin-repeat", &["", ""]).await?;
     plugin.kubectl_ends(&pool.expand("cordon @-1"), 0).await?;
     let plan = tempfile::NamedTempFile::new()?;
     std::fs::write(
@@ -174,7 +174,7 @@ async fn an_interrupt_stops_a_compatible_drain_at_its_first_node(
     cluster: &Cluster,
     plugin: &Plugin,
 ) -> Result<()> {
-    let pool = Pool::new(cluster, "plugin-signal", &["guarded", "managed"]).await?;
+    let pool = Apps::new(cluster, "plugin-signal", &["guarded", "managed"]).await?;
     for signal in [Signal::INT, Signal::TERM] {
         let drain = running(
             plugin,
@@ -197,8 +197,8 @@ async fn an_interrupt_stops_a_compatible_drain_at_its_first_node(
 }
 
 async fn a_forbidden_cancellation_is_named(cluster: &Cluster, plugin: &Plugin) -> Result<()> {
-    let pool = Pool::new(cluster, "plugin-forbid", &["intercepted"]).await?;
-    let uid = text(&pool.get("/api/v1/namespaces/@/pods/intercepted").await?["metadata"]["uid"])?;
+    let pool = Apps::new(cluster, "plugin-forbid", &["intercepted"]).await?;
+    let uid = text(&pool.scope.get(&pool.scope.path("Pod", "intercepted")).await?["metadata"]["uid"])?;
     let path = format!("{}/{uid}", requests_of("plugin-forbid"));
     let actor = Actor {
         caller: cluster.host()?,
@@ -219,7 +219,7 @@ async fn a_forbidden_cancellation_is_named(cluster: &Cluster, plugin: &Plugin) -
 }
 
 async fn a_rolling_script_returns_each_node(cluster: &Cluster, plugin: &Plugin) -> Result<()> {
-    let pool = Pool::new(cluster, "plugin-rolling", &["managed finished", "other"]).await?;
+    let pool = Apps::new(cluster, "plugin-rolling", &["managed finished", "other"]).await?;
     plugin.kubectl_ends(&pool.expand("cordon @-0"), 0).await?;
     for node in [0, 1, 1] {
         plugin

@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::fixture::Cluster;
-use crate::plugin::pool::Pool;
+use crate::plugin::apps::Apps;
 use crate::plugin::{NODE_ADMIN, Plugin};
 
-/// The pods of each node (see [`Pool::new`]), and command lines with their exit codes. `@` is the name of the pool.
+/// The pods of each node (see [`Apps::new`]), and command lines with their exit codes. `@` is the name of the pool.
 type Case = (&'static [&'static str], &'static [(&'static str, i32)]);
 
 const CASES: &[Case] = &[
@@ -94,7 +94,7 @@ struct Outcome {
     cordoned: Vec<bool>,
 }
 
-async fn run(plugin: &Plugin, pool: &Pool<'_>, line: &str, code: i32) -> Result<Outcome> {
+async fn run(plugin: &Plugin, pool: &Apps, line: &str, code: i32) -> Result<Outcome> {
     let (out, error) = plugin.kubectl_ends(&pool.expand(line), code).await?;
     let (out, error) = (pool.anonymous(&out), pool.anonymous(&error));
     let messages = error.lines().flat_map(|line| line.split("; "));
@@ -122,8 +122,8 @@ async fn run(plugin: &Plugin, pool: &Pool<'_>, line: &str, code: i32) -> Result<
 async fn compare(cluster: &Cluster, plugin: &Plugin, number: usize, (nodes, lines): Case) -> Result<()> {
     let names = [format!("theirs{number}"), format!("ours{number}")];
     let (theirs, ours) = tokio::try_join!(
-        Pool::new(cluster, &names[0], nodes),
-        Pool::new(cluster, &names[1], nodes)
+        Apps::new(cluster, &names[0], nodes),
+        Apps::new(cluster, &names[1], nodes)
     )?;
     for (line, code) in lines {
         let escalates = ["--grace-period 5", "--disable-eviction", "--skip-wait"]

@@ -1,16 +1,16 @@
 //! The kubectl plugin on a real control plane, as a person runs it: through kubectl, in a terminal or in a pipe.
 
 mod advice;
+mod apps;
 mod drain;
 mod kubectl;
 mod page;
-mod pool;
 mod prediction;
 mod recovery;
 mod rollout;
-mod scene;
 mod ui;
 mod watch;
+mod workloads;
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -26,7 +26,9 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::fixture::{Cluster, ROOT, TIMEOUT, requests_of, text};
+use crate::fixture::{
+    Build as _, Cluster, POOL, ROOT, TIMEOUT, deployment, node, path_of, pdb, requests_of, text, workload,
+};
 
 /// One command may wait for the controller several times.
 pub(crate) const COMMAND_DEADLINE: Duration = TIMEOUT.saturating_mul(4);
@@ -198,67 +200,29 @@ fn words(line: &str) -> Vec<String> {
 /// is also that of the namespace and of the pool.
 pub(crate) async fn scene(cluster: &Cluster, name: &str) -> Result<String> {
     let namespace = cluster.namespace(name).await?;
-    cluster.control_plane().add_node(name, &[("pool", name)]).await?;
+    cluster.add_node(node(name).label(POOL, name)).await?;
     application(cluster, &namespace, name).await?;
     Ok(namespace)
 }
 
 /// The application on the nodes of a pool.
 pub(crate) async fn application(cluster: &Cluster, namespace: &str, pool: &str) -> Result<()> {
-    let kubectl = cluster.kubectl();
-    let workload = |kind: &str, app: &str, replicas: u32| {
-        json!({
-            "apiVersion": "apps/v1",
-            "kind": kind,
-            "metadata": { "name": app, "namespace": namespace },
-            "spec": {
-                "replicas": replicas,
-                "serviceName": app,
-                "selector": { "matchLabels": { "app": app } },
-                "template": {
-                    "metadata": { "labels": { "app": app } },
-                    "spec": {
-                        "nodeSelector": { "pool": pool },
-                        "terminationGracePeriodSeconds": 1,
-                        "containers": [{ "name": "main", "image": "main" }],
-                    },
-                },
-            },
-        })
-    };
-    let mut web = workload("Deployment", "web", 2);
-    web["spec"]
-        .as_object_mut()
-        .context("a spec")?
-        .remove("serviceName");
-    let objects = json!({
-        "apiVersion": "v1",
-        "kind": "List",
-        "items": [
-            web,
-            workload("StatefulSet", "database", 1),
-            {
-                "apiVersion": "policy/v1",
-                "kind": "PodDisruptionBudget",
-                "metadata": { "name": "database", "namespace": namespace },
-                "spec": { "minAvailable": 1, "selector": { "matchLabels": { "app": "database" } } },
-            },
-        ],
-    });
-    kubectl.apply(&objects.to_string()).await?;
-    for what in ["deployment/web", "statefulset/database"] {
-        kubectl
-            .ok(&["rollout", "status", what, "-n", namespace, "--timeout=55s"])
+    for object in [deployment("web", 2), workload("StatefulSet", "database", 1)] {
+        let placed = object
+            .namespace(namespace)
+            .pod_spec(json!({ "nodeSelector": { POOL: pool } }));
+        let path = path_of(&cluster.create(placed).await?);
+        cluster
+            .until(&path, |it| {
+                it["status"]["availableReplicas"] == it["spec"]["replicas"]
+            })
             .await?;
     }
-    eventually("the budget to be computed", TIMEOUT, async || {
-        let path = "jsonpath={.status.currentHealthy},{.status.expectedPods}";
-        let status = kubectl
-            .ok(&["get", "pdb", "database", "-n", namespace, "-o", path])
-            .await?;
-        Ok((status == "1,1").then_some(()))
-    })
-    .await
+    let budget = cluster
+        .create(pdb("database", "minAvailable", 1).namespace(namespace))
+        .await?;
+    let is_computed = |it: &Value| it["status"]["currentHealthy"] == 1 && it["status"]["expectedPods"] == 1;
+    cluster.until(&path_of(&budget), is_computed).await.map(drop)
 }
 
 /// The text with `#` for every duration: ages differ from run to run.

@@ -1,4 +1,4 @@
-//! What `preflight` predicts for a generated scene is what the drain then does.
+//! What `preflight` predicts for generated workloads is what the drain then does.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,8 +8,8 @@ use drydock_tests::clients::eventually;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, TIMEOUT};
-use crate::plugin::scene::{APPS, SURGE, Scene, has};
+use crate::fixture::{Cluster, SURGE, TIMEOUT, is_true};
+use crate::plugin::workloads::{self, APPS, budget, settled_pods, start};
 use crate::plugin::{NODE_ADMIN, Plugin};
 
 const OPTIONS: [&str; 6] = [
@@ -21,8 +21,9 @@ const OPTIONS: [&str; 6] = [
     "--ignore-pdbs-after=0s",
 ];
 
-/// Returns the options of the drain.
-fn generate(scene: &mut Scene<'_>, seed: u64) -> String {
+/// Returns the objects, and the options of the drain.
+fn generate(seed: u64) -> (Vec<Value>, String) {
+    let mut objects = Vec::new();
     let mut random = fastrand::Rng::with_seed(seed);
     for app in APPS {
         let kind =
@@ -47,20 +48,17 @@ fn generate(scene: &mut Scene<'_>, seed: u64) -> String {
         } else {
             random.u8(1..4).into()
         };
-        scene.workload(kind, app, replicas, &annotations, &spec);
+        objects.extend(workloads::app(kind, app, replicas, &annotations, &spec));
         let budgets = random.u8(..14);
         if budgets <= 3 {
-            scene.pdb(app, "minAvailable", 1);
+            objects.push(budget(app, "minAvailable", 1));
         }
         if (3..=7).contains(&budgets) {
-            scene.pdb(app, "maxUnavailable", (budgets < 7).into());
+            objects.push(budget(app, "maxUnavailable", (budgets < 7).into()));
         }
     }
-    OPTIONS
-        .into_iter()
-        .filter(|_| random.u8(..4) == 0)
-        .collect::<Vec<_>>()
-        .join(" ")
+    let options: Vec<_> = OPTIONS.into_iter().filter(|_| random.u8(..4) == 0).collect();
+    (objects, options.join(" "))
 }
 
 /// The workload of each pod: which of its replicas goes first is chance.
@@ -72,10 +70,9 @@ fn apps<'a>(pods: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 }
 
 async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
-    let mut scene = Scene::new(cluster, format!("predict-{seed}"));
-    let options = generate(&mut scene, seed);
-    scene.start().await?;
-    let name = &scene.name;
+    let (name, (objects, options)) = (&format!("predict-{seed}"), generate(seed));
+    let scope = start(cluster, name, &objects).await?;
+    let drain = scope.path("NodeMaintenance", name);
     let output = tokio::time::timeout(
         TIMEOUT,
         plugin
@@ -104,7 +101,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
         // A drain has many steps in a row. A stalled surge still fails: its timeout is longer.
         TIMEOUT * 4,
         async || {
-            let (maintenance, pods) = (scene.maintenance().await?, scene.settled_pods().await?);
+            let (maintenance, pods) = (scope.get(&drain).await?, settled_pods(&scope).await?);
             let status = &maintenance["status"];
             let on = |node: Value| {
                 apps(
@@ -118,7 +115,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
                 left == predicted(&["Blocks", "NotReached", "NotSelected", "DaemonSetPod"]),
                 "left: {left:?}: {status}"
             );
-            ensure!(has(&maintenance, "Drained", "True") == finishes, "{status}");
+            ensure!(is_true(&maintenance, "Drained") == finishes, "{status}");
             if finishes {
                 let pending = on(Value::Null);
                 ensure!(pending == predicted(&["NoRoom"]), "pending: {pending:?}");
@@ -137,8 +134,8 @@ async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
         },
     )
     .await
-    .with_context(|| format!("{}\n{}", json!(findings), json!(scene.objects)))?;
-    scene.remove().await?;
+    .with_context(|| format!("{}\n{}", json!(findings), json!(objects)))?;
+    scope.remove().await?;
     Ok(finishes)
 }
 

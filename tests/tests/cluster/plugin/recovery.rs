@@ -2,11 +2,11 @@
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
+use drydock_tests::cluster::Part;
 use drydock_tests::cluster::pki::Validity;
-use drydock_tests::cluster::{ControlPlane, Options, Part};
 use serde_json::{Value, json};
 
-use crate::fixture::{Cluster, TIMEOUT, repository, text};
+use crate::fixture::{BarePlane, Cluster, TIMEOUT, repository, text};
 use crate::plugin::{Plugin, scene};
 
 impl Plugin {
@@ -47,7 +47,7 @@ impl Plugin {
 
 #[tokio::test]
 async fn the_fixes_of_doctor_work_as_printed() -> Result<()> {
-    let plane = ControlPlane::start(Options::default()).await?;
+    let plane = BarePlane::take().await?;
     plane.add_node("a", &[]).await?;
     let plugin = Plugin::with(plane.admin()).await?;
     plugin.prints("doctor", 11, "not installed").await?;

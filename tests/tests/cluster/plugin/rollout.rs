@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::fixture::{Cluster, TIMEOUT};
-use crate::plugin::pool::Pool;
+use crate::plugin::apps::Apps;
 use crate::plugin::{COMMAND_DEADLINE, Plugin};
 
 /// Node 1 fails once, node 2 always, and node 3 runs until Ctrl-C, which it turns into a success.
@@ -25,7 +25,7 @@ case $NODE in
 esac
 "#;
 
-struct Scene<'a> {
+struct Steps<'a> {
     plugin: &'a Plugin,
     directory: &'a Path,
 }
@@ -34,21 +34,21 @@ struct Scene<'a> {
 async fn a_local_command_runs_once_an_attempt_and_only_its_success_returns_a_node() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let plugin = Plugin::new(&cluster).await?;
-    Pool::new(&cluster, "exec", &["app", "", "", ""]).await?;
+    Apps::new(&cluster, "exec", &["app", "", "", ""]).await?;
     let directory = tempfile::tempdir()?;
     std::fs::write(directory.path().join("script"), SCRIPT)?;
-    let scene = Scene {
+    let steps = Steps {
         plugin: &plugin,
         directory: directory.path(),
     };
-    scene.a_dry_run_creates_nothing().await?;
-    scene.it_is_paused_and_resumed().await?;
-    scene.failures_are_retried_and_skipped().await?;
-    scene.an_interrupt_fails_the_node().await?;
-    scene.it_is_canceled().await
+    steps.a_dry_run_creates_nothing().await?;
+    steps.it_is_paused_and_resumed().await?;
+    steps.failures_are_retried_and_skipped().await?;
+    steps.an_interrupt_fails_the_node().await?;
+    steps.it_is_canceled().await
 }
 
-impl Scene<'_> {
+impl Steps<'_> {
     fn start(&self) -> String {
         let script = self.directory.join("script");
         format!(

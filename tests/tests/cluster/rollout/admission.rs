@@ -6,22 +6,18 @@ use drydock_tests::calls::Caller;
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
-use super::pool::{POOL, Pool, rollouts, selector};
-use crate::fixture::{Cluster, ROOT, TIMEOUT, idle_maintenance, uid};
+use super::operator::rollouts;
+use crate::fixture::{Build as _, Cluster, ROOT, TIMEOUT, idle_maintenance, rollout, uid};
 
 const NAME: &str = "rollout-admission";
-
-fn rollout(cluster: &Cluster, spec: &Value) -> Result<Value> {
-    let mut spec = spec.clone();
-    spec["nodeSelector"] = selector(POOL, NAME);
-    Ok(Pool::new(cluster.control_plane(), NAME)?.rollout(NAME, &spec))
-}
 
 fn dry_run() -> String {
     format!("{}?dryRun=All", rollouts())
 }
 
-pub(super) async fn validation(cluster: &Cluster) -> Result<()> {
+#[tokio::test]
+async fn invalid_rollouts_are_rejected_and_valid_ones_get_defaults() -> Result<()> {
+    let cluster = &Cluster::shared().await?;
     let window = |field: &str, value: Value| {
         let mut window = json!({"start": "22:00", "end": "04:00"});
         window[field] = value;
@@ -51,7 +47,7 @@ pub(super) async fn validation(cluster: &Cluster) -> Result<()> {
     ] {
         let response = cluster
             .host()?
-            .post(&dry_run(), &rollout(cluster, &spec)?)
+            .post(&dry_run(), &rollout(NAME, NAME).spec(spec))
             .await?;
         let causes = &response.expect(422)?["details"]["causes"];
         ensure!(
@@ -59,7 +55,7 @@ pub(super) async fn validation(cluster: &Cluster) -> Result<()> {
             "{path}: {causes}"
         );
     }
-    let valid = rollout(cluster, &window("timeZone", json!("Europe/Berlin")))?;
+    let valid = rollout(NAME, NAME).spec(window("timeZone", json!("Europe/Berlin")));
     let spec = &cluster.host()?.post(&dry_run(), &valid).await?.expect(201)?["spec"];
     ensure!(
         spec["maxUnavailable"] == 1 && spec["template"]["daemonSetPods"] == "Ignore",
@@ -93,7 +89,9 @@ async fn answers(user: &Caller, path: &str, object: &Value, code: u16, words: &s
     .await
 }
 
-pub(super) async fn permissions(cluster: &Cluster) -> Result<()> {
+#[tokio::test]
+async fn a_rollout_needs_the_permissions_for_what_it_does() -> Result<()> {
+    let cluster = &Cluster::shared().await?;
     let role = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": NAME},
         "rules": [{"apiGroups": ["coordination.k8s.io"], "resources": ["noderollouts"], "verbs": ["create"]}],
@@ -113,7 +111,7 @@ pub(super) async fn permissions(cluster: &Cluster) -> Result<()> {
             "pods",
         ),
     ] {
-        answers(user, &dry_run(), &rollout(cluster, &spec)?, code, words).await?;
+        answers(user, &dry_run(), &rollout(NAME, NAME).spec(spec), code, words).await?;
     }
 
     // Node agents trust this label.

@@ -8,13 +8,14 @@ use anyhow::{Context as _, Result, ensure};
 use drydock_client::noderollout::{FAILED_ANNOTATION, Phase, RolloutNode};
 use drydock_tests::calls::STRATEGIC_PATCH;
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Drydock, Lifetime, Part, Process};
+use drydock_tests::cluster::{Drydock, Lifetime, Options, Part, Process};
+use drydock_tests::environment::number;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::history::{self, CORDONED, Limit};
-use super::pool::{POOL, Pool, maintenance, rollouts, selector, status};
-use crate::fixture::{TIMEOUT, is_true, text};
+use super::operator::{add_node, complete, nothing_is_left, rollouts, start, status};
+use crate::fixture::{Cluster, Scope, TIMEOUT, is_true, node_selector, text};
 
 /// Waits until its nodes have rebooted.
 const KERNEL: Limit<'static> = Limit {
@@ -50,7 +51,7 @@ const IDLE: Duration = Duration::from_secs(5);
 
 struct Run<'a> {
     drydock: &'a Drydock<'a>,
-    pool: Pool,
+    pool: &'a Scope,
     random: fastrand::Rng,
     controller: Option<Process>,
     /// The maintenances on which an action was run, by rollout and node.
@@ -77,14 +78,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn cordon(&self, node: &str, is_cordoned: bool) -> Result<()> {
-        let patch = json!({"spec": {"unschedulable": is_cordoned}});
-        self.pool
-            .patch(&format!("/api/v1/nodes/{node}"), patch)
-            .await
-            .map(drop)
-    }
-
     async fn record_cordons(&self) -> Result<()> {
         let nodes = format!("{FOREIGN},{}", self.cordoned.unwrap_or_default());
         for limit in BOTH {
@@ -102,11 +95,11 @@ impl Run<'_> {
         let node = earlier.unwrap_or(FIRMWARE.nodes[self.random.usize(..6)]);
         let mut is_taken = node == FOREIGN;
         for limit in BOTH {
-            let rollout = self.pool.host.get(&path(limit.rollout)).await?.expect(200)?;
+            let rollout = self.pool.caller.get(&path(limit.rollout)).await?.expect(200)?;
             is_taken |= status(&rollout)?.nodes.iter().any(|taken| taken.name == node);
         }
         if !is_taken {
-            self.cordon(node, earlier.is_none()).await?;
+            self.pool.set_unschedulable(node, earlier.is_none()).await?;
         }
         self.cordoned = (is_taken == earlier.is_some()).then_some(node);
         self.record_cordons().await
@@ -119,7 +112,7 @@ impl Run<'_> {
             self.drydock.available().await?;
             return eventually("the server", TIMEOUT * 2, async || {
                 self.pool
-                    .host
+                    .caller
                     .get(&rollouts())
                     .await?
                     .expect(200)
@@ -133,13 +126,13 @@ impl Run<'_> {
     }
 
     async fn reboot(&self, node: &RolloutNode) -> Result<()> {
-        let now = self.pool.host.get("/livez").await?.time()?;
+        let now = self.pool.caller.get("/livez").await?.time()?;
         let ready =
             json!({"type": "Ready", "status": "True", "lastHeartbeatTime": now, "lastTransitionTime": now});
         let status = json!({"status": {"nodeInfo": {"bootID": node.maintenance}, "conditions": [ready]}});
         let path = format!("/api/v1/nodes/{}/status", node.name);
         self.pool
-            .host
+            .caller
             .patch(&path, STRATEGIC_PATCH, &status)
             .await?
             .expect(200)
@@ -152,23 +145,23 @@ impl Run<'_> {
         if !attempts.insert(node.maintenance.clone()) {
             return Ok(());
         }
-        let (is_first, pool) = (attempts.len() == 1, &self.pool);
+        let (is_first, pool) = (attempts.len() == 1, self.pool);
         ensure!(
             pool.cordoned().await?.contains(&node.name),
             "not cordoned: {node:?}"
         );
         if node.name == REPLACED {
             pool.delete(&format!("/api/v1/nodes/{REPLACED}")).await?;
-            pool.add_node(REPLACED, &[(rollout, "old")]).await
+            add_node(pool, REPLACED, &[(rollout, "old")]).await
         } else if rollout == KERNEL.rollout {
             self.reboot(node).await
         } else if node.name == SKIPPED || node.name == RETRIED && is_first {
             let failure = json!({"metadata": {"annotations": {FAILED_ANNOTATION: "the disk is full"}}});
-            pool.patch(&maintenance(&node.maintenance), failure)
+            pool.patch(&pool.path("NodeMaintenance", &node.maintenance), failure)
                 .await
                 .map(drop)
         } else {
-            pool.complete(node).await
+            complete(pool, node).await
         }
     }
 
@@ -176,7 +169,7 @@ impl Run<'_> {
     async fn operate(&mut self) -> Result<bool> {
         let mut is_complete = true;
         for Limit { rollout, .. } in BOTH {
-            let object = self.pool.host.get(&path(rollout)).await?.expect(200)?;
+            let object = self.pool.caller.get(&path(rollout)).await?.expect(200)?;
             is_complete &= is_true(&object, "Complete");
             for node in status(&object)?.nodes {
                 let spec = match (&node.phase, node.name.as_str()) {
@@ -203,17 +196,17 @@ impl Run<'_> {
         for node in BOTH.iter().flat_map(|limit| limit.nodes).collect::<BTreeSet<_>>() {
             let pools = BOTH.iter().filter(|limit| limit.nodes.contains(node));
             let labels: Vec<_> = pools.map(|limit| (limit.rollout, "old")).collect();
-            self.pool.add_node(node, &labels).await?;
+            add_node(self.pool, node, &labels).await?;
         }
-        self.cordon(FOREIGN, true).await?;
+        self.pool.set_unschedulable(FOREIGN, true).await?;
         let mut since = None;
         for (limit, until) in BOTH.iter().zip(["Rebooted", "Completed"]) {
             let spec = json!({
-                "nodeSelector": selector(limit.rollout, "old"),
+                "nodeSelector": node_selector(limit.rollout, &["old"]),
                 "maxUnavailable": limit.max_unavailable,
                 "action": {"external": {"until": until}},
             });
-            let created = self.pool.start(limit.rollout, &spec).await?;
+            let created = start(self.pool, limit.rollout, spec).await?;
             since.get_or_insert(text(&created["metadata"]["resourceVersion"])?);
         }
         self.record_cordons().await?;
@@ -222,7 +215,7 @@ impl Run<'_> {
     }
 
     async fn statuses(&self) -> Result<Vec<Value>> {
-        let rollouts = self.pool.list(&rollouts(), POOL).await?;
+        let rollouts = self.pool.list(&rollouts()).await?;
         Ok(rollouts.into_iter().map(|mut one| one["status"].take()).collect())
     }
 
@@ -239,15 +232,15 @@ impl Run<'_> {
             sleep(Duration::from_millis(self.random.u64(..LATEST))).await;
             self.strike().await?;
         }
-        let rollouts = self.pool.host.get(&rollouts()).await?.text();
+        let rollouts = self.pool.caller.get(&rollouts()).await?.text();
         anyhow::bail!("the rollouts did not complete: {rollouts}")
     }
 
     /// Only the skipped node and the cordons of others outlast the rollouts.
     async fn clean_up(&self) -> Result<()> {
-        let pool = &self.pool;
+        let pool = self.pool;
         for (limit, counts) in BOTH.iter().zip([(9, 1, 0), (9, 0, 1)]) {
-            let found = status(&pool.host.get(&path(limit.rollout)).await?.expect(200)?)?.counts;
+            let found = status(&pool.caller.get(&path(limit.rollout)).await?.expect(200)?)?.counts;
             ensure!(
                 (found.done, found.gone, found.skipped) == counts,
                 "{}: {found:?}",
@@ -257,7 +250,7 @@ impl Run<'_> {
         }
         let foreign: BTreeSet<_> = self.cordoned.into_iter().chain([FOREIGN]).collect();
         eventually("the rollouts to be gone", TIMEOUT * 2, async || {
-            let left = pool.host.get(&rollouts()).await?.expect(200)?;
+            let left = pool.caller.get(&rollouts()).await?.expect(200)?;
             ensure!(left["items"] == json!([]), "{left}");
             let cordoned = pool.cordoned().await?;
             ensure!(
@@ -268,31 +261,37 @@ impl Run<'_> {
         })
         .await?;
         for name in &self.actions[&(FIRMWARE.rollout, SKIPPED.to_owned())] {
-            pool.delete(&maintenance(name)).await?;
+            pool.delete(&pool.path("NodeMaintenance", name)).await?;
         }
         for node in foreign {
-            self.cordon(node, false).await?;
+            self.pool.set_unschedulable(node, false).await?;
         }
-        pool.nothing_is_left(&[KERNEL.rollout, FIRMWARE.rollout]).await
+        nothing_is_left(pool, &[KERNEL.rollout, FIRMWARE.rollout]).await
     }
 }
 
-pub(super) async fn run(drydock: &Drydock<'_>, seed: u64) -> Result<()> {
+/// `DRYDOCK_FAULT_SEED` chooses the faults and their moments.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn overlapping_rollouts_survive_crashes_and_act_on_each_node_once() -> Result<()> {
+    let cluster = Cluster::start(Options::default()).await?;
+    let scope = cluster.scope("crashes").await?;
+    let seed = number("DRYDOCK_FAULT_SEED", 1)?;
+    eprintln!("seed {seed}");
     let mut run = Run {
-        drydock,
-        pool: Pool::new(drydock.control_plane(), "crashes")?,
+        drydock: &cluster.drydock,
+        pool: &scope,
         random: fastrand::Rng::with_seed(seed),
         controller: None,
         actions: BTreeMap::new(),
         cordoned: None,
     };
     let since = run.prepare().await?;
-    let observer = Pool::new(drydock.control_plane(), run.pool.name)?;
     let work = async {
         run.finish_under_faults().await?;
         run.clean_up().await
     };
-    let (starts, ()) = tokio::try_join!(history::starts(&observer, &since, &BOTH), work)?;
+    let (starts, ()) = tokio::try_join!(history::starts(&scope, &since, &BOTH), Box::pin(work))?;
     for Limit { rollout, nodes, .. } in BOTH {
         for node in nodes {
             let expected = if *node == RETRIED { 2 } else { 1 };

@@ -8,8 +8,8 @@ use drydock_tests::calls::Watch;
 use drydock_tests::clients::eventually;
 use serde_json::Value;
 
-use super::pool::{POOL, Pool, rollouts, status};
-use crate::fixture::{TIMEOUT, text};
+use super::operator::{rollouts, status};
+use crate::fixture::{POOL, Scope, TIMEOUT, text};
 
 /// The annotation by which a test enters its own cordons into the history: node names with commas.
 pub(super) const CORDONED: &str = "suite.example.com/cordoned";
@@ -22,7 +22,7 @@ pub(super) struct Limit<'a> {
 }
 
 /// The event after `revision`. A watch that ends, as when the server is killed, is resumed from there.
-async fn next_event(pool: &Pool, watch: &mut Option<Watch>, revision: &str) -> Result<Value> {
+async fn next_event(pool: &Scope, watch: &mut Option<Watch>, revision: &str) -> Result<Value> {
     let path = format!(
         "{}?watch=true&resourceVersion={revision}&labelSelector={POOL}%3D{}",
         rollouts(),
@@ -31,7 +31,7 @@ async fn next_event(pool: &Pool, watch: &mut Option<Watch>, revision: &str) -> R
     eventually("a write of a rollout", TIMEOUT * 3, async || {
         let mut open = match watch.take() {
             Some(open) => open,
-            None => pool.host.watch(&path).await?,
+            None => pool.caller.watch(&path).await?,
         };
         let event = open.event().await?;
         ensure!(event["type"] != "ERROR", "{event}");
@@ -45,7 +45,7 @@ async fn next_event(pool: &Pool, watch: &mut Option<Watch>, revision: &str) -> R
 ///
 /// Run it beside the rollouts: on a disk with little free space the server keeps only 75 s of history.
 pub(super) async fn starts(
-    pool: &Pool,
+    pool: &Scope,
     since: &str,
     limits: &[Limit<'_>],
 ) -> Result<BTreeMap<String, Vec<String>>> {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::{Drydock, Lifetime, Part, Ports, Process};
+use drydock_tests::cluster::{Lifetime, Part, Ports, Process};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use super::controller;
-use super::scene::Scene;
+use super::controller::{controller, exclusive};
+use super::workload::{Workload, web};
 use crate::fixture::TIMEOUT;
 
 /// Lets a number of writes through, and withholds the response to the last one.
@@ -61,14 +61,17 @@ impl Fuse {
     }
 }
 
-pub(super) async fn after_each_write(drydock: &Drydock<'_>) -> Result<()> {
-    let plane = drydock.control_plane();
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn a_surge_survives_a_crash_after_each_write() -> Result<()> {
+    let cluster = exclusive().await?;
+    let plane = cluster.control_plane();
     // Behind kubectl proxy, the controller's calls are plain HTTP.
     let address = Ports::reserve(1)?.take()?;
     let mut command = Command::new(plane.admin().binary);
     command
         .args(["proxy", &format!("--port={}", address.port()), "--kubeconfig"])
-        .arg(drydock.kubeconfig(Part::Controller));
+        .arg(cluster.drydock.kubeconfig(Part::Controller));
     let mut proxy = Process::spawn(command, "proxy", plane.folder().path(), Lifetime::WithParent)?;
     proxy
         .ready(TIMEOUT, async || Ok(TcpStream::connect(address).await.is_ok()))
@@ -95,26 +98,26 @@ pub(super) async fn after_each_write(drydock: &Drydock<'_>) -> Result<()> {
         }
     });
 
-    let mut running = controller(drydock, &[&flag])?;
+    let mut running = controller(&cluster, &[&flag])?;
     for writes in 1..40 {
-        let scene = Scene::new(plane, &format!("crash-{writes}")).await?;
-        let pod = scene.deploy(1, |_| {}).await?.remove(0);
+        let app = Workload::new(plane, &format!("crash-{writes}")).await?;
+        let pod = app.deploy(web("Deployment", 1)).await?.remove(0);
         fuse.writes_left.store(writes, Ordering::SeqCst);
-        scene.request(&pod).await?;
+        app.request_eviction(&pod).await?;
         tokio::select! {
             () = fuse.blown.notified() => drop(running),
-            evicted = scene.evicted(&pod, "Replaced") => {
+            evicted = app.evicted(&pod, "Replaced") => {
                 evicted?;
                 // Order, fence, release, completion, intent, eviction and Evicted.
                 ensure!(writes >= 7, "the relay saw only {writes} writes");
-                return scene.ends(1, 1..=2).await;
+                return app.ends(1, 1..=2).await;
             }
         }
         fuse.writes_left.store(isize::MAX, Ordering::SeqCst);
-        running = controller(drydock, &[&flag])?;
-        let name = scene.name.clone();
-        scene.evicted(&pod, "Replaced").await.context(name.clone())?;
-        scene.ends(1, 1..=2).await.context(name)?;
+        running = controller(&cluster, &[&flag])?;
+        let name = app.name.clone();
+        app.evicted(&pod, "Replaced").await.context(name.clone())?;
+        app.ends(1, 1..=2).await.context(name)?;
     }
     anyhow::bail!("a surge takes too many writes")
 }

@@ -11,18 +11,22 @@ use tokio::sync::OnceCell;
 /// The server that all rules share; it ends before its etcd.
 static SHARED: OnceCell<(Standalone, Etcd)> = OnceCell::const_new();
 
-async fn endpoints(rule: &str) -> Result<((), Vec<Endpoint>)> {
+async fn endpoint(rule: &str, suffix: &str, protocol: Protocol) -> Result<Endpoint> {
     let start = async || {
-        let etcd = Etcd::start().await?;
+        let etcd = Etcd::start(1, &[]).await?;
         anyhow::Ok((super::server(&etcd).await?, etcd))
     };
     let (standalone, _) = SHARED.get_or_try_init(start).await?;
-    let mut endpoints = Vec::new();
-    for (suffix, protocol) in [("h1", Protocol::Http1), ("h2", Protocol::Http2)] {
-        let caller = standalone.caller(protocol)?;
-        endpoints.push(Endpoint::new(caller.clone(), &caller, rule, suffix).await?);
-    }
-    Ok(((), endpoints))
+    let caller = standalone.caller(protocol)?;
+    Endpoint::new(caller.clone(), &caller, rule, suffix).await
 }
 
-conformance_suite!(endpoints);
+async fn http1(rule: &str) -> Result<((), Vec<Endpoint>)> {
+    Ok(((), vec![endpoint(rule, "h1", Protocol::Http1).await?]))
+}
+
+async fn http2(rule: &str) -> Result<((), Vec<Endpoint>)> {
+    Ok(((), vec![endpoint(rule, "h2", Protocol::Http2).await?]))
+}
+
+conformance_suite!(http2, slow: http1);

@@ -14,6 +14,7 @@ use drydock_tests::environment::number;
 use drydock_tests::faults::{Settings, run};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
 async fn clients_see_no_fault_of_servers_or_etcd() -> Result<()> {
     let is_strict = number("DRYDOCK_FAULT_STRICT", 0)? != 0;
     let bound = |strict, lenient| Duration::from_secs(if is_strict { strict } else { lenient });

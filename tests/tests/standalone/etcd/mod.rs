@@ -12,6 +12,6 @@ use drydock_tests::standalone::Standalone;
 
 /// A server on this etcd.
 async fn server(etcd: &Etcd) -> Result<Standalone> {
-    let [backend, servers] = etcd.server_flags();
-    Standalone::start_with(&[&backend, &servers]).await
+    let flags = etcd.server_flags();
+    Standalone::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await
 }

@@ -20,7 +20,7 @@ struct Replicas {
 
 impl Replicas {
     async fn start(count: usize) -> Result<Self> {
-        let etcd = Etcd::start().await?;
+        let etcd = Etcd::start(1, &[]).await?;
         let mut servers = Vec::new();
         for _ in 0..count {
             servers.push(super::server(&etcd).await?);
@@ -125,7 +125,7 @@ async fn a_kill_of_etcd_loses_nothing() -> Result<()> {
     let mut watch = endpoints[1]
         .watch(&format!("&resourceVersion={}", version(&created)?))
         .await?;
-    replicas.etcd.kill();
+    replicas.etcd.kill(0);
     let caller = &endpoints[0].caller;
     eventually("the server to be unready", PATIENCE, async || {
         let status = caller.get("/readyz/etcd").await?.status;
@@ -137,7 +137,7 @@ async fn a_kill_of_etcd_loses_nothing() -> Result<()> {
         .post(&endpoints[0].maintenances(), &endpoints[0].maintenance("refused"))
         .await?;
     ensure!(refused.expect(503)?["reason"] == "ServiceUnavailable");
-    replicas.etcd.start_again().await?;
+    replicas.etcd.start_member(0)?;
     eventually("the server to be ready", PATIENCE, async || {
         let status = caller.get("/readyz/etcd").await?.status;
         Ok((status == 200).then_some(()))
@@ -161,18 +161,18 @@ async fn the_log_names_a_member_that_is_slow_or_gone() -> Result<()> {
         eventually(text, PATIENCE, async || {
             let log = server.log()?;
             let lines = log.get(after..).unwrap_or_default().lines();
-            let is_line = |line: &str| line.contains(text) && line.contains(&replicas.etcd.endpoint());
+            let is_line = |line: &str| line.contains(text) && line.contains(&replicas.etcd.endpoints()[0]);
             Ok(lines.into_iter().any(is_line).then_some(()))
         })
         .await
     };
-    replicas.etcd.pause()?;
+    replicas.etcd.pause(0)?;
     says("etcd member is slow", 0).await?;
     says("etcd member is unavailable", 0).await?;
-    replicas.etcd.resume()?;
+    replicas.etcd.resume(0)?;
     says("etcd member is available again", 0).await?;
     let before = server.log()?.len();
-    replicas.etcd.kill();
+    replicas.etcd.kill(0);
     says("etcd member is unavailable", before).await
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::calls::Watch;
 use drydock_tests::clients::Protocol;
-use drydock_tests::cluster::{EtcdMembers, own_binaries};
+use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::conformance::{Endpoint, version};
 use drydock_tests::standalone::Standalone;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ fn block(label: &str) -> Result<String> {
 /// Runs a block as an operator at the machine of a member.
 async fn run(
     block: &str,
-    members: &EtcdMembers,
+    members: &Etcd,
     member: usize,
     folder: &Path,
     more: &[(&str, &Path)],
@@ -102,7 +102,7 @@ async fn stop(server: &Standalone) -> Result<()> {
     Ok(())
 }
 
-async fn on_etcd(members: &EtcdMembers) -> Result<Standalone> {
+async fn on_etcd(members: &Etcd) -> Result<Standalone> {
     let flags = members.server_flags();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     Standalone::start_with(&flags).await
@@ -113,7 +113,7 @@ async fn objects_move_to_etcd_and_back_as_the_page_says() -> Result<()> {
     let (export, snapshot, raise) = (block("export")?, block("snapshot")?, block("raise")?);
     let (import, back) = (block("import")?, block("back")?);
     let folder = tempfile::tempdir()?;
-    let members = EtcdMembers::start(1, &[NO_WAIT]).await?;
+    let members = Etcd::start(1, &[NO_WAIT]).await?;
     let source = Standalone::start().await?;
     let at_source = endpoint(&source)?;
     for number in 0..20 {
@@ -153,7 +153,7 @@ async fn objects_move_to_etcd_and_back_as_the_page_says() -> Result<()> {
 async fn a_backup_is_restored_as_the_page_says() -> Result<()> {
     let (save, restore) = (block("save")?, block("restore")?);
     let folder = tempfile::tempdir()?;
-    let members = EtcdMembers::start(3, &[NO_WAIT]).await?;
+    let members = Etcd::start(3, &[NO_WAIT]).await?;
     let servers = [on_etcd(&members).await?, on_etcd(&members).await?];
     let [one, two] = [endpoint(&servers[0])?, endpoint(&servers[1])?];
     for number in 0..5 {

@@ -1,7 +1,7 @@
 //! Servers that refuse a prefix say why, write nothing, and end.
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::EtcdMembers;
+use drydock_tests::cluster::Etcd;
 use drydock_tests::standalone::Standalone;
 
 const ID: &str = "0d0c2b9e-6d0f-4c5e-9a53-6a9b3f0c1d2e";
@@ -31,7 +31,7 @@ fn states() -> [(&'static str, String, &'static str); 4] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_refuses_a_prefix_says_why() -> Result<()> {
-    let members = EtcdMembers::start(1, &["--unsafe-no-fsync"]).await?;
+    let members = Etcd::start(1, &["--unsafe-no-fsync"]).await?;
     let flags = members.server_flags();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     for (key, value, reason) in states() {

@@ -122,6 +122,7 @@ impl Roads {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn reports_and_deletions_go_on_within_the_reserve() -> Result<()> {
     // A control plane of its own, since nothing else may be written there.
     let plane = ControlPlane::start(Options {

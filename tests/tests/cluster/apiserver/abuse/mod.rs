@@ -5,44 +5,31 @@
 mod full_store;
 mod strangers;
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::abuse::{Abuser, Honest, Volume, heavy};
 use drydock_tests::calls::Caller;
 use drydock_tests::clients::Protocol;
+use drydock_tests::cluster::Part;
 use drydock_tests::cluster::pki::Validity;
 use drydock_tests::environment::number;
+use drydock_tests::load::{forget_peak, peak_bytes, resident_bytes};
 use http::Method;
 use serde_json::json;
-use tokio::time::timeout;
 
-use crate::fixture::{Cluster, ROOT, eviction_request, interceptor, requests_of};
+use crate::fixture::{Cluster, ROOT, eviction_request, interceptor, uid};
 
 /// Groups of a user with very many.
 const GROUPS: usize = 1500;
 
 /// Binds users to all rights on our kinds.
-async fn grant(cluster: &Cluster, name: &str, users: &[&str]) -> Result<()> {
-    let subjects: Vec<_> = users
-        .iter()
-        .map(|user| json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user }))
-        .collect();
-    let list = json!({ "apiVersion": "v1", "kind": "List", "items": [
-        {
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": { "name": name },
-            "rules": [{
-                "apiGroups": ["coordination.k8s.io"], "verbs": ["*"],
-                "resources": ["evictioninterceptors", "evictionrequests", "nodemaintenances"],
-            }],
-        },
-        {
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": { "name": name },
-            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name },
-            "subjects": subjects,
-        },
-    ] });
-    cluster.kubectl().apply(&list.to_string()).await?;
+async fn grant(cluster: &Cluster, users: &[&str]) -> Result<()> {
+    let rules = json!([{
+        "apiGroups": ["coordination.k8s.io"], "verbs": ["*"],
+        "resources": ["evictioninterceptors", "evictionrequests", "nodemaintenances"],
+    }]);
+    for user in users {
+        cluster.grant("", user, &rules).await?;
+    }
     Ok(())
 }
 
@@ -50,7 +37,7 @@ async fn grant(cluster: &Cluster, name: &str, users: &[&str]) -> Result<()> {
 async fn users(cluster: &Cluster, name: &'static str) -> Result<(Honest, Abuser)> {
     let users = ["alice", "mallory"].map(|user| format!("{name}-{user}"));
     let [alice, mallory] = &users;
-    grant(cluster, name, &[alice, mallory]).await?;
+    grant(cluster, &[alice, mallory]).await?;
     let client = |name: &str| {
         let authority = &cluster.control_plane().pki().cluster;
         let credential = authority.client(name, None, Validity::Current)?;
@@ -65,6 +52,7 @@ async fn users(cluster: &Cluster, name: &'static str) -> Result<(Honest, Abuser)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn one_user_cannot_end_the_watches_of_others() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
     let (honest, mallory) = users(&cluster, "abuse").await?;
@@ -84,6 +72,7 @@ async fn one_user_cannot_end_the_watches_of_others() -> Result<()> {
 
 /// HTTP/2 libraries count streams that were refused, some for as long as a connection lives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn refusals_without_end_end_no_watch_of_others() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let (honest, mallory) = users(&cluster, "refusals").await?;
@@ -96,39 +85,56 @@ async fn refusals_without_end_end_no_watch_of_others() -> Result<()> {
     Ok(())
 }
 
-/// Requests that once cost a server hundreds of megabytes or many seconds, through kube-apiserver and at our port: every response
-/// is small and comes in time, and the server keeps its memory.
+/// Requests that once cost a server hundreds of megabytes, through kube-apiserver and at our port: each gets its status in a small
+/// response, and the server's memory grows little.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_once_cost_much_costs_little_on_both_roads() -> Result<()> {
+#[ignore = "slow: make test-all"]
+async fn expensive_requests_get_small_responses_and_take_little_memory() -> Result<()> {
     /// The largest response, with 100 causes.
     const RESPONSE_BYTES: usize = 128 * 1024;
-    const TIME: Duration = Duration::from_mins(1);
+    /// How much one request may add to the resident memory.
+    const GROWTH_BYTES: u64 = 100 << 20;
     let cluster = Cluster::exclusive().await?;
-    let namespace = cluster.namespace("abuse-heavy").await?;
-    let host = cluster.host()?;
-    let uid = "00000000-0000-4000-ab05-00000000beef";
-    let existing = eviction_request(&namespace, "missing", uid);
-    host.post(&requests_of(&namespace), &existing)
-        .await?
-        .expect(201)?;
-    let admin = &cluster.control_plane().pki().admin;
-    let direct = cluster.direct_as(Some(admin), Protocol::Http2)?;
-    for (road, caller) in [("kube-apiserver", &host), ("our port", &direct)] {
-        for call in heavy::calls(&namespace, uid) {
-            // kube-apiserver forwards paths of our groups alone.
-            if !call.path.starts_with("/apis/") {
+    // It would cancel the request that is patched.
+    cluster.drydock.stop_part(Part::Controller).await?;
+    let server = cluster
+        .drydock
+        .process_id(Part::ApiServer)
+        .context("the server runs")?;
+    let direct = cluster.direct_as(Some(&cluster.control_plane().pki().admin), Protocol::Http2)?;
+    let mut faults = Vec::new();
+    for (namespace, caller) in [("heavy-aggregated", cluster.host()?), ("heavy-direct", direct)] {
+        cluster.namespace(namespace).await?;
+        let existing = uid(0xab05, 1);
+        cluster
+            .create(eviction_request(namespace, "missing", &existing))
+            .await?;
+        for (call, status) in heavy::calls(namespace, &existing) {
+            // kube-apiserver forwards only the paths of our groups.
+            if namespace == "heavy-aggregated" && !call.path.starts_with("/apis/") {
                 continue;
             }
-            let what = format!("{} {:.80} through {road}", call.method, call.path);
-            let body = String::from_utf8(call.body.to_vec())?;
+            forget_peak(server)?;
+            let before = resident_bytes(server)?;
             let media_type = call.content_type.unwrap_or("application/json");
-            let sent = caller.call(call.method.clone(), &call.path, media_type, body);
-            let response = timeout(TIME, sent).await.with_context(|| what.clone())??;
-            ensure!(response.status < 500, "{what}: {:.300}", response.text());
-            let length = response.text().len();
-            ensure!(length <= RESPONSE_BYTES, "{what}: {length} bytes");
+            let response = caller
+                .call(call.method, &call.path, media_type, call.body)
+                .await?;
+            let (length, growth) = (response.body.len(), peak_bytes(server)?.saturating_sub(before));
+            let outcome = format!(
+                "{:.120}: {} for {status}, {length} bytes, {} MiB more memory: {:.200}",
+                response.what,
+                response.status,
+                growth >> 20,
+                response.text()
+            );
+            eprintln!("{outcome}");
+            if response.status != status || length > RESPONSE_BYTES || growth > GROWTH_BYTES {
+                faults.push(outcome);
+            }
         }
     }
+    ensure!(faults.is_empty(), "{faults:#?}");
     Ok(())
 }
 

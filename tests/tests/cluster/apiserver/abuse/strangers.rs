@@ -148,7 +148,7 @@ impl<'a> Named<'a> {
         let (honest, _) = users(cluster, name).await?;
         let alice = format!("{name}-alice");
         let rules = json!([{ "apiGroups": [""], "resources": ["pods"], "verbs": ["delete"] }]);
-        security::grant(cluster, namespace, &alice, &rules).await?;
+        cluster.grant(namespace, &alice, &rules).await?;
         let caller = cluster.host_as(Some(&security::person(cluster, &alice, None)?))?;
         eventually("the rights are in force", TIMEOUT, async || {
             let request = eviction_request(namespace, "absent", &uid(UIDS, 0));
@@ -192,6 +192,7 @@ impl<'a> Named<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn what_strangers_send_to_kube_apiserver_takes_no_place_of_a_user() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
     // kube-apiserver refuses strangers without rights itself, and forwards nothing.
@@ -212,7 +213,7 @@ async fn what_strangers_send_to_kube_apiserver_takes_no_place_of_a_user() -> Res
     // In a namespace where strangers have rights on our kind, they reach us.
     let namespace = cluster.namespace("strangers-served").await?;
     let rules = json!([{ "apiGroups": ["coordination.k8s.io"], "resources": ["evictionrequests"], "verbs": ["list", "create"] }]);
-    security::grant(&cluster, &namespace, "system:anonymous", &rules).await?;
+    cluster.grant(&namespace, "system:anonymous", &rules).await?;
     let stranger = cluster.host_as(None)?;
     eventually("strangers have rights", TIMEOUT, async || {
         stranger
@@ -266,11 +267,12 @@ async fn connect_from(last: u8, to: SocketAddr) -> Result<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn connections_without_requests_take_no_place_of_the_aggregator() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
     let (honest, _) = users(&cluster, "holders").await?;
     let watcher = security::person(&cluster, "holders-watcher", None)?;
-    grant(&cluster, "holders-watcher", &["holders-watcher"]).await?;
+    grant(&cluster, &["holders-watcher"]).await?;
     let watcher = cluster.host_as(Some(&watcher))?;
     let watch = format!("{ROOT}/evictioninterceptors?watch=true");
     eventually("the rights are in force", TIMEOUT, async || {

@@ -1,15 +1,14 @@
 //! Webhooks that demand a client certificate. Our server and kube-apiserver have the same file of
-//! `--admission-control-config-file`, on a control plane of their own, and behave alike.
+//! `--admission-control-config-file`, and behave alike.
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use drydock_tests::calls::Caller;
 use drydock_tests::clients::{Protocol, eventually};
 use drydock_tests::cluster::pki::{Authority, Validity};
-use drydock_tests::cluster::{ControlPlane, Drydock, Options};
+use drydock_tests::cluster::{ControlPlane, Part};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -19,7 +18,7 @@ use super::{LABEL, call, collection, object};
 use crate::apiserver::oracle::side::{Call, Outcome, Side};
 use crate::apiserver::oracle::subject::Subject;
 use crate::apiserver::oracle::{GROUP, OURS, crd};
-use crate::fixture::{TIMEOUT, text};
+use crate::fixture::{Cluster, TIMEOUT, text};
 
 const NAMESPACE: &str = "default";
 /// The kinds of configurations, and the plugin of each.
@@ -171,19 +170,16 @@ async fn a_webhook_gets_the_client_certificate_that_is_configured_for_it() -> Re
     }
     let folder = tempfile::tempdir().context("a folder")?;
     let flag = write(folder.path(), &users)?;
-    let plane = ControlPlane::start(Options {
-        apiserver_flags: vec![flag.clone()],
-        server_flags: vec![flag],
-        ..Options::default()
-    })
-    .await?;
-    let drydock = Drydock::start(&plane).await?;
-    let admin = Some(&plane.pki().admin);
-    let host = Caller::new(plane.raw_client(admin)?);
-    let subject = Subject::Request;
-    let server = Caller::new(drydock.raw_client(admin, Protocol::Http2)?);
-    crd::install(&server, &host, subject).await?;
-    install(&plane, &reviewers).await?;
+    let cluster = Cluster::restartable().await?;
+    for part in [Part::Controller, Part::ApiServer] {
+        cluster.drydock.stop_part(part).await?;
+    }
+    cluster.drydock.start_part_with(Part::ApiServer, &[&flag]).await?;
+    cluster.restart_kube_apiserver(&[&flag]).await?;
+    let host = cluster.host()?;
+    let server = cluster.direct_as(Some(&cluster.control_plane().pki().admin), Protocol::Http2)?;
+    crd::install(&server, &host, Subject::Request).await?;
+    install(cluster.control_plane(), &reviewers).await?;
 
     let (mut ours, mut oracle) = (Side::new(host.clone(), OURS), Side::new(host, GROUP));
     for (kind, _) in KINDS {

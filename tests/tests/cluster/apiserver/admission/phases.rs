@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::LABEL;
 use super::reviewer::Reviewer;
 use crate::apiserver::oracle::OURS;
-use crate::apiserver::security::{grant, person};
+use crate::apiserver::security::person;
 use crate::fixture::{Cluster, TIMEOUT, eviction_request, requests_of};
 
 const REGISTRATION: &str = "admissionregistration.k8s.io/v1";
@@ -108,7 +108,7 @@ async fn what_policy_changes_is_seen_by_all_that_runs_later() -> Result<()> {
         { "apiGroups": [OURS], "resources": ["evictionrequests"], "verbs": ["create"] },
         { "apiGroups": [""], "resources": ["pods"], "resourceNames": ["web"], "verbs": ["delete"] },
     ]);
-    grant(&cluster, &namespace, "phases-asker", &rules).await?;
+    cluster.grant(&namespace, "phases-asker", &rules).await?;
     let path = format!("{}?dryRun=All", requests_of(&namespace));
     let admin = cluster.host()?;
     // The administrator may delete every pod.

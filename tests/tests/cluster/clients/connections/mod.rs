@@ -38,14 +38,14 @@ struct Case {
     error: String,
 }
 
-struct Scene {
+struct Setup {
     home: tempfile::TempDir,
     mock: Mock,
     self_signed: Mock,
     v1: String,
 }
 
-impl Scene {
+impl Setup {
     async fn new() -> Result<Self> {
         let ca = Authority::new("ca")?;
         let serving = ca.serving(&[], Validity::Current)?;
@@ -61,14 +61,14 @@ impl Scene {
             "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
             "status": {"clientCertificateData": v1.certificate, "clientKeyData": v1.key, "token": "both"},
         });
-        let scene = Self {
+        let setup = Self {
             home: tempfile::tempdir()?,
             mock: Mock::start(&serving, &ca.certificate()).await?,
             self_signed: Mock::start(&self_signed, &ca.certificate()).await?,
             v1: v1.certificate + &v1.key,
         };
-        std::fs::create_dir(scene.home.path().join(".kube"))?;
-        std::os::unix::fs::symlink("/bin/sh", scene.home.path().join("sh"))?;
+        std::fs::create_dir(setup.home.path().join(".kube"))?;
+        std::os::unix::fs::symlink("/bin/sh", setup.home.path().join("sh"))?;
         for (name, text) in [
             ("empty", ""),
             ("other", OTHER),
@@ -77,12 +77,12 @@ impl Scene {
             ("plugin", PLUGIN),
             ("certificate.json", &issued.to_string()),
             ("ca", &ca.certificate()),
-            ("v1", &scene.v1),
+            ("v1", &setup.v1),
             ("self-signed", &(self_signed.certificate + &self_signed.key)),
         ] {
-            scene.write(name, text)?;
+            setup.write(name, text)?;
         }
-        Ok(scene)
+        Ok(setup)
     }
 
     fn expand(&self, text: &str) -> String {
@@ -149,12 +149,12 @@ async fn the_plugin_connects_as_kubectl_does() -> Result<()> {
         .await?
         .command("kubectl");
     let plugin = own_binaries().await?.join("kubectl-drydock");
-    let scene = Scene::new().await?;
+    let setup = Setup::new().await?;
     let mut failures = Vec::new();
     for case in serde_saphyr::from_str::<Vec<Case>>(include_str!("cases.yaml"))? {
         // Both begin with a namespaced request, without discovery.
-        let theirs = scene.run(&kubectl, "create configmap x", &case).await?;
-        let ours = scene.run(&plugin, "interceptors x", &case).await?;
+        let theirs = setup.run(&kubectl, "create configmap x", &case).await?;
+        let ours = setup.run(&plugin, "interceptors x", &case).await?;
         if [seen(&theirs), seen(&ours)] != [case.seen.as_deref(); 2]
             || !ours.contains(&case.error)
             || ours.contains("SECRET")
@@ -168,7 +168,7 @@ async fn the_plugin_connects_as_kubectl_does() -> Result<()> {
 
 #[tokio::test]
 async fn the_services_use_a_proxy_and_a_v1_certificate_and_print_no_secret() -> Result<()> {
-    let (mut scene, binaries) = (Scene::new().await?, own_binaries().await?);
+    let (mut setup, binaries) = (Setup::new().await?, own_binaries().await?);
     let case = |kubeconfig: &str| Case {
         cluster: "$REMOTE".to_owned(),
         user: Some("client-certificate: ../v1, client-key: ../v1".to_owned()),
@@ -189,13 +189,13 @@ async fn the_services_use_a_proxy_and_a_v1_certificate_and_print_no_secret() -> 
         ),
     ] {
         let program = binaries.join(name);
-        let error = scene.run(&program, arguments, &case("broken")).await?;
+        let error = setup.run(&program, arguments, &case("broken")).await?;
         ensure!(
             error.contains("at line") && !error.contains("SECRET"),
             "{name}: {error}"
         );
 
-        let running = scene
+        let running = setup
             .command(&program, arguments, &case(".kube/config"))?
             .output();
         let is_expected = |(agent, seen): &(String, String)| {
@@ -203,7 +203,7 @@ async fn the_services_use_a_proxy_and_a_v1_certificate_and_print_no_secret() -> 
         };
         let arrived = timeout(
             TIMEOUT,
-            scene.mock.log.wait_for(|log| log.iter().any(is_expected)),
+            setup.mock.log.wait_for(|log| log.iter().any(is_expected)),
         );
         tokio::select! {
             biased;

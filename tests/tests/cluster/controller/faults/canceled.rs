@@ -3,46 +3,40 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, ensure};
-use drydock_tests::calls::Caller;
-use serde_json::Value;
 
-use super::arena::{Arena, Drain};
-use crate::fixture::requests_of;
-
-async fn items(host: &Caller, path: &str) -> Result<Vec<Value>> {
-    let list = host.get(path).await?.expect(200)?;
-    Ok(list["items"].as_array().cloned().unwrap_or_default())
-}
+use super::drain::Drain;
+use super::supervisor::Supervisor;
+use super::{LONG, rounds};
+use crate::fixture::{is_terminating, name};
 
 /// Half of the pods have an interceptor for whom nobody acts, so their requests are active when they are withdrawn.
-pub(super) async fn requests_canceled_in_mid_drain(arena: &Arena<'_>, pods: usize) -> Result<()> {
-    let drain = Drain::prepare(arena, "called-off").await?;
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn no_pod_is_evicted_after_a_large_drain_is_called_off() -> Result<()> {
+    let cluster = Supervisor::take().await?;
+    let pods = if rounds()? < LONG { 300 } else { 5_000 };
+    let drain = Drain::prepare(&cluster, "called-off").await?;
     drain.add_pods(pods, |number| number % 2 == 0).await?;
     drain.start().await?;
-    let requests = requests_of(&drain.name);
-    arena
-        .eventually("a part of the pods to be requested", async || {
-            Ok((items(&drain.host, &requests).await?.len() > pods / 10).then_some(()))
-        })
+    let requests = drain.scope.path("EvictionRequest", "");
+    cluster
+        .until(&requests, |list| list["items"][pods / 10].is_object())
         .await?;
     drain.ends_exactly().await?;
 
     // From its end on, no pod is requested, and those that were not evicted stay.
     let ended = drain.ended_requests().await?;
     drain.every_eviction_was_requested().await?;
-    let path = format!("/api/v1/namespaces/{}/pods", drain.name);
-    let left: HashSet<String> = arena
-        .eventually("evicted pods to go", async || {
-            let left = items(&drain.host, &path).await?;
-            let leaving = left
-                .iter()
-                .find(|pod| !pod["metadata"]["deletionTimestamp"].is_null());
-            ensure!(leaving.is_none(), "{leaving:?}");
-            let names = left.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
-            Ok(Some(names.map(str::to_owned).collect()))
-        })
+    let evicted_pods_are_gone = async || {
+        let left = drain.scope.pods().await?;
+        let leaving = left.iter().find(|pod| is_terminating(pod));
+        ensure!(leaving.is_none(), "{leaving:?}");
+        Ok(Some(left.iter().map(|pod| name(pod).to_owned()).collect()))
+    };
+    let left: HashSet<String> = cluster
+        .eventually("evicted pods to go", evicted_pods_are_gone)
         .await?;
-    let evictions = arena.evictions(&drain.name)?;
+    let evictions = drain.evictions()?;
     ensure!(
         left.len() + evictions.len() == pods,
         "{} left, {} evicted",
@@ -59,7 +53,7 @@ pub(super) async fn requests_canceled_in_mid_drain(arena: &Arena<'_>, pods: usiz
             "{pod} is gone, and its interceptor has not completed"
         );
     }
-    let again = items(&drain.host, &requests).await?;
+    let again = cluster.list(&requests).await?;
     // Canceled requests are deleted after a minute, so there may be fewer.
     let known: HashSet<_> = ended.iter().map(|request| Some(request.pod.as_str())).collect();
     for request in &again {

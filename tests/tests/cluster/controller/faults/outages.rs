@@ -1,152 +1,108 @@
 //! Parts that are stopped or cut off for longer, and a store that is emptied.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Component, Gate, Part};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::arena::{Arena, Drain, signal, start_controller};
-use crate::fixture::{TIMEOUT, eviction_request, is_true, requests_of, text};
+use super::drain::Drain;
+use super::supervisor::Supervisor;
+use crate::fixture::{
+    Build as _, TIMEOUT, is_cordoned, is_terminating, path, path_of, pdb, record, request_of, signal, texts,
+};
 
-/// Without kube-controller-manager nobody computes a new budget: its pods stay, and the request says why.
-pub(super) async fn controller_manager_stopped(arena: &Arena<'_>) -> Result<()> {
-    let drain = Drain::prepare(arena, "no-manager").await?;
+/// Nobody computes a new PDB then: its pods stay, and the maintenance says why.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn a_new_pdb_holds_its_pods_while_kube_controller_manager_is_stopped() -> Result<()> {
+    let cluster = Supervisor::take().await?;
+    let drain = Drain::prepare(&cluster, "no-manager").await?;
     drain.add_pods(2, |_| false).await?;
-    let pods = format!("/api/v1/namespaces/{}/pods", drain.name);
-    arena
-        .eventually("the pods to run", async || {
-            let list = drain.host.get(&pods).await?.expect(200)?;
-            let phases: Vec<_> = list["items"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(|it| &it["status"]["phase"])
-                .collect();
-            ensure!(phases.iter().all(|phase| **phase == "Running"), "{phases:?}");
-            Ok(Some(()))
-        })
-        .await?;
-    let manager = arena.plane.process_id(Component::ControllerManager);
+    drain.scope.ready_pods(2).await?;
+    let manager = cluster.control_plane().process_id(Component::ControllerManager);
     signal(manager, Signal::STOP)?;
     let blocked = async {
-        let budget = json!({
-            "apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
-            "metadata": { "name": "hold" },
-            "spec": { "maxUnavailable": 1, "selector": { "matchLabels": { "app": drain.name } } },
-        });
-        let budgets = format!("/apis/policy/v1/namespaces/{}/poddisruptionbudgets", drain.name);
-        drain.host.post(&budgets, &budget).await?.expect(201)?;
+        drain
+            .scope
+            .create(pdb("web", "maxUnavailable", 1).named("hold"))
+            .await?;
         drain.start().await?;
-        arena
-            .eventually("the drain to name the budget", async || {
-                let maintenance = drain.host.get(&drain.maintenance).await?.expect(200)?;
-                let blockers = maintenance["status"]["blockers"]
-                    .as_array()
-                    .cloned()
-                    .unwrap_or_default();
-                let is_named = |it: &Value| {
-                    it["reason"] == "BudgetNotObserved"
-                        && it["message"].as_str().is_some_and(|text| text.contains("hold"))
-                };
-                Ok((blockers.len() == 2 && blockers.iter().all(is_named)).then_some(()))
-            })
-            .await
+        let names_the_pdb = |it: &Value| {
+            let blockers = &it["status"]["blockers"];
+            texts(blockers, "/reason") == ["BudgetNotObserved"; 2]
+                && texts(blockers, "/message").iter().all(|it| it.contains("hold"))
+        };
+        cluster.until(&drain.maintenance, names_the_pdb).await
     }
     .await;
     signal(manager, Signal::CONT)?;
     blocked?;
-    drain.free_held_pod().await?;
+    cluster
+        .delete(&drain.scope.path("PodDisruptionBudget", "hold"))
+        .await?;
     drain.is_drained().await?;
     drain.every_eviction_was_requested().await?;
     drain.ends_exactly().await
 }
 
-/// A controller whose packets are lost leads no longer when the other one begins, and has written nothing since.
-pub(super) async fn controller_cut_off(arena: &Arena<'_>) -> Result<()> {
-    let drain = Drain::prepare(arena, "cut-off").await?;
-    arena.end_controllers();
-    let gate = Gate::start(arena.plane.apiserver_address()).await?;
-    let kubeconfig = std::fs::read_to_string(arena.drydock.kubeconfig(Part::Controller))?;
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn a_controller_whose_packets_are_lost_writes_nothing_once_another_one_leads() -> Result<()> {
+    let cluster = Supervisor::take().await?;
+    let plane = cluster.control_plane();
+    let drain = Drain::prepare(&cluster, "cut-off").await?;
+    let gate = Gate::start(plane.apiserver_address()).await?;
+    let kubeconfig = std::fs::read_to_string(cluster.drydock.kubeconfig(Part::Controller))?;
     let kubeconfig = kubeconfig.replace(
-        &arena.plane.apiserver_address().to_string(),
+        &plane.apiserver_address().to_string(),
         &gate.address().to_string(),
     );
-    let kubeconfig = arena
-        .plane
-        .folder()
-        .write("behind-the-gate.kubeconfig", kubeconfig)?;
-    let first = start_controller(arena.drydock, "behind-the-gate", |command| {
-        command.arg("--kubeconfig").arg(kubeconfig);
-    })?;
-    leads(arena, "behind-the-gate").await?;
-    let second = start_controller(arena.drydock, "beside-the-gate", |_| {})?;
+    let kubeconfig = plane.folder().write("behind-the-gate.kubeconfig", kubeconfig)?;
+    let first = cluster.start_controller(
+        "behind-the-gate",
+        &[&format!("--kubeconfig={}", kubeconfig.display())],
+    )?;
+    cluster.leads("behind-the-gate").await?;
+    let second = cluster.start_controller("beside-the-gate", &[])?;
 
     gate.close();
-    let pods = format!("/api/v1/namespaces/{}/pods", drain.name);
-    drain.add_pods(1, |_| false).await?;
-    let uid = text(&drain.host.get(&format!("{pods}/pod-0")).await?.expect(200)?["metadata"]["uid"])?;
-    let requests = requests_of(&drain.name);
-    let request = eviction_request(&drain.name, "pod-0", &uid);
-    drain.host.post(&requests, &request).await?.expect(201)?;
-    leads(arena, "beside-the-gate").await?;
-    eventually("the second to evict the pod", TIMEOUT, async || {
-        let request = drain.host.get(&format!("{requests}/{uid}")).await?.expect(200)?;
-        Ok(is_true(&request, "Evicted").then_some(()))
-    })
-    .await?;
+    let pod = drain.add_pods(1, |_| false).await?.remove(0);
+    drain.scope.request_eviction(&pod).await?;
+    cluster.leads("beside-the-gate").await?;
+    cluster.becomes(&request_of(&pod), "Evicted").await?;
     gate.open();
     let log = first.log().to_owned();
-    let end = first.ended(Duration::from_mins(1)).await?;
+    let end = first.ended(TIMEOUT).await?;
     ensure!(!end.success(), "the first has ended with {end}");
     let log = std::fs::read_to_string(&log).context("the log of the first")?;
     ensure!(log.contains("leadership was lost"), "{log}");
-    let evictions = arena.evictions(&drain.name)?;
+    let evictions = drain.evictions()?;
     ensure!(
         evictions
             .get("pod-0")
             .is_some_and(|posted| posted.accepted.len() == 1),
         "{evictions:?}"
     );
-    let events = format!("/apis/events.k8s.io/v1/namespaces/{}/events", drain.name);
-    let events = drain.host.get(&events).await?.expect(200)?;
-    let items = events["items"].as_array().into_iter().flatten();
-    let by_first = items
-        .filter(|event| event.to_string().contains("behind-the-gate_"))
-        .count();
-    ensure!(by_first == 0, "{events}");
-    leads(arena, "beside-the-gate").await?;
-    second.terminate(Duration::from_mins(1)).await?;
-    arena.tend()
+    let events = cluster.get(&drain.scope.path("Event", "")).await?;
+    ensure!(!events.to_string().contains("behind-the-gate_"), "{events}");
+    cluster.leads("beside-the-gate").await?;
+    second.terminate(TIMEOUT).await.map(drop)
 }
 
-async fn leads(arena: &Arena<'_>, name: &str) -> Result<()> {
-    eventually(&format!("{name} to lead"), TIMEOUT, async || {
-        let holder = arena.holder().await?;
-        Ok(holder.starts_with(name).then_some(()))
-    })
-    .await
-}
-
-/// A leader whose rights are taken away gives up its Lease and says why, and does not lead before it has them again.
-pub(super) async fn rights_taken_away(arena: &Arena<'_>) -> Result<()> {
-    arena.end_controllers();
-    let start = || {
-        start_controller(arena.drydock, "without-rights", |command| {
-            command.args(["--watch-failure-deadline", "3s"]);
-        })
-    };
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn a_leader_without_permissions_gives_up_the_lease_until_it_has_them_again() -> Result<()> {
+    let cluster = Supervisor::take().await?;
+    let start = || cluster.start_controller("without-permissions", &["--watch-failure-deadline=3s"]);
     let first = start()?;
-    leads(arena, "without-rights").await?;
-    let binding = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/drydock-controller";
-    let host = arena.host()?;
-    let mut before = host.get(binding).await?.expect(200)?;
-    host.delete(binding).await?.expect(200)?;
+    cluster.leads("without-permissions").await?;
+    let binding = path("ClusterRoleBinding", "", "drydock-controller");
+    let subjects = cluster.get(&binding).await?["subjects"].take();
+    cluster.patch(&binding, json!({"subjects": []})).await?;
     // Watches that are open stay open, so those of our kinds are ended with the server.
-    arena.drydock.kill_part(Part::ApiServer);
-    arena.drydock.start_part(Part::ApiServer).await?;
+    cluster.drydock.kill_part(Part::ApiServer);
+    cluster.drydock.start_part(Part::ApiServer).await?;
     let log = first.log().to_owned();
     let end = first.ended(TIMEOUT).await?;
     ensure!(!end.success(), "it has ended with {end}");
@@ -155,7 +111,7 @@ pub(super) async fn rights_taken_away(arena: &Arena<'_>) -> Result<()> {
         text.contains("so the lease was given up") && text.contains("forbidden"),
         "{text}"
     );
-    ensure!(arena.holder().await?.is_empty(), "the lease was not given up");
+    ensure!(cluster.leader().await?.is_empty(), "the lease was not given up");
 
     let second = start()?;
     eventually("the second to be refused", TIMEOUT, async || {
@@ -163,47 +119,40 @@ pub(super) async fn rights_taken_away(arena: &Arena<'_>) -> Result<()> {
         Ok(later[text.len()..].contains("forbidden").then_some(()))
     })
     .await?;
-    ensure!(arena.holder().await?.is_empty(), "it leads without rights");
-    before["metadata"] = json!({ "name": "drydock-controller", "labels": before["metadata"]["labels"] });
-    let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
-    host.post(bindings, &before).await?.expect(201)?;
-    leads(arena, "without-rights").await?;
-    second.terminate(TIMEOUT).await?;
-    arena.tend()
+    ensure!(cluster.leader().await?.is_empty(), "it leads without permissions");
+    cluster.patch(&binding, json!({"subjects": subjects})).await?;
+    cluster.leads("without-permissions").await?;
+    second.terminate(TIMEOUT).await.map(drop)
 }
 
-/// The store is emptied in mid-drain: the nodes stay as they are, and people are told.
-pub(super) async fn store_emptied(arena: &Arena<'_>) -> Result<()> {
-    let drain = Drain::prepare(arena, "emptied").await?;
-    drain.add_pods(2, |_| true).await?;
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn nodes_stay_cordoned_with_an_event_when_the_store_is_emptied_in_mid_drain() -> Result<()> {
+    let cluster = Supervisor::take().await?;
+    let drain = Drain::prepare(&cluster, "emptied").await?;
+    let pods = drain.add_pods(2, |_| true).await?;
     drain.start().await?;
     drain.is_held().await?;
-    arena.drydock.kill_part(Part::ApiServer);
-    std::fs::remove_dir_all(arena.drydock.data_dir()).context("empty the store")?;
-    arena.drydock.start_part(Part::ApiServer).await?;
-    arena.drydock.available().await?;
+    cluster.drydock.kill_part(Part::ApiServer);
+    std::fs::remove_dir_all(cluster.drydock.data_dir()).context("empty the store")?;
+    cluster.drydock.start_part(Part::ApiServer).await?;
+    cluster.drydock.available().await?;
 
-    for (index, node) in drain.nodes.iter().enumerate() {
-        arena.told(node, "MaintenanceVanished").await?;
-        arena
-            .eventually("the annotation to say so", async || {
-                let record = drain.record(index).await?;
-                Ok((record["vanished"] == json!([drain.name])).then_some(()))
+    for (node, pod) in drain.nodes.iter().zip(&pods) {
+        let held = cluster
+            .until(&path("Node", "", node), |it| {
+                record(it)["vanished"] == json!(["emptied"])
             })
             .await?;
-        let held = drain.node(index).await?;
-        ensure!(held["spec"]["unschedulable"] == true, "{held}");
-        let pod = format!("/api/v1/namespaces/{}/pods/pod-{index}", drain.name);
-        let pod = drain.host.get(&pod).await?.expect(200)?;
-        ensure!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
+        cluster.event(node, "MaintenanceVanished").await?;
+        ensure!(is_cordoned(&held), "{held}");
+        ensure!(!is_terminating(&cluster.get(&path_of(pod)).await?));
     }
     // A maintenance of the same name takes over, and its nodes come back as they were before the first one.
     drain.start().await?;
-    arena
-        .eventually("the pods to be requested", async || {
-            let list = drain.host.get(&requests_of(&drain.name)).await?.expect(200)?;
-            let is_active = list["items"].as_array().is_some_and(|items| items.len() == 2);
-            Ok(is_active.then_some(()))
+    cluster
+        .until(&drain.scope.path("EvictionRequest", ""), |list| {
+            list["items"][1].is_object()
         })
         .await?;
     drain.is_held().await?;

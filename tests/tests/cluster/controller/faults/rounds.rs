@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::{Component, Part};
+use drydock_tests::environment::number;
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::arena::{Arena, Drain, restart, signal};
+use super::drain::Drain;
+use super::supervisor::Supervisor;
+use crate::fixture::{Build as _, is_terminating, path_of, pdb, pod, request_of, signal};
 
 /// How many pods that nothing holds each drain has.
 const FREE_PODS: usize = 8;
@@ -37,18 +40,23 @@ const FAULTS: [Fault; 6] = [
 ];
 
 impl Fault {
-    async fn strike(self, arena: &Arena<'_>, pause: Duration) -> Result<()> {
-        let (plane, drydock) = (arena.plane, arena.drydock);
+    async fn strike(self, cluster: &Supervisor, pause: Duration) -> Result<()> {
+        let (plane, drydock) = (cluster.control_plane(), &cluster.drydock);
         match self {
             Self::KillServer => {
                 drydock.kill_part(Part::ApiServer);
                 tokio::time::sleep(pause).await;
                 drydock.start_part(Part::ApiServer).await
             }
-            Self::KillHost => restart(plane, Component::ApiServer).await,
-            Self::KillController => signal(Some(arena.leader().await?), Signal::KILL),
+            Self::KillHost => {
+                plane.kill_component(Component::ApiServer);
+                plane.start_component(Component::ApiServer).await
+            }
+            Self::KillController => signal(Some(cluster.leading_process().await?), Signal::KILL),
             // For longer than the Lease lasts: another one leads when it goes on.
-            Self::StopController => stop_for(Some(arena.leader().await?), Duration::from_secs(7)).await,
+            Self::StopController => {
+                stop_for(Some(cluster.leading_process().await?), Duration::from_secs(7)).await
+            }
             Self::StopServer => stop_for(drydock.process_id(Part::ApiServer), pause).await,
             Self::StopHost => stop_for(plane.process_id(Component::ApiServer), pause).await,
         }
@@ -61,8 +69,11 @@ async fn stop_for(process: Option<u32>, pause: Duration) -> Result<()> {
     signal(process, Signal::CONT)
 }
 
-/// Drains nodes in as many rounds, each with a fault at a random moment.
-pub(super) async fn random_faults(arena: &Arena<'_>, rounds: u64, seed: u64) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn drains_survive_a_fault_of_any_part_at_a_random_moment() -> Result<()> {
+    let cluster = &Supervisor::take().await?;
+    let (rounds, seed) = (super::rounds()?, number("DRYDOCK_FAULT_SEED", 1)?);
     let mut random = fastrand::Rng::with_seed(seed);
     for round in 0..rounds {
         let fault = FAULTS[usize::try_from(round)? % FAULTS.len()];
@@ -72,7 +83,7 @@ pub(super) async fn random_faults(arena: &Arena<'_>, rounds: u64, seed: u64) -> 
             std::io::stderr(),
             "round {round} of seed {seed}: {fault:?} after {moment:?}, for {pause:?}"
         )?;
-        drain_with(arena, &format!("round-{round}"), fault, moment, pause)
+        drain_with(cluster, &format!("round-{round}"), fault, moment, pause)
             .await
             .with_context(|| format!("round {round} of seed {seed}: {fault:?} after {moment:?}"))?;
     }
@@ -80,33 +91,33 @@ pub(super) async fn random_faults(arena: &Arena<'_>, rounds: u64, seed: u64) -> 
 }
 
 async fn drain_with(
-    arena: &Arena<'_>,
+    cluster: &Supervisor,
     name: &str,
     fault: Fault,
     moment: Duration,
     pause: Duration,
 ) -> Result<()> {
-    let drain = Drain::prepare(arena, name).await?;
+    let drain = Drain::prepare(cluster, name).await?;
     drain.add_pods(FREE_PODS, |_| false).await?;
-    let held = drain.add_held_pod().await?;
+    let held = drain.scope.run(pod("held").on(&drain.nodes[0])).await?;
+    let budget = drain.scope.protect(pdb("held", "minAvailable", 1), 1).await?;
+    cluster
+        .eventually("a request", async || {
+            drain.scope.request_eviction(&held).await.map(Some)
+        })
+        .await?;
     drain.start().await?;
     tokio::time::sleep(moment).await;
-    fault.strike(arena, pause).await?;
+    fault.strike(cluster, pause).await?;
     drain.is_held().await?;
 
     // The request of somebody else for the held pod is there, with both requesters, and its pod as well.
     let requesters = json!([{ "name": "suite.example.com" }, { "name": "nodemaintenance.k8s.io" }]);
-    arena
-        .eventually("the held pod to be requested by both", async || {
-            let request = drain.host.get(&held).await?.expect(200)?;
-            ensure!(request["spec"]["requesters"] == requesters, "{request}");
-            Ok(Some(()))
-        })
+    cluster
+        .until(&request_of(&held), |it| it["spec"]["requesters"] == requesters)
         .await?;
-    let pod = format!("/api/v1/namespaces/{name}/pods/held");
-    let pod = drain.host.get(&pod).await?.expect(200)?;
-    ensure!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
-    drain.free_held_pod().await?;
+    ensure!(!is_terminating(&cluster.get(&path_of(&held)).await?));
+    cluster.delete(&budget).await?;
     drain.is_drained().await?;
 
     let requests = drain.ended_requests().await?;

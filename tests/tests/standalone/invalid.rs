@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::calls::{Caller, MERGE_PATCH};
 use drydock_tests::clients::Protocol;
+use drydock_tests::objects::{
+    ROOT, eviction_request, idle_maintenance, interceptor, merged, requests_of, uid,
+};
+use drydock_tests::standalone::shared;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::fixture::{Cluster, ROOT, eviction_request, idle_maintenance, interceptor, requests_of, uid};
 
 /// The prefix of the UIDs of this file.
 const UIDS: u16 = 0x1bad;
@@ -42,24 +44,6 @@ fn table(name: &str, target: &str) -> Result<Vec<Row>> {
             .replace("$REQUIREMENT", REQUIREMENT);
     }
     Ok(rows)
-}
-
-/// RFC 7386, on values.
-fn merge(target: &mut Value, patch: &Value) {
-    let Some(patch) = patch.as_object() else {
-        target.clone_from(patch);
-        return;
-    };
-    if !target.is_object() {
-        *target = json!({});
-    }
-    for (key, value) in patch {
-        if value.is_null() {
-            target.as_object_mut().and_then(|members| members.remove(key));
-        } else {
-            merge(&mut target[key], value);
-        }
-    }
 }
 
 fn reason_of(message: &str) -> &'static str {
@@ -129,8 +113,7 @@ fn check(
 async fn creates(caller: &Caller, path: &str, good: &Value, rows: &[Row]) -> Result<()> {
     let kind = good["kind"].as_str().context("a kind")?;
     for Row { change, causes } in rows {
-        let mut bad = good.clone();
-        merge(&mut bad, change);
+        let bad = merged(good.clone(), change.clone());
         let name = bad["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let response = caller.post(path, &bad).await?;
         check(kind, &name, &change.to_string(), &response, causes)?;
@@ -158,13 +141,11 @@ async fn patches(caller: &Caller, path: &str, kind: &str, rows: &[Row]) -> Resul
 }
 
 /// The admin at the server without a controller, and a namespace.
-async fn unmanaged(name: &str) -> Result<(Cluster, Caller, String)> {
-    let cluster = Cluster::shared().await?;
-    let (caller, namespace) = (
-        cluster.unmanaged(Protocol::Http2).await?,
-        cluster.namespace(name).await?,
-    );
-    Ok((cluster, caller, namespace))
+async fn unmanaged(name: &str) -> Result<(Caller, String)> {
+    let caller = shared().await?.caller(Protocol::Http2)?;
+    let namespace = json!({ "metadata": { "name": name } });
+    caller.post("/api/v1/namespaces", &namespace).await?.expect(201)?;
+    Ok((caller, name.to_owned()))
 }
 
 /// The first status of a request with two interceptors.
@@ -177,12 +158,11 @@ fn two_interceptors() -> Value {
 
 #[tokio::test]
 async fn invalid_requests_are_rejected() -> Result<()> {
-    let (cluster, caller, namespace) = unmanaged("invalid-requests").await?;
+    let (caller, namespace) = unmanaged("invalid-requests").await?;
     let target = uid(UIDS, 1);
     let rows = table("requests", &target)?;
     let good = eviction_request(&namespace, "a", &target);
     creates(&caller, &requests_of(&namespace), &good, &rows).await?;
-    creates(&cluster.host()?, &requests_of(&namespace), &good, &rows).await?;
 
     let names: Vec<_> = (0..101)
         .map(|number| json!({ "name": format!("r{number}.example.com") }))
@@ -196,7 +176,7 @@ async fn invalid_requests_are_rejected() -> Result<()> {
 
 #[tokio::test]
 async fn invalid_changes_of_requests_are_rejected() -> Result<()> {
-    let (_cluster, caller, namespace) = unmanaged("invalid-changes").await?;
+    let (caller, namespace) = unmanaged("invalid-changes").await?;
     let target = uid(UIDS, 2);
     let good = eviction_request(&namespace, "a", &target);
     caller.post(&requests_of(&namespace), &good).await?.expect(201)?;
@@ -254,7 +234,7 @@ async fn invalid_changes_of_requests_are_rejected() -> Result<()> {
 
 #[tokio::test]
 async fn invalid_maintenances_are_rejected() -> Result<()> {
-    let (_cluster, caller, _) = unmanaged("invalid-maintenances").await?;
+    let (caller, _) = unmanaged("invalid-maintenances").await?;
     let path = format!("{ROOT}/nodemaintenances");
     let good = idle_maintenance("invalid-maintenance", "nowhere");
     creates(&caller, &path, &good, &table("maintenances", "")?).await?;
@@ -281,7 +261,7 @@ async fn invalid_maintenances_are_rejected() -> Result<()> {
 
 #[tokio::test]
 async fn invalid_interceptors_are_rejected() -> Result<()> {
-    let (_cluster, caller, _) = unmanaged("invalid-interceptors").await?;
+    let (caller, _) = unmanaged("invalid-interceptors").await?;
     let path = format!("{ROOT}/evictioninterceptors");
     let name = "invalid.example.com";
     creates(
@@ -307,7 +287,7 @@ async fn invalid_interceptors_are_rejected() -> Result<()> {
 
 #[tokio::test]
 async fn a_request_that_forbids_cancellation_cannot_be_deleted() -> Result<()> {
-    let (_cluster, caller, namespace) = unmanaged("invalid-deletes").await?;
+    let (caller, namespace) = unmanaged("invalid-deletes").await?;
     let target = uid(UIDS, 3);
     caller
         .post(

@@ -1,0 +1,77 @@
+//! What concerns the whole cluster: cordons of all nodes, a restart without surge, and missing permissions.
+
+use anyhow::Result;
+use drydock_tests::clients::eventually;
+use drydock_tests::cluster::NAMESPACE;
+use serde_json::{Value, json};
+
+use super::controller::{controller, exclusive};
+use super::others::Changes;
+use super::workload::{Workload, web};
+use crate::fixture::{Cluster, TIMEOUT, name, path};
+
+#[tokio::test]
+async fn a_pod_is_evicted_without_a_surge_when_every_node_is_cordoned() -> Result<()> {
+    let cluster = exclusive().await?;
+    let app = Workload::new(cluster.control_plane(), "no-node-left").await?;
+    // Every other test has nodes of its own, so these can stay cordoned.
+    for node in cluster.list("/api/v1/nodes").await? {
+        cluster.set_unschedulable(name(&node), true).await?;
+    }
+    let _running = controller(&cluster, &[])?;
+    let pod = app.requested(web("Deployment", 1)).await?;
+    app.reports(&pod, "every node is cordoned").await?;
+    app.evicted(&pod, "").await?;
+    app.ends(1, 0..=1).await
+}
+
+#[tokio::test]
+async fn a_controller_without_surge_undoes_what_was_changed() -> Result<()> {
+    let cluster = exclusive().await?;
+    let running = controller(&cluster, &[])?;
+    let changes = Changes::make(cluster.control_plane()).await?;
+    drop(running);
+    changes.cancel().await?;
+    let _running = controller(&cluster, &["--surge=off"])?;
+    changes.are_undone().await
+}
+
+/// Leaves the controller these verbs on workloads, and checks that a pod is evicted with a warning about the missing permission.
+async fn without(cluster: &Cluster, verb: &str, resource: &str, verbs: Value) -> Result<()> {
+    let rules = json!({"rules": [{"apiGroups": ["apps"], "resources": ["*"], "verbs": verbs}]});
+    cluster
+        .patch(&path("ClusterRole", "", "drydock-controller-surge"), rules)
+        .await?;
+    let app = Workload::new(cluster.control_plane(), &format!("cannot-{verb}")).await?;
+    let user = format!("--as=system:serviceaccount:{NAMESPACE}:drydock-controller");
+    eventually("the denial", TIMEOUT, async || {
+        let output = cluster
+            .kubectl()
+            .run(&["auth", "can-i", verb, resource, &user])
+            .await?;
+        Ok(output.stdout.starts_with(b"no").then_some(()))
+    })
+    .await?;
+    let _running = controller(cluster, &[])?;
+    let pod = app.requested(web("Deployment", 1)).await?;
+    app.evicted(&pod, "").await?;
+    app.warned("SurgeFailed", &format!("cannot {verb}")).await?;
+    app.ends(1, 0..=1).await
+}
+
+#[tokio::test]
+async fn without_permissions_pods_are_evicted_with_a_warning() -> Result<()> {
+    let cluster = exclusive().await?;
+    let role = path("ClusterRole", "", "drydock-controller-surge");
+    let bridge = path("ClusterRoleBinding", "", "drydock-controller-bridge");
+    let (rules, subjects) = (
+        cluster.get(&role).await?["rules"].take(),
+        cluster.get(&bridge).await?["subjects"].take(),
+    );
+    cluster.patch(&bridge, json!({"subjects": []})).await?;
+    let patch = Box::pin(without(&cluster, "patch", "pods", json!(["list", "watch"]))).await;
+    let watch = Box::pin(without(&cluster, "watch", "deployments", json!(["get"]))).await;
+    cluster.patch(&role, json!({"rules": rules})).await?;
+    cluster.patch(&bridge, json!({"subjects": subjects})).await?;
+    patch.and(watch)
+}
