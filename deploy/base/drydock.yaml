@@ -265,6 +265,10 @@ rules:
 - apiGroups: [autoscaling]
   resources: [horizontalpodautoscalers]
   verbs: [list, watch, patch]
+# Whether a node autoscaler is adding a node for an unschedulable replacement.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 ---
 # Rollouts. Drains work without this role.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -443,7 +447,7 @@ rules:
   resources: [horizontalpodautoscalers]
   verbs: [list]
 - apiGroups: [""]
-  resources: [resourcequotas]
+  resources: [limitranges, resourcequotas, services]
   verbs: [list]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]

@@ -86,6 +86,8 @@ surge:
   mode: all
   # How long a surged pod without a preStop hook is out of its Services before its eviction, up to 5. 0: it is evicted at once.
   unreadyDelaySeconds: 2
+  # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. Empty: the Deployment's maxSurge.
+  maxSurge: ""
 
 rollouts:
   # Existing namespaces in which the controller may create the Jobs of rollouts.

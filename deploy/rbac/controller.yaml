@@ -103,6 +103,10 @@ rules:
 - apiGroups: [autoscaling]
   resources: [horizontalpodautoscalers]
   verbs: [list, watch, patch]
+# Whether a node autoscaler is adding a node for an unschedulable replacement.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 ---
 # Rollouts. Drains work without this role.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -166,6 +166,8 @@ async fn check(
     }
     facts.budgets = read.within(BUDGETS, &namespaces).await?;
     facts.quotas = read.within("quotas", &namespaces).await?;
+    facts.limit_ranges = read.within("LimitRanges", &namespaces).await?;
+    facts.services = read.within("Services", &namespaces).await?;
     facts.workloads = read.workloads(&namespaces).await?;
     facts.claims = read.within("volumes", &namespaces).await?;
     if !facts.claims.is_empty() {

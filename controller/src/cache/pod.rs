@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::pods::{self, ComesBack, MIRROR_ANNOTATION};
-use drydock_drain::surge::{RELEASE_MARK, deletion_cost};
+use drydock_drain::surge::{RELEASE_MARK, deletion_cost, is_start_failure};
 use drydock_machinery::interceptors::{declares_interceptors, is_misspelled_key};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, Toleration};
+use k8s_openapi::api::core::v1::{ContainerStateWaiting, PersistentVolumeClaimVolumeSource, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
 
 /// The annotation of pods whose eviction takes time, for the descheduler.
 pub const REQUEST_EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
@@ -227,6 +227,39 @@ pub struct PodStatus {
     /// The condition Ready while it is True, and `PodScheduled` while it is False.
     #[serde(default)]
     pub conditions: Vec<PodCondition>,
+    /// Whether the scheduler has chosen a node for it, and is preempting other pods there.
+    #[serde(rename = "nominatedNodeName", default, deserialize_with = "is_set")]
+    pub is_nominated: bool,
+    /// Whether a container has failed to start.
+    #[serde(rename = "containerStatuses", default, deserialize_with = "has_start_failure")]
+    pub has_failing_container: bool,
+    /// Whether an init container has.
+    #[serde(
+        rename = "initContainerStatuses",
+        default,
+        deserialize_with = "has_start_failure"
+    )]
+    pub has_failing_init_container: bool,
+}
+
+fn is_set<'de, D: Deserializer<'de>>(text: D) -> Result<bool, D::Error> {
+    Ok(Option::<String>::deserialize(text)?.is_some_and(|text| !text.is_empty()))
+}
+
+fn has_start_failure<'de, D: Deserializer<'de>>(statuses: D) -> Result<bool, D::Error> {
+    #[derive(Deserialize)]
+    struct Status {
+        state: Option<State>,
+    }
+    #[derive(Deserialize)]
+    struct State {
+        waiting: Option<ContainerStateWaiting>,
+    }
+    let statuses = Option::<Vec<Status>>::deserialize(statuses)?
+        .into_iter()
+        .flatten();
+    let mut reasons = statuses.filter_map(|status| status.state?.waiting?.reason);
+    Ok(reasons.any(|reason| is_start_failure(&reason)))
 }
 
 /// A condition of a pod.

@@ -6,22 +6,10 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::facts::Facts;
+use super::handover::{Handover, Replicas};
 use super::report::Severity::{Notes, Warns};
 use super::report::{Finding, Report};
 use crate::{budgets, pod_fields, pods};
-
-/// What a workload interceptor does for a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Handover {
-    /// It waits for a replacement.
-    Surged,
-    /// It lets a few pods go at a time.
-    Paced,
-    /// It waits for a replacement in vain, for this reason.
-    TimesOut(String),
-    /// Nothing, for this reason.
-    None(String),
-}
 
 /// A pod that the drain wants to evict.
 pub(super) struct Move<'a> {
@@ -32,24 +20,27 @@ pub(super) struct Move<'a> {
 }
 
 /// The workload that the pod serves for.
-fn service(pod: &Pod) -> Option<(&str, String)> {
+pub(super) fn service(pod: &Pod) -> Option<(&str, String)> {
     let (kind, _) = pods::workload(&pod.metadata)?;
     let serves = pod_fields::is_ready(pod) && !["DaemonSet", "Job"].contains(&kind);
     serves.then_some((pod_fields::namespace(pod), pod_fields::workload(pod)?))
 }
 
-pub(super) fn report(facts: &Facts, moves: &[Move<'_>], report: &mut Report) {
-    let mut workloads: BTreeMap<_, (usize, Vec<&Move<'_>>)> = BTreeMap::new();
+pub(super) fn report<'a>(
+    facts: &Facts,
+    moves: &[Move<'a>],
+    replicas: &BTreeMap<(&'a str, String), Replicas>,
+    report: &mut Report,
+) {
+    let mut workloads: BTreeMap<_, Vec<&Move<'_>>> = BTreeMap::new();
     for one in moves {
         if let Some(key) = service(one.pod) {
-            workloads.entry(key).or_default().1.push(one);
+            workloads.entry(key).or_default().push(one);
         }
     }
-    for key in facts.all_pods.iter().filter_map(service) {
-        workloads.entry(key).and_modify(|(ready, _)| *ready += 1);
-    }
-    for ((_, name), (ready, moves)) in workloads {
-        let finding = judge(facts, &name, ready.max(moves.len()), &moves);
+    for (key, moves) in workloads {
+        let ready = replicas.get(&key).map_or(0, |replicas| replicas.ready);
+        let finding = judge(facts, &key.1, ready.max(moves.len()), &moves);
         for one in moves {
             report.add(one.pod, finding.clone());
         }
@@ -57,19 +48,26 @@ pub(super) fn report(facts: &Facts, moves: &[Move<'_>], report: &mut Report) {
 }
 
 fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Finding {
-    let exposed: Vec<_> = moves
-        .iter()
-        .filter(|one| one.handover != Handover::Surged)
-        .collect();
+    let exposed: Vec<_> = moves.iter().filter(|one| !one.handover.is_surged()).collect();
     let Some(last) = exposed.last() else {
         return Notes.finding(
             "Surged",
             format!("{name} is surged: each pod is evicted once its replacement is available."),
         );
     };
+    // A pod that waits for a replacement has a finding of its own, which says why none starts.
+    let waits = exposed
+        .iter()
+        .any(|one| matches!(one.handover, Handover::Aborted(_) | Handover::TimesOut(..)));
+    let subject = if exposed.len() == moves.len() {
+        "It is not"
+    } else {
+        "Not every pod is"
+    };
     let why = match &last.handover {
-        Handover::TimesOut(why) | Handover::None(why) => format!(" It is not surged: {why}."),
-        Handover::Surged | Handover::Paced => String::new(),
+        Handover::None(why) if !waits => format!(" {subject} surged: {why}."),
+        Handover::Paced(Some(why)) if !waits => format!(" {subject} surged: {why}."),
+        _ => String::new(),
     };
     // A PDB that covers other workloads too may allow all of this one to go.
     let keeps_one = |budget: &&PodDisruptionBudget| {
@@ -95,12 +93,12 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
             "Protected",
             format!("{name} is protected by the PDB {}.{why}", budgets::name(budget)),
         )
-    } else if last.handover == Handover::Paced {
+    } else if matches!(last.handover, Handover::Paced(_)) {
         Notes.finding(
             "Paced",
-            format!("The pods of {name} are evicted maxUnavailable at a time."),
+            format!("The pods of {name} are evicted maxUnavailable at a time.{why}"),
         )
-    } else if exposed.len() == ready {
+    } else if exposed.len() == ready && !matches!(last.handover, Handover::Aborted(_)) {
         Warns.finding(
             "AllReplicas",
             format!(
@@ -108,11 +106,12 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
             ),
         )
     } else {
+        // After an abort, the last replica waits until another one is available.
         Notes.finding(
             "FewerReplicas",
             format!(
                 "{name} keeps {} of {ready} ready replicas.{why}",
-                ready - exposed.len()
+                (ready - exposed.len()).max(1)
             ),
         )
     }

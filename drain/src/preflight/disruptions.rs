@@ -12,7 +12,7 @@ use super::facts::Facts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use crate::budgets::{self, Health, Verdict};
-use crate::{pod_fields, pods, shell};
+use crate::{pod_fields, pods, shell, surge};
 
 /// A pod that is unready for longer is not expected to recover by itself.
 const STARTUP: SignedDuration = SignedDuration::from_mins(10);
@@ -26,7 +26,7 @@ fn is_stuck(pod: &Pod, now: Timestamp) -> bool {
     let unready = pod_fields::condition(pod, "Ready").filter(|one| one.status != "True");
     let since = unready.and_then(|one| one.last_transition_time.as_ref());
     pod_fields::unschedulable(pod).is_some()
-        || waiting.any(|reason| reason.ends_with("BackOff"))
+        || waiting.any(|reason| surge::is_start_failure(reason))
         || since.is_some_and(|since| now.duration_since(since.0) > STARTUP)
 }
 
@@ -136,7 +136,7 @@ impl<'a> Disruptions<'a> {
         if selecting.len() > 1 {
             let names: Vec<&str> = selecting.iter().map(|one| budgets::name(one)).collect();
             let message = format!(
-                "More than one PDB selects the pod, and Kubernetes evicts no such pod: {}.",
+                "More than one PDB selects the pod, so the eviction API rejects it: {}.",
                 names.join(", ")
             );
             let reason = budgets::rejection(health, &selecting)?;

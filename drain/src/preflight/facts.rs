@@ -9,7 +9,7 @@ use drydock_machinery::interceptors::Declarations;
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::placement::Volumes;
 use k8s_openapi::api::core::v1::{
-    Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota,
+    LimitRange, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota, Service,
 };
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::Value;
@@ -47,6 +47,10 @@ pub struct Facts {
     pub claims: Vec<PersistentVolumeClaim>,
     /// The quotas of these namespaces.
     pub quotas: Vec<ResourceQuota>,
+    /// The `LimitRanges` of these namespaces.
+    pub limit_ranges: Vec<LimitRange>,
+    /// The Services of these namespaces.
+    pub services: Vec<Service>,
     /// The workloads of these namespaces.
     pub workloads: Workloads,
     /// All volumes.

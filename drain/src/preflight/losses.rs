@@ -51,7 +51,7 @@ pub(super) fn check(found: &FoundPod, volumes: &Volumes) -> Vec<Finding> {
     for habit in pod_fields::habits(pod) {
         findings.push(Notes.finding(
             "Annotated",
-            format!("The pods carry {habit}, which other programs heed. Drydock evicts them all the same."),
+            format!("The pods have the annotation {habit}, which node autoscalers respect. Drydock evicts them anyway."),
         ));
     }
     findings

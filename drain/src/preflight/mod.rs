@@ -1,9 +1,11 @@
 //! Predicts a drain: [`predict`] walks the plan with the controller's rules, over a model of the scheduler and the PDBs.
 
 mod activity;
+mod admission;
 mod availability;
 mod disruptions;
 mod facts;
+mod handover;
 mod losses;
 mod nodes;
 mod report;
@@ -32,8 +34,8 @@ use crate::pod_fields;
 use crate::pods::{self, Profile};
 
 /// What no object shows before the drain.
-pub const UNKNOWN: &str = "admission webhooks, what interceptors, operators and autoscalers do, topology spread and \
-    pod affinity, whether replacements become ready, how long volumes take to detach";
+pub const UNKNOWN: &str = "admission webhooks, what interceptors, operators and autoscalers do, pod affinity, which of \
+    several nodes the scheduler picks, whether replacements become ready, how long volumes take to detach";
 
 /// The unfinished pods of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -113,7 +115,7 @@ pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
                 };
                 findings.push(Notes.finding(
                     "NotReached",
-                    format!("The plan takes these pods only after the blocked ones.{way_out}"),
+                    format!("The drain evicts these pods only after the blocked ones.{way_out}"),
                 ));
             }
             End::Gone | End::Stays => {}
@@ -126,7 +128,7 @@ pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
             report.add(pod, finding);
         }
     }
-    availability::report(facts, &simulation.moves, &mut report);
+    availability::report(facts, &simulation.moves, &simulation.replicas, &mut report);
     Prediction {
         nodes,
         findings: report.into_findings(),
@@ -135,8 +137,12 @@ pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
 
 fn protected(protection: Protection) -> Finding {
     let message = match protection {
-        Protection::Unmanaged => "The pod has no controller. --unmanaged-pods=evict gives it up.",
-        Protection::EmptyDir => "The pod has an emptyDir volume. --emptydir-pods=evict gives its data up.",
+        Protection::Unmanaged => {
+            "The pod has no controller. --unmanaged-pods=evict evicts it, and nothing recreates it."
+        }
+        Protection::EmptyDir => {
+            "The pod has an emptyDir volume. --emptydir-pods=evict evicts it and deletes the data."
+        }
     };
     Blocks.finding(protection.reason().as_str(), message)
 }

@@ -45,7 +45,7 @@ impl<'a> Requests<'a> {
         for fault in &declared.warnings {
             findings.push(Warns.finding(
                 "InterceptorSkipped",
-                format!("A declaration of an interceptor is faulty: {fault}"),
+                format!("An interceptor declaration is invalid: {fault}"),
             ));
         }
         let waits = self.facts.escalation().skip_interceptors_after_seconds != Some(0);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use drydock_machinery::policy_expression::Quantity as Amount;
-use k8s_openapi::api::core::v1::{Pod, ResourceQuota, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// Billionths of each resource.
@@ -21,7 +21,7 @@ pub(super) fn amounts(quantities: Option<&Quantities>) -> Amounts {
         .collect()
 }
 
-fn merge(into: &mut Amounts, other: Amounts, by: fn(i128, i128) -> i128) {
+pub(super) fn merge(into: &mut Amounts, other: Amounts, by: fn(i128, i128) -> i128) {
     for (name, amount) in other {
         let known = into.entry(name).or_default();
         *known = by(*known, amount);
@@ -29,7 +29,7 @@ fn merge(into: &mut Amounts, other: Amounts, by: fn(i128, i128) -> i128) {
 }
 
 /// As the scheduler counts: sidecars run with the containers, other init containers before them.
-fn total(pod: &Pod, part: fn(&ResourceRequirements) -> Option<&Quantities>) -> Amounts {
+pub(super) fn total(pod: &Pod, part: fn(&ResourceRequirements) -> Option<&Quantities>) -> Amounts {
     let (mut running, mut peak) = (Amounts::new(), Amounts::new());
     let Some(spec) = &pod.spec else { return running };
     for container in spec.init_containers.iter().flatten() {
@@ -77,24 +77,6 @@ pub(super) fn requests(pod: &Pod) -> Amounts {
     requests
 }
 
-/// Whether the quota rejects one more pod like this. Quotas with scopes are not evaluated.
-pub(super) fn exceeds(quota: &ResourceQuota, pod: &Pod) -> bool {
-    let is_scoped = quota
-        .spec
-        .iter()
-        .any(|spec| spec.scopes.is_some() || spec.scope_selector.is_some());
-    let applies = !is_scoped && quota.metadata.namespace == pod.metadata.namespace;
-    let Some(status) = quota.status.as_ref().filter(|_| applies) else {
-        return false;
-    };
-    let (requests, limits) = (requests(pod), total(pod, |resources| resources.limits.as_ref()));
-    let used = amounts(status.used.as_ref());
-    amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
-        let needed = match name.strip_prefix("limits.") {
-            Some(name) => limits.get(name),
-            None => requests.get(name.trim_start_matches("requests.").trim_start_matches("count/")),
-        };
-        needed
-            .is_some_and(|needed| needed.saturating_add(used.get(name).copied().unwrap_or_default()) > *hard)
-    })
+pub(super) fn limits(pod: &Pod) -> Amounts {
+    total(pod, |resources| resources.limits.as_ref())
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::resources::{Amounts, HOST_PORT, ONE, amounts, requests};
 use crate::pod_fields;
-use crate::surge::Constraints;
+use crate::surge::{Constraints, Layout, Obstacle, Topology};
 
 /// Why a replacement fits nowhere. Later variants are closer to a fit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -21,6 +21,8 @@ pub(super) enum NoRoom {
     Volume(String),
     #[error("its pod anti-affinity rules out the other nodes")]
     AntiAffinity,
+    #[error("its topology spread constraint rules out the other nodes")]
+    Spread,
     #[error("the other nodes lack free {0}")]
     Resource(String),
 }
@@ -72,6 +74,10 @@ fn domain<'a>(node: &'a Node, key: &str) -> Option<&'a String> {
     node.metadata.labels.as_ref()?.get(key)
 }
 
+fn constraints(pod: &Pod) -> Constraints {
+    pod.spec.as_ref().map(Constraints::of).unwrap_or_default()
+}
+
 /// The cluster as the drain changes it.
 pub(super) struct Room<'a> {
     /// Without pods: they move, so anti-affinity is checked here.
@@ -114,9 +120,44 @@ impl<'a> Room<'a> {
         room
     }
 
-    pub(super) fn has_schedulable_node(&self, pod: &Pod, constraints: &Constraints) -> bool {
+    pub(super) fn has_schedulable_node(&self, pod: &Pod) -> bool {
         let open = self.open.values().map(|open| open.node);
-        self.placement.nodes.is_empty() || constraints.allow_any(open, self.placement.node_of(pod))
+        self.placement.nodes.is_empty() || constraints(pod).allow_any(open, self.placement.node_of(pod))
+    }
+
+    /// What the scheduling rules have against a surge of the pod.
+    pub(super) fn obstacle(&self, pod: &Pod) -> Option<Obstacle> {
+        self.topology(pod, true).obstacle(self.placement.node_of(pod)?)
+    }
+
+    fn topology(&self, pod: &Pod, is_surge: bool) -> Topology {
+        let constraints = constraints(pod);
+        if !constraints.depend_on_pods() {
+            return Topology::default();
+        }
+        let nodes = self.placement.nodes.iter();
+        let pods = self
+            .located
+            .get(pod_fields::namespace(pod))
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        let layout = Layout {
+            nodes: nodes
+                .map(|(name, node)| (*node, self.open.contains_key(name)))
+                .collect(),
+            pods: pods
+                .filter(|(other, _)| is_surge || other.metadata.name != pod.metadata.name)
+                .map(|(other, node)| (&other.metadata, *node))
+                .collect(),
+        };
+        Topology::new(&constraints, &pod.metadata, &layout)
+    }
+
+    /// Records that the pod is evicted, and that no replacement runs.
+    pub(super) fn remove(&mut self, pod: &Pod) {
+        if let Some(namespace) = self.located.get_mut(pod_fields::namespace(pod)) {
+            namespace.remove(pod_fields::name(pod));
+        }
     }
 
     /// Records that the pod, or its replacement, runs on this node.
@@ -144,6 +185,7 @@ impl<'a> Room<'a> {
             priority(pod)
         };
         let (needed, taken) = (requests(pod), self.taken_domains(pod, is_surge));
+        let topology = self.topology(pod, is_surge);
         let mut closest = NoRoom::NoNode;
         for (name, open) in &self.open {
             let is_taken = |(key, domains): &(&str, BTreeSet<&String>)| {
@@ -153,6 +195,7 @@ impl<'a> Room<'a> {
                 Err(Pinned::NoNode) => NoRoom::Constraints,
                 Err(Pinned::Volume(claim)) => NoRoom::Volume(claim),
                 _ if taken.iter().any(is_taken) => NoRoom::AntiAffinity,
+                _ if !topology.spread_allows(open.node) => NoRoom::Spread,
                 _ => match open.lacks(&needed, preempts_below) {
                     Some(resource) => NoRoom::Resource(resource),
                     None => return Ok(name),

@@ -1,25 +1,25 @@
 //! Evicts pods one after another in a model of the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
 use drydock_client::reason::Reason;
-use drydock_machinery::placement::{Placement, is_node_ready};
+use drydock_machinery::placement::Placement;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::availability::{Handover, Move};
+use super::admission::Admission;
+use super::availability::{Move, service};
 use super::disruptions::Disruptions;
 use super::facts::{Facts, FoundPod};
+use super::handover::{Handover, Moment, Replicas};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::requests::Requests;
 use super::room::{NoRoom, Room};
-use super::{losses, resources, termination};
+use super::{losses, termination};
 use crate::interceptors::Declared;
 use crate::pods::{self, ComesBack};
-use crate::surge::{self, Method, Mode, PodFacts, Skip};
-use crate::{budgets, pod_fields, shell};
+use crate::{pod_fields, shell, surge};
 
 /// How the eviction of a pod ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,9 @@ pub(super) struct Simulation<'a> {
     facts: &'a Facts,
     placement: &'a Placement<'a>,
     room: Room<'a>,
+    admission: Admission<'a>,
+    /// By namespace and workload.
+    pub(super) replicas: BTreeMap<(&'a str, String), Replicas>,
     disruptions: Disruptions<'a>,
     requests: Requests<'a>,
     /// Namespace and name of the claims that only one node can mount.
@@ -46,8 +49,14 @@ pub(super) struct Simulation<'a> {
 impl<'a> Simulation<'a> {
     pub(super) fn new(facts: &'a Facts, placement: &'a Placement<'a>, now: Timestamp) -> Self {
         let exclusive = facts.claims.iter().filter(|one| surge::is_exclusive(one));
+        let mut replicas: BTreeMap<_, Replicas> = BTreeMap::new();
+        for key in facts.all_pods.iter().filter_map(service) {
+            replicas.entry(key).or_default().ready += 1;
+        }
         Self {
             facts,
+            replicas,
+            admission: Admission::new(facts),
             placement,
             room: Room::new(placement, &facts.all_pods),
             disruptions: Disruptions::new(facts, now),
@@ -101,23 +110,18 @@ impl<'a> Simulation<'a> {
             return (unless_blocked(&findings, End::Gone), findings);
         }
         let handover = self.handover(found, declared);
-        let by_budget = self.budget(pod, declared, handover == Handover::Surged);
+        let by_budget = self.budget(pod, declared, handover.is_surged());
         let end = match by_budget.as_ref().map(|one| one.severity) {
             Some(Notes) => return (End::Stays, Vec::from_iter(by_budget)),
             Some(Blocks) => End::BlockedByBudget,
             Some(Warns) | None => End::Gone,
         };
-        let replacement = self.replace(pod, end == End::Gone);
+        let replacement = self.replace(pod, end == End::Gone, handover.is_surged());
         // The advice for applications does not fit own pods, which have their finding.
         if !facts.is_own(pod) {
             findings.extend(replacement);
             findings.extend(losses::check(found, self.placement.volumes));
-            if let Handover::TimesOut(why) = &handover {
-                findings.push(Warns.finding(
-                    Reason::ReplacementUnschedulable.as_str(),
-                    format!("The eviction waits for the surge timeout: {why}."),
-                ));
-            }
+            findings.extend(handover.findings(facts, pod));
             let is_ignored = facts
                 .escalation()
                 .ignore_budgets_after_seconds
@@ -142,7 +146,7 @@ impl<'a> Simulation<'a> {
                     .finding(
                         "BudgetIgnored",
                         format!(
-                            "A PDB rejects the eviction. The pod is deleted in spite of it {}.",
+                            "A PDB rejects the eviction. The pod is deleted anyway {}.",
                             when(seconds)
                         ),
                     )
@@ -167,18 +171,40 @@ impl<'a> Simulation<'a> {
         Some(finding)
     }
 
+    /// Records that the pod is evicted, and that no replacement runs.
+    fn lose(&mut self, pod: &'a Pod, cause: String) {
+        self.disruptions.lose(pod);
+        self.room.remove(pod);
+        if let Some(replicas) = service(pod).and_then(|key| self.replicas.get_mut(&key)) {
+            replicas.lost += 1;
+            replicas.cause = cause;
+        }
+    }
+
     /// Looks for room for the replacement, and takes it if the pod is evicted.
-    fn replace(&mut self, pod: &'a Pod, is_evicted: bool) -> Option<Finding> {
-        let workload = pod_fields::workload(pod).filter(|_| !pods::is_daemon_set_pod(&pod.metadata));
-        let room = workload.as_ref().map(|_| self.room.find(pod, false));
-        let comes_back = pod_fields::comes_back(pod).filter(|_| workload.is_some());
+    fn replace(&mut self, pod: &'a Pod, is_evicted: bool, is_surged: bool) -> Option<Finding> {
+        let Some(workload) = pod_fields::workload(pod).filter(|_| !pods::is_daemon_set_pod(&pod.metadata))
+        else {
+            if is_evicted {
+                self.lose(pod, String::new());
+            }
+            return None;
+        };
+        if let Some(cause) = self.admission.rejection(pod, false) {
+            let message = format!("A replacement for {workload} cannot be created: {cause}.");
+            if is_evicted {
+                self.admission.free(pod);
+                self.lose(pod, cause);
+            }
+            return Some(Warns.finding("NoRoom", message));
+        }
+        let (room, comes_back) = (self.room.find(pod, is_surged), pod_fields::comes_back(pod));
         match &room {
-            Some(Ok(node)) if is_evicted => self.room.put(pod, node),
-            _ if is_evicted && comes_back.is_none() => self.disruptions.lose(pod),
+            Ok(node) if is_evicted => self.room.put(pod, node),
+            Err(cause) if is_evicted && comes_back.is_none() => self.lose(pod, cause.to_string()),
             _ => {}
         }
-        let workload = workload?;
-        Some(match (comes_back, room?) {
+        Some(match (comes_back, room) {
             (None, Ok(_)) => return None,
             (Some(why @ ComesBack::NamesNode), _) | (Some(why), Err(_)) => Blocks.finding(
                 Reason::ComesBack.as_str(),
@@ -202,62 +228,17 @@ impl<'a> Simulation<'a> {
     }
 
     fn handover(&self, found: &FoundPod, declared: &Declared) -> Handover {
-        let (facts, pod) = (self.facts, &found.pod);
-        let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
-        let none = |why: &str| Handover::None(why.to_owned());
-        if facts.escalation().skip_interceptors_after_seconds == Some(0) {
-            return none(match pods::workload(&pod.metadata) {
-                Some(("Deployment", _)) => "the drain skips interceptors",
-                _ => "only Deployments are",
-            });
-        }
-        let deployment = facts.workloads.of(pod).and_then(|one| one.deployment.as_ref());
-        let method = match (
-            deployment.zip(facts.consent(found)),
-            pods::workload(&pod.metadata),
-        ) {
-            (None, Some(("StatefulSet", _))) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != Mode::Off => {
-                Ok(Method::Paced)
-            }
-            (None, Some(("Deployment", _))) => {
-                return none("its Deployment could not be read, so this is an assumption");
-            }
-            (None, _) => return none("only Deployments are"),
-            (Some((_, Err(skip))), _) => Err(skip),
-            _ if !has(DEPLOYMENT_INTERCEPTOR) => Err(Skip::OtherController),
-            (Some((deployment, Ok(consent))), _) => {
-                let mut claims = deployment.claims.iter().map(String::as_str);
-                let pod = PodFacts {
-                    is_ready: pod_fields::is_ready(pod),
-                    is_terminating: false,
-                    is_node_ready: self.placement.node_of(pod).is_none_or(is_node_ready),
-                    has_schedulable_node: self.room.has_schedulable_node(pod, &deployment.constraints),
-                    exclusive_claim: claims
-                        .find(|claim| self.exclusive.contains(&(pod_fields::namespace(pod), *claim))),
-                    closed_budget: self
-                        .disruptions
-                        .of(pod)
-                        .into_iter()
-                        .find(|one| surge::never_allows(one))
-                        .map(budgets::name),
-                };
-                surge::method(consent, deployment, &pod)
-            }
+        let replicas = service(&found.pod).and_then(|key| self.replicas.get(&key).cloned());
+        let moment = Moment {
+            facts: self.facts,
+            room: &self.room,
+            admission: &self.admission,
+            disruptions: &self.disruptions,
+            exclusive: &self.exclusive,
+            replicas: replicas.unwrap_or_default(),
+            node: self.placement.node_of(&found.pod),
         };
-        match method.map(|method| (method, self.room.find(pod, method == Method::Surge))) {
-            Err(skip) => Handover::None(skip.to_string()),
-            Ok((_, Err(cause))) => Handover::TimesOut(cause.to_string()),
-            Ok((Method::Paced, _)) => Handover::Paced,
-            Ok((Method::Surge, _)) => {
-                match facts.quotas.iter().find(|quota| resources::exceeds(quota, pod)) {
-                    Some(quota) => Handover::TimesOut(format!(
-                        "the quota {} allows no extra pod",
-                        quota.metadata.name.as_deref().unwrap_or_default()
-                    )),
-                    None => Handover::Surged,
-                }
-            }
-        }
+        moment.handover(found, declared)
     }
 }
 

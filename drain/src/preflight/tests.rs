@@ -6,6 +6,8 @@ use super::*;
 use crate::surge::{Mode, SURGE_ANNOTATION};
 use crate::workloads::Workloads;
 
+mod surges;
+
 const PAST: &str = "2026-01-01T00:00:00Z";
 
 fn typed<T: DeserializeOwned>(value: Value) -> T {
@@ -34,7 +36,7 @@ fn scene(pods: &str) -> Scene {
         "drain": ["a"], "spec": {}, "surge": "annotated", "nodes": [node("a"), node("b")], "namespace": {},
         "pods": pods.chars().enumerate().map(pod).collect::<Vec<_>>(),
         "deployment": {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": pods.len()}},
-        "budgets": [], "claims": [], "volumes": [], "quotas": [], "rules": [], "requests": [], "maintenances": [], "own": [],
+        "budgets": [], "claims": [], "volumes": [], "quotas": [], "ranges": [], "services": [], "rules": [], "requests": [], "maintenances": [], "own": [],
     }))
 }
 
@@ -108,6 +110,8 @@ impl Scene {
             budgets: typed(part("budgets")),
             claims: typed(part("claims")),
             quotas: typed(part("quotas")),
+            limit_ranges: typed(part("ranges")),
+            services: typed(part("services")),
             workloads: Workloads::new(&[typed(part("deployment"))], &[], &[]),
             volumes: typed(part("volumes")),
             namespaces: [("shop".to_owned(), typed(part("namespace")))].into(),
@@ -125,6 +129,11 @@ impl Scene {
     #[track_caller]
     fn finds(&self, expected: &str) -> &Self {
         let findings = self.predict().findings;
+        let says = |words: &str| findings.iter().any(|one| one.message.contains(words));
+        assert!(
+            !(says("The eviction waits") && says("is not surged")),
+            "{findings:#?}"
+        );
         let found: Vec<_> = findings
             .iter()
             .map(|one| format!("{}{}", ["!", "?", ""][one.severity as usize], one.check))
@@ -505,7 +514,7 @@ fn an_escalation_counts_from_the_start_of_the_drain() {
     }
     let single = scene("a").with(skip, 0);
     single.says("skips interceptors");
-    single.owned_by("StatefulSet").says("only Deployments are");
+    single.owned_by("StatefulSet").says("only Deployments get");
 }
 
 #[test]

@@ -1,37 +1,96 @@
-//! Whether any node could take a replacement, whatever runs there now.
+//! What a pod template demands of a node, whatever runs there now.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_machinery::placement::{Placement, Volumes};
-use k8s_openapi::api::core::v1::{Affinity, Node, NodeAffinity, Pod, PodSpec, Toleration};
+use drydock_machinery::placement::{Placement, Volumes, is_node_ready};
+use k8s_openapi::api::core::v1::{
+    Affinity, Node, NodeAffinity, Pod, PodAffinityTerm, PodSpec, Toleration, TopologySpreadConstraint,
+};
 
-/// What a pod template demands of a node.
+/// The hard scheduling rules of a pod template.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Constraints {
     selector: Option<BTreeMap<String, String>>,
     affinity: Option<NodeAffinity>,
     tolerations: Vec<Toleration>,
+    pub(super) spreads: Vec<TopologySpreadConstraint>,
+    pub(super) anti_affinity: Vec<PodAffinityTerm>,
+    pub(super) has_host_port: bool,
 }
 
 impl Constraints {
-    pub(super) fn of(template: &PodSpec) -> Self {
+    /// The rules of a template, or of a pod that was created from it.
+    #[must_use]
+    pub fn of(template: &PodSpec) -> Self {
+        let affinity = template.affinity.clone().unwrap_or_default();
+        let spreads = template.topology_spread_constraints.iter().flatten();
+        let mut ports = template
+            .containers
+            .iter()
+            .flat_map(|container| container.ports.iter().flatten());
         Self {
             selector: template.node_selector.clone(),
-            affinity: template
-                .affinity
-                .as_ref()
-                .and_then(|all| all.node_affinity.clone()),
+            affinity: affinity.node_affinity,
             tolerations: template.tolerations.clone().unwrap_or_default(),
+            spreads: spreads
+                .filter(|spread| spread.when_unsatisfiable == "DoNotSchedule")
+                .cloned()
+                .collect(),
+            anti_affinity: affinity
+                .pod_anti_affinity
+                .and_then(|rules| rules.required_during_scheduling_ignored_during_execution)
+                .unwrap_or_default(),
+            // With hostNetwork, every container port becomes a host port when the pod is created.
+            has_host_port: ports.any(|port| port.host_port > Some(0) || template.host_network == Some(true)),
         }
     }
 
-    /// Whether one of the `schedulable` nodes meets them. The taints of `hosts`, where the pods run now, count as
-    /// tolerated: admission adds tolerations that the template lacks, such as those for GPUs or a `RuntimeClass`.
+    /// Whether there is a topology spread constraint with `DoNotSchedule`.
+    #[must_use]
+    pub const fn has_spread(&self) -> bool {
+        !self.spreads.is_empty()
+    }
+
+    /// Whether other pods decide where this one can run, apart from the resources that they use.
+    #[must_use]
+    pub const fn depend_on_pods(&self) -> bool {
+        self.has_spread() || !self.anti_affinity.is_empty() || self.has_host_port
+    }
+
+    /// Whether one of the `schedulable` nodes meets the rules. `hosts` are the nodes where the pods run now.
     pub fn allow_any<'a>(
         &self,
         schedulable: impl IntoIterator<Item = &'a Node>,
         hosts: impl IntoIterator<Item = &'a Node>,
     ) -> bool {
+        let (by_labels, by_taints) = (self.label_filter(), self.taint_filter(hosts));
+        schedulable
+            .into_iter()
+            .any(|node| by_taints(node) && by_labels(node))
+    }
+
+    /// Tests a node against the node selector and the node affinity.
+    pub(super) fn label_filter(&self) -> impl Fn(&Node) -> bool + use<> {
+        filter(PodSpec {
+            node_selector: self.selector.clone(),
+            affinity: Some(Affinity {
+                node_affinity: self.affinity.clone(),
+                ..Affinity::default()
+            }),
+            tolerations: Some(vec![Toleration {
+                operator: Some("Exists".to_owned()),
+                ..Toleration::default()
+            }]),
+            ..PodSpec::default()
+        })
+    }
+
+    /// Tests the taints of a node. Those of `hosts` count as tolerated: admission adds tolerations that the template
+    /// lacks, such as those for GPUs or a `RuntimeClass`.
+    pub(super) fn taint_filter<'a>(
+        &self,
+        hosts: impl IntoIterator<Item = &'a Node>,
+    ) -> impl Fn(&Node) -> bool {
         let taints = hosts
             .into_iter()
             .filter_map(|node| node.spec.as_ref()?.taints.as_ref());
@@ -41,22 +100,28 @@ impl Constraints {
             value: value.clone(),
             ..Toleration::default()
         });
-        let replacement = Pod {
-            spec: Some(PodSpec {
-                node_selector: self.selector.clone(),
-                affinity: Some(Affinity {
-                    node_affinity: self.affinity.clone(),
-                    ..Affinity::default()
-                }),
-                tolerations: Some(self.tolerations.iter().cloned().chain(added).collect()),
-                ..PodSpec::default()
-            }),
-            ..Pod::default()
-        };
+        filter(PodSpec {
+            tolerations: Some(self.tolerations.iter().cloned().chain(added).collect()),
+            ..PodSpec::default()
+        })
+    }
+}
+
+/// Tests whether a node would accept the pod if it were ready and not cordoned.
+fn filter(spec: PodSpec) -> impl Fn(&Node) -> bool {
+    let pod = Pod {
+        spec: Some(spec),
+        ..Pod::default()
+    };
+    move |node| {
         let volumes = Volumes::new();
-        let placement = Placement::new(&[], &[], &[], &volumes);
-        schedulable
-            .into_iter()
-            .any(|node| placement.fits(&replacement, node).is_ok())
+        let fits = |node: &Node| Placement::new(&[], &[], &[], &volumes).fits(&pod, node).is_ok();
+        if is_node_ready(node) {
+            return fits(node);
+        }
+        fits(&Node {
+            status: None,
+            ..node.clone()
+        })
     }
 }

@@ -2,23 +2,25 @@
 
 use std::collections::BTreeSet;
 
+use drydock_machinery::selector::Selector;
 use k8s_openapi::api::apps::v1 as apps;
-use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolumeClaim, PodSpec};
+use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolumeClaim, PodSpec, PodTemplateSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Constraints, Mode, SURGE_ANNOTATION, opt_in};
+use super::settings::{self, MaxSurge, Mode, SURGE_ANNOTATION, opt_in};
+use super::topology::Obstacle;
 
 /// What a surge costs, for whoever is about to start one.
 pub const COSTS: &str = "A surged pod and its replacement run at the same time, as in a rolling update. Meanwhile a small \
-    Deployment reports Available=False, and topology spread can end skewed. Without room or quota for the replacement, \
-    the pod is evicted after the surge timeout.";
+    Deployment reports Available=False.";
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 /// What the rules read of a Deployment.
 #[derive(Debug, Clone, Default, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Deployment {
     /// `spec.replicas`.
     pub replicas: usize,
@@ -36,8 +38,12 @@ pub struct Deployment {
     pub is_observed: bool,
     /// The claims that all its pods share.
     pub claims: Vec<String>,
-    /// Where its pods can run.
-    pub constraints: Constraints,
+    /// `spec.paused`.
+    pub is_paused: bool,
+    /// Whether it sets its own surge timeout.
+    pub has_own_timeout: bool,
+    /// Whether its own annotation sets `max_surge`.
+    pub has_own_max_surge: bool,
 }
 
 impl From<&apps::Deployment> for Deployment {
@@ -47,7 +53,11 @@ impl From<&apps::Deployment> for Deployment {
         let strategy = spec.strategy.clone().unwrap_or_default();
         let limits = strategy.rolling_update.unwrap_or_default();
         let or_default = |limit: Option<_>| limit.unwrap_or_else(|| IntOrString::String("25%".to_owned()));
-        let max_surge = hundredths(&or_default(limits.max_surge), replicas).div_ceil(100);
+        let own_max_surge = settings::max_surge(&deployment.metadata).ok().flatten();
+        let max_surge = own_max_surge.map_or_else(
+            || hundredths(&or_default(limits.max_surge), replicas).div_ceil(100),
+            |own| own.of(replicas),
+        );
         let pod = spec.template.spec.as_ref();
         let volumes = pod.iter().flat_map(|pod| pod.volumes.iter().flatten());
         let observed = deployment
@@ -62,12 +72,32 @@ impl From<&apps::Deployment> for Deployment {
                 .max(usize::from(max_surge == 0)),
             min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
             is_recreated: strategy.type_.as_deref() == Some("Recreate"),
-            is_pinned: pod.is_some_and(is_pinned),
+            is_pinned: pod.is_some_and(is_pinned) || is_colocated(&spec.template),
             is_observed: observed >= deployment.metadata.generation,
-            constraints: pod.map(Constraints::of).unwrap_or_default(),
+            is_paused: spec.paused == Some(true),
+            has_own_timeout: matches!(settings::timeout(&deployment.metadata), Ok(Some(_))),
+            has_own_max_surge: own_max_surge.is_some(),
             claims: volumes
                 .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
                 .collect(),
+        }
+    }
+}
+
+impl Deployment {
+    /// Applies the `max-surge` of the Namespace, or else the controller's. Neither overrides the Deployment's own
+    /// annotation, or a `maxSurge` of 0, which can mean that an extra pod does harm.
+    #[must_use]
+    pub fn with_defaults(&self, namespace: Option<&ObjectMeta>, flag: Option<MaxSurge>) -> Self {
+        let inherited = namespace.and_then(|namespace| settings::max_surge(namespace).ok()?);
+        let max_surge = match inherited.or(flag) {
+            Some(limit) if !self.has_own_max_surge && self.max_surge > 0 => limit.of(self.replicas),
+            _ => self.max_surge,
+        };
+        Self {
+            max_surge,
+            max_unavailable: self.max_unavailable.max(usize::from(max_surge == 0)),
+            ..self.clone()
         }
     }
 }
@@ -103,6 +133,22 @@ fn is_pinned(pod: &PodSpec) -> bool {
         || affinity_nodes().is_some_and(|nodes| nodes.len() == 1)
 }
 
+/// Whether pod affinity keeps all replicas on one node, so that none can move while another one runs.
+fn is_colocated(template: &PodTemplateSpec) -> bool {
+    let label = |key: &str| Some(template.metadata.as_ref()?.labels.as_ref()?.get(key)?.as_str());
+    let affinity = template
+        .spec
+        .as_ref()
+        .and_then(|pod| pod.affinity.as_ref()?.pod_affinity.as_ref());
+    let terms = affinity.and_then(|rules| rules.required_during_scheduling_ignored_during_execution.as_ref());
+    terms
+        .into_iter()
+        .flatten()
+        .filter(|term| term.topology_key == HOSTNAME_LABEL && term.namespaces.is_none())
+        .filter_map(|term| Selector::try_from(term.label_selector.as_ref()?).ok())
+        .any(|selector| selector.matches(label))
+}
+
 fn only_node(term: &NodeSelectorTerm) -> Option<&String> {
     let labels = term.match_expressions.iter().flatten();
     // The only field that can be selected is the node's name.
@@ -131,6 +177,16 @@ pub fn never_allows(budget: &PodDisruptionBudget) -> bool {
             .as_ref()
             .is_some_and(|limit| scaled(limit, 100) == 0)
             || matches!(&spec.min_available, Some(IntOrString::String(share)) if share == "100%")
+    })
+}
+
+/// Whether the PDB lets none of `replicas` pods go unless a surge adds one. `released` pods have added theirs already.
+#[must_use]
+pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, released: usize) -> bool {
+    budget.status.as_ref().is_some_and(|status| {
+        let [desired, healthy] = [status.desired_healthy, status.current_healthy]
+            .map(|count| usize::try_from(count.unwrap_or_default()).unwrap_or_default());
+        desired >= replicas && healthy <= desired + released
     })
 }
 
@@ -213,12 +269,16 @@ pub struct PodFacts<'a> {
     pub is_terminating: bool,
     /// Whether its node is ready.
     pub is_node_ready: bool,
-    /// Whether any node is ready, is not cordoned, and meets the [`Constraints`].
+    /// Whether any node is ready, is not cordoned, and meets the [`Constraints`](super::Constraints).
     pub has_schedulable_node: bool,
     /// One of the Deployment's claims that [`is_exclusive`].
     pub exclusive_claim: Option<&'a str>,
     /// One of the pod's PDBs that [`never_allows`] a disruption.
     pub closed_budget: Option<&'a str>,
+    /// Whether one of the pod's PDBs [`needs_every_replica`].
+    pub is_needed_by_budget: bool,
+    /// What the scheduling rules have against a surge.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// What the interceptor does for a pod.
@@ -228,6 +288,8 @@ pub enum Method {
     Surge,
     /// It lets pods go `maxUnavailable` at a time.
     Paced,
+    /// It lets pods go `maxUnavailable` at a time and at least one, but never the last available replica.
+    EvictFirst(Obstacle),
 }
 
 /// What the interceptor does for a pod that it was [selected](select) for.
@@ -237,6 +299,14 @@ pub enum Method {
 /// Why it completes at once.
 pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> Result<Method, Skip> {
     let is_implied = consent == Consent::Implied;
+    let obstacle = pod.obstacle.filter(|obstacle| match obstacle {
+        // Only a surge keeps a single replica serving.
+        _ if deployment.replicas == 1 => false,
+        // Whoever opted in prefers a skewed spread to a drain that the PDB blocks.
+        Obstacle::Spread => is_implied || !pod.is_needed_by_budget,
+        // A node autoscaler may add a node, which is worth waiting for if the owner or the PDB asks for it.
+        Obstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
+    });
     match (pod.exclusive_claim, pod.closed_budget) {
         _ if pod.is_terminating => Err(Skip::Terminating),
         _ if !pod.is_node_ready => Err(Skip::NodeUnreachable),
@@ -250,6 +320,6 @@ pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> 
         _ if deployment.max_surge == 0 => Ok(Method::Paced),
         // Whoever opted in may count on a node autoscaler.
         _ if !pod.has_schedulable_node && is_implied => Err(Skip::NoNode),
-        _ => Ok(Method::Surge),
+        _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),
     }
 }

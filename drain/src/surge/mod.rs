@@ -9,6 +9,8 @@ mod release;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod topology;
+mod waiting;
 
 pub use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
@@ -17,14 +19,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use self::constraints::Constraints;
 pub use self::deployment::{
-    COSTS, Consent, Deployment, Method, PodFacts, Skip, is_exclusive, method, never_allows, scaled, select,
+    COSTS, Consent, Deployment, Method, PodFacts, Skip, is_exclusive, method, needs_every_replica,
+    never_allows, scaled, select,
 };
 pub use self::raise::{RAISE_ANNOTATION, Raise};
 pub use self::release::{RELEASE_MARK, Release, controller_of, is_marked, undo_release};
 pub use self::settings::{
-    DEFAULT_TIMEOUT, InvalidAnnotation, MODE_ANNOTATION, Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION,
-    UnknownMode, opt_in, timeout,
+    DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION, MaxSurge,
+    Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION, UnknownMode, max_surge, opt_in, timeout,
 };
+pub use self::topology::{Layout, Obstacle, Topology};
+pub use self::waiting::{ABORT_AFTER, FullWait, is_start_failure};
 
 fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     object.annotations.as_ref()?.get(key).map(String::as_str)

@@ -12,9 +12,14 @@ use serde_json::{Value, json};
 use super::annotation;
 use crate::pods::controller;
 
-/// The key of a released pod's label, and of the annotation with its [`Release`]. The label's value is the pod's UID, so
-/// that a copy in a pod template marks nothing.
+/// The key of a released pod's label, and of the annotation with its [`Release`]. The annotation also has the pod's
+/// UID, so that a copy in a pod template marks nothing.
 pub const RELEASE_MARK: &str = "evictionrequest.coordination.k8s.io/surged";
+
+/// The value of the label. It is constant, since Cilium allocates an identity for each distinct set of labels.
+const LABEL_VALUE: &str = "true";
+/// The field of the annotation that has the pod's UID.
+const POD_UID: &str = "podUid";
 
 /// The longest name of an object. A Deployment's name is cut to fit those of its ReplicaSets.
 const MAX_NAME: usize = 253;
@@ -31,6 +36,9 @@ pub struct Release {
     pub request_uid: String,
     /// When the pod was released.
     pub time: Timestamp,
+    /// How many replicas were unavailable at that time.
+    #[serde(default)]
+    pub unavailable: usize,
 }
 
 impl Release {
@@ -89,8 +97,14 @@ impl Release {
 #[must_use]
 pub fn is_marked(pod: &ObjectMeta) -> bool {
     let label = pod.labels.as_ref().and_then(|labels| labels.get(RELEASE_MARK));
-    (label.is_some() && label == pod.uid.as_ref())
-        || (deployment_of(pod).is_some() && annotation(pod, RELEASE_MARK).is_some())
+    let record = annotation(pod, RELEASE_MARK);
+    let recorded_uid = || {
+        let record: Value = serde_json::from_str(record?).ok()?;
+        Some(record.get(POD_UID)?.as_str()?.to_owned())
+    };
+    (deployment_of(pod).is_some() && (label.is_some() || record.is_some()))
+        // Earlier releases have the UID in the label.
+        || (pod.uid.is_some() && (label == pod.uid.as_ref() || recorded_uid() == pod.uid))
 }
 
 /// The controller that replaces the pod: for a released pod, its former ReplicaSet.
@@ -129,12 +143,19 @@ pub fn undo_release(pod: &ObjectMeta, replica_set: Option<&ObjectMeta>) -> Value
 }
 
 fn patch(pod: &ObjectMeta, owners: &[Value], release: Option<&Release>) -> Value {
+    let record = release.map(|release| {
+        let mut record = json!(release);
+        if let Some(fields) = record.as_object_mut() {
+            fields.insert(POD_UID.to_owned(), json!(pod.uid));
+        }
+        record.to_string()
+    });
     json!({"metadata": {
         "uid": pod.uid,
         "resourceVersion": pod.resource_version,
         "ownerReferences": owners,
-        "labels": {RELEASE_MARK: release.and(pod.uid.as_ref())},
-        "annotations": {RELEASE_MARK: release.map(|release| json!(release).to_string())},
+        "labels": {RELEASE_MARK: release.and(Some(LABEL_VALUE))},
+        "annotations": {RELEASE_MARK: record},
     }})
 }
 

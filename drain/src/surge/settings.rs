@@ -12,6 +12,8 @@ use super::annotation;
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
 /// Overrides `--surge-timeout` for one workload or autoscaler.
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
+/// A [`MaxSurge`], on a Deployment or a Namespace.
+pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
 /// The leader's [`Mode`], on its Lease.
 pub const MODE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-mode";
 /// The default of `--surge-timeout`.
@@ -64,6 +66,43 @@ impl fmt::Display for Mode {
     }
 }
 
+/// How many pods of a Deployment a drain replaces at a time. It overrides the strategy's `maxSurge`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MaxSurge {
+    /// A number of pods.
+    Pods(usize),
+    /// A percentage of the replicas.
+    Percent(usize),
+}
+
+/// A text that is no [`MaxSurge`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("must be a number of pods or a percentage, such as 3 or 50%")]
+pub struct InvalidMaxSurge;
+
+impl MaxSurge {
+    /// The number of pods. A percentage is rounded up, as in a rollout.
+    #[must_use]
+    pub const fn of(self, replicas: usize) -> usize {
+        match self {
+            Self::Pods(pods) => pods,
+            Self::Percent(percent) => replicas.saturating_mul(percent).div_ceil(100),
+        }
+    }
+}
+
+impl FromStr for MaxSurge {
+    type Err = InvalidMaxSurge;
+
+    fn from_str(text: &str) -> Result<Self, InvalidMaxSurge> {
+        let parsed = match text.strip_suffix('%') {
+            Some(percent) => percent.parse().map(Self::Percent),
+            None => text.parse().map(Self::Pods),
+        };
+        parsed.map_err(|_| InvalidMaxSurge)
+    }
+}
+
 /// An annotation whose value cannot be read. It counts as absent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("The annotation {key} is ignored: {value:?} is not {expected}.")]
@@ -100,6 +139,16 @@ pub fn timeout(object: &ObjectMeta) -> Result<Option<Duration>, InvalidAnnotatio
                 .filter(|timeout| !timeout.is_zero())
         },
     )
+}
+
+/// The value of [`MAX_SURGE_ANNOTATION`].
+///
+/// # Errors
+///
+/// If it is neither a number nor a percentage.
+pub fn max_surge(object: &ObjectMeta) -> Result<Option<MaxSurge>, InvalidAnnotation> {
+    let expected = "a number of pods or a percentage, such as 3 or 50%";
+    read(object, MAX_SURGE_ANNOTATION, expected, |text| text.parse().ok())
 }
 
 fn read<T>(

@@ -10,6 +10,8 @@ const HEALTHY: PodFacts<'static> = PodFacts {
     has_schedulable_node: true,
     exclusive_claim: None,
     closed_budget: None,
+    is_needed_by_budget: false,
+    obstacle: None,
 };
 
 fn typed<T: DeserializeOwned>(value: Value) -> T {
@@ -156,6 +158,109 @@ fn opting_in_overrides_only_what_is_a_precaution() {
 }
 
 #[test]
+fn replicas_that_must_share_a_node_are_pinned() {
+    for (key, app, is_pinned) in [
+        ("kubernetes.io/hostname", "web", true),
+        ("kubernetes.io/hostname", "cache", false),
+        ("zone", "web", false),
+    ] {
+        let term = json!({"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}});
+        let affinity = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+        let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": {"affinity": affinity}});
+        assert_eq!(deployment(&json!({"template": template})).is_pinned, is_pinned);
+    }
+}
+
+#[test]
+fn an_obstacle_gives_way_where_only_a_surge_helps() {
+    use Consent::{Explicit, Implied};
+    use Obstacle::{Occupied, Spread};
+    for (obstacle, consent, replicas, is_needed_by_budget, is_surged) in [
+        (Spread, Implied, 3, false, false),
+        (Spread, Explicit, 3, false, false),
+        (Spread, Implied, 3, true, false),
+        (Spread, Explicit, 3, true, true),
+        (Spread, Implied, 1, false, true),
+        (Occupied, Implied, 3, false, false),
+        (Occupied, Explicit, 3, false, true),
+        (Occupied, Implied, 3, true, true),
+        (Occupied, Implied, 1, false, true),
+    ] {
+        let pod = PodFacts {
+            is_needed_by_budget,
+            obstacle: Some(obstacle),
+            ..HEALTHY
+        };
+        let expected = if is_surged {
+            Method::Surge
+        } else {
+            Method::EvictFirst(obstacle)
+        };
+        let found = method(consent, &deployment(&json!({"replicas": replicas})), &pod);
+        assert_eq!(found, Ok(expected), "{consent:?} {replicas} {pod:?}");
+    }
+}
+
+#[test]
+fn max_surge_comes_from_the_deployment_the_namespace_the_flag_or_the_strategy() {
+    for (own, namespace, flag, strategy, expected) in [
+        ("", "", "", 2, 2),
+        ("", "", "100%", 2, 10),
+        ("", "25%", "100%", 2, 3),
+        (" 7", "25%", "100%", 2, 7),
+        ("-1", "1.5", "4", 2, 4),
+        ("0", "5", "5", 2, 0),
+        ("", "5", "5", 0, 0),
+        ("5", "", "", 0, 5),
+    ] {
+        let [own, namespace] = [own, namespace].map(|value| annotated(MAX_SURGE_ANNOTATION, value));
+        let spec = json!({"replicas": 10, "strategy": {"rollingUpdate": {"maxSurge": strategy}}});
+        let found = Deployment::from(&typed(json!({"metadata": own, "spec": spec})));
+        let found = found.with_defaults(Some(&namespace), flag.parse().ok());
+        assert_eq!(found.max_surge, expected, "{own:?} {namespace:?} {flag}");
+    }
+    assert!(max_surge(&annotated(MAX_SURGE_ANNOTATION, "all")).is_err());
+}
+
+/// A pod as the release before the constant label left it in the middle of a surge.
+fn released_with_uid_label() -> ObjectMeta {
+    typed(json!({
+        "uid": "pod", "resourceVersion": "7",
+        "labels": {"evictionrequest.coordination.k8s.io/surged": "pod"},
+        "annotations": {"evictionrequest.coordination.k8s.io/surged":
+            r#"{"replicaSet":"web-abc","replicaSetUid":"rs","requestUid":"r","time":"2026-01-01T00:00:00.5Z"}"#},
+        "ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true}],
+    }))
+}
+
+#[test]
+fn a_pod_that_an_earlier_release_marked_is_recognised_and_cleaned_up() {
+    let mut pod = released_with_uid_label();
+    assert!(is_marked(&pod));
+    assert_eq!(controller_of(&pod).unwrap().uid, "rs");
+    let undo = &undo_release(&pod, None)["metadata"];
+    assert_eq!(undo["ownerReferences"][1]["uid"], "rs");
+    assert_eq!(
+        [&undo["labels"], &undo["annotations"]],
+        [&json!({RELEASE_MARK: null}); 2]
+    );
+    pod.owner_references = None;
+    assert!(is_marked(&pod), "the label remains to be removed");
+}
+
+#[test]
+fn the_label_is_constant_and_a_copy_of_the_mark_marks_nothing() {
+    let old = released_with_uid_label();
+    let mut patch = Release::of(&old).unwrap().patch(&old, &ObjectMeta::default());
+    assert_eq!(patch["metadata"]["labels"], json!({RELEASE_MARK: "true"}));
+    patch["metadata"]["ownerReferences"] = Value::Null;
+    let mut pod: ObjectMeta = typed(patch["metadata"].take());
+    assert!(is_marked(&pod));
+    pod.uid = Some("copy".to_owned());
+    assert!(!is_marked(&pod));
+}
+
+#[test]
 fn budgets_that_mean_never() {
     for (spec, expected) in [
         (json!({"maxUnavailable": 0}), true),
@@ -246,7 +351,7 @@ fn a_replacement_needs_a_node_that_its_template_allows() {
     ] {
         let [other, own] = [other, own]
             .map(|taints| typed(json!({"metadata": {"labels": {"pool": "a"}}, "spec": {"taints": taints}})));
-        let constraints = deployment(&json!({"template": {"spec": pod}})).constraints;
+        let constraints = Constraints::of(&typed(pod.clone()));
         assert_eq!(constraints.allow_any([&other], [&own]), expected, "{pod}");
     }
 }

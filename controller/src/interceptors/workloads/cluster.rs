@@ -1,11 +1,11 @@
 //! What the workload interceptors know of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_drain::budgets::selects;
-use drydock_drain::surge::{self, Deployment, Mode};
+use drydock_drain::surge::{self, Constraints, Deployment, Layout, MaxSurge, Mode, Topology};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ObjectMeta;
@@ -47,6 +47,11 @@ impl<F: Facts> Watched<F> {
         store.get(&key.namespace, &key.name)
     }
 
+    /// The object that controls the pod.
+    pub(super) fn of(&self, pod: &Pod) -> Option<Arc<Slim<F>>> {
+        self.get(&Key::of_controller(pod)?)
+    }
+
     /// Why its objects were never listed, as a clause. A later outage of the watch is no reason to evict without a replacement.
     pub(super) fn unavailable(&self) -> Option<String> {
         let cause = self
@@ -74,6 +79,8 @@ impl<F: Facts> Watched<F> {
 pub(super) struct Cluster {
     pub(super) context: Arc<Context>,
     pub(super) mode: Mode,
+    /// `--max-surge`.
+    pub(super) max_surge: Option<MaxSurge>,
     pub(super) deployments: Watched<Deployment>,
     pub(super) replica_sets: Watched<ReplicaSet>,
     pub(super) stateful_sets: Watched<StatefulSet>,
@@ -82,15 +89,21 @@ pub(super) struct Cluster {
     pub(super) claims: Store<PersistentVolumeClaim>,
     timeout: Duration,
     pods: Index<Pod>,
-    closed_budgets: Index<PodDisruptionBudget>,
+    budgets: Index<PodDisruptionBudget>,
     schedulable_nodes: Index<Node>,
 }
 
 impl Cluster {
-    pub(super) fn watch(registry: &mut Registry, mode: Mode, timeout: Duration) -> Self {
+    pub(super) fn watch(
+        registry: &mut Registry,
+        mode: Mode,
+        max_surge: Option<MaxSurge>,
+        timeout: Duration,
+    ) -> Self {
         let cluster = Self {
             context: Arc::clone(&registry.context),
             mode,
+            max_surge,
             deployments: Watched::new(registry, mode, Key::of_controller),
             replica_sets: Watched::new(registry, mode, Key::of_controller),
             stateful_sets: Watched::new(registry, mode, Key::of_controller),
@@ -99,21 +112,16 @@ impl Cluster {
             claims: registry.watch().store(),
             timeout,
             pods: Index::default(),
-            closed_budgets: Index::default(),
+            budgets: Index::default(),
             schedulable_nodes: Index::default(),
         };
         let informers = &mut registry.informers;
         informers.pods.add_handler(cluster.pods.by(Key::of_controller));
-        informers
-            .budgets
-            .add_handler(cluster.closed_budgets.by(closed_budget_key));
-        informers.nodes.add_handler(cluster.schedulable_nodes.by(|node| {
-            let is_cordoned = node
-                .spec
-                .as_ref()
-                .is_some_and(|spec| spec.unschedulable == Some(true));
-            (is_ready(node) && !is_cordoned).then(|| namespace_key(""))
-        }));
+        informers.budgets.add_handler(cluster.budgets.by(budget_key));
+        let schedulable = cluster
+            .schedulable_nodes
+            .by(|node| is_schedulable(node).then(|| namespace_key("")));
+        informers.nodes.add_handler(schedulable);
         cluster
     }
 
@@ -141,29 +149,43 @@ impl Cluster {
         self.pods.get(&owners)
     }
 
-    /// The name of a PDB of the pod that never allows a disruption.
-    pub(super) fn closed_budget(&self, pod: &Pod) -> Option<String> {
-        let keys = budget_keys(pod.namespace(), pod.labels());
-        let mut budgets = self.closed_budgets.get(&keys).into_iter();
-        Some(
-            budgets
-                .find(|budget| selects(budget, pod.namespace(), pod.labels()))?
-                .name_any(),
-        )
+    /// The PDBs that select the pod.
+    pub(super) fn budgets(&self, pod: &Pod) -> Vec<Arc<PodDisruptionBudget>> {
+        let mut budgets = self.budgets.get(&budget_keys(pod.namespace(), pod.labels()));
+        budgets.retain(|budget| selects(budget, pod.namespace(), pod.labels()));
+        budgets
+    }
+
+    /// What the other pods of its namespace mean for a replacement of the pod.
+    pub(super) fn topology(&self, constraints: &Constraints, pod: &Pod) -> Topology {
+        if !constraints.depend_on_pods() {
+            return Topology::default();
+        }
+        let stores = &self.context.stores;
+        let (nodes, pods) = (stores.nodes.all(), stores.pods.in_namespace(pod.namespace()));
+        let by_name: HashMap<_, _> = nodes.iter().map(|node| (&node.metadata.name, &**node)).collect();
+        let running = pods
+            .iter()
+            .filter(|pod| !pod.is_terminating() && !pod.is_terminal());
+        let layout = Layout {
+            nodes: nodes.iter().map(|node| (&**node, is_schedulable(node))).collect(),
+            pods: running
+                .filter_map(|pod| Some((&pod.metadata, *by_name.get(&pod.spec.node_name)?)))
+                .collect(),
+        };
+        Topology::new(constraints, &pod.metadata, &layout)
     }
 
     pub(super) fn has_schedulable_node<'a>(
         &self,
-        deployment: &Deployment,
+        constraints: &Constraints,
         pods: impl Iterator<Item = &'a Arc<Pod>>,
     ) -> bool {
         let hosts: Vec<_> = pods
             .filter_map(|pod| self.context.stores.nodes.get("", pod.spec.node_name.as_ref()?))
             .collect();
         self.schedulable_nodes.scan(&namespace_key(""), |nodes| {
-            deployment
-                .constraints
-                .allow_any(nodes.map(|node| &**node), hosts.iter().map(Arc::as_ref))
+            constraints.allow_any(nodes.map(|node| &**node), hosts.iter().map(Arc::as_ref))
         })
     }
 
@@ -177,16 +199,13 @@ impl Cluster {
         }
     }
 
-    /// Whether the object has opted in. Reports its invalid annotations.
-    pub(super) fn has_opted_in<K: Resource<DynamicType = ()>>(&self, object: &K) -> bool {
-        self.report_annotations(object);
-        surge::opt_in(object.meta()) == Ok(Some(true))
-    }
-
-    pub(super) fn report_annotations<K: Resource<DynamicType = ()>>(&self, object: &K) {
+    /// Publishes an Event for each invalid surge annotation of the object.
+    pub(super) fn report_annotations<K: Resource<DynamicType = ()>>(&self, object: Option<&K>) {
+        let Some(object) = object else { return };
         let errors = [
             surge::opt_in(object.meta()).err(),
             surge::timeout(object.meta()).err(),
+            surge::max_surge(object.meta()).err(),
         ];
         for error in errors.into_iter().flatten() {
             self.warn(object, "InvalidSurgeAnnotation", error.to_string());
@@ -199,9 +218,17 @@ impl Cluster {
     }
 }
 
+fn is_schedulable(node: &Node) -> bool {
+    is_ready(node)
+        && node
+            .spec
+            .as_ref()
+            .is_none_or(|spec| spec.unschedulable != Some(true))
+}
+
 /// One label that the PDB requires, so that a pod is not compared with the PDBs of all other workloads; else its namespace.
-fn closed_budget_key(budget: &PodDisruptionBudget) -> Option<Key> {
-    let namespace = budget.namespace().filter(|_| surge::never_allows(budget))?;
+fn budget_key(budget: &PodDisruptionBudget) -> Option<Key> {
+    let namespace = budget.namespace()?;
     let labels = budget.spec.as_ref()?.selector.as_ref()?.match_labels.as_ref();
     Some(match labels.and_then(BTreeMap::last_key_value) {
         Some((label, value)) => Key::new(&namespace, label, value),
@@ -229,26 +256,24 @@ mod tests {
     use crate::fixtures::typed;
 
     #[test]
-    fn a_pod_meets_its_closed_budgets_and_not_those_of_other_workloads() {
+    fn a_pod_meets_its_budgets_and_not_those_of_other_workloads() {
         let labels = typed(json!({"app": "web", "tier": "front"}));
         let keys = budget_keys("shop", &labels);
-        for (namespace, limit, selector, is_met) in [
-            ("shop", 0, json!({"matchLabels": {"app": "web"}}), true),
-            ("shop", 0, json!({"matchLabels": labels}), true),
+        for (namespace, selector, is_met) in [
+            ("shop", json!({"matchLabels": {"app": "web"}}), true),
+            ("shop", json!({"matchLabels": labels}), true),
             (
                 "shop",
-                0,
                 json!({"matchExpressions": [{"key": "app", "operator": "Exists"}]}),
                 true,
             ),
-            ("shop", 0, json!({"matchLabels": {}}), true),
-            ("shop", 0, json!({"matchLabels": {"app": "api"}}), false),
-            ("shop", 1, json!({"matchLabels": {"app": "web"}}), false),
-            ("bank", 0, json!({"matchLabels": {"app": "web"}}), false),
+            ("shop", json!({"matchLabels": {}}), true),
+            ("shop", json!({"matchLabels": {"app": "api"}}), false),
+            ("bank", json!({"matchLabels": {"app": "web"}}), false),
         ] {
-            let spec = json!({"maxUnavailable": limit, "selector": selector});
+            let spec = json!({"selector": selector});
             let budget = typed(json!({"metadata": {"namespace": namespace}, "spec": spec}));
-            let key = closed_budget_key(&budget);
+            let key = budget_key(&budget);
             assert_eq!(
                 key.is_some_and(|key| keys.contains(&key)),
                 is_met,

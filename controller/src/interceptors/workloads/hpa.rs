@@ -1,6 +1,7 @@
 //! `horizontalpodautoscaler.autoscaling.k8s.io`: adds a pod by raising `minReplicas`, for targets that cannot be surged.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{HPA_INTERCEPTOR, Raise, Skip};
@@ -26,10 +27,8 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     queue: "horizontalpodautoscaler",
     unavailable: |cluster| cluster.autoscalers.unavailable(),
     key,
-    applies: |cluster, pod| {
-        let hpa = key(cluster, pod).and_then(|key| cluster.autoscalers.get(&key));
-        hpa.is_some_and(|hpa| cluster.has_opted_in(&*hpa))
-    },
+    applies: |cluster, pod| autoscaler(cluster, pod).is_some_and(|hpa| hpa.has_opted_in()),
+    report_annotations: |cluster, pod| cluster.report_annotations(autoscaler(cluster, pod).as_deref()),
     is_marked: Raise::is_on,
     plan,
 };
@@ -41,13 +40,14 @@ fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
     Some(Key::of(&*hpa))
 }
 
+fn autoscaler(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Autoscaler>>> {
+    cluster.autoscalers.get(&key(cluster, pod)?)
+}
+
 fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
     let Some(hpa) = cluster.autoscalers.get(&workload.key) else {
         let verdict = Verdict::skipped("no HorizontalPodAutoscaler scales the pod's owner");
-        return Plan {
-            writes: Vec::new(),
-            verdicts: verdict.for_all(&workload.members),
-        };
+        return Plan::new(Vec::new(), verdict.for_all(&workload.members));
     };
     let before = Raise::of(&hpa.metadata);
     let timer = cluster.timer(Some(&hpa.metadata));
@@ -64,10 +64,7 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
             ))
         }
     };
-    Plan {
-        writes: Vec::from_iter(write),
-        verdicts,
-    }
+    Plan::new(Vec::from_iter(write), verdicts)
 }
 
 fn undo(hpa: &Slim<Autoscaler>) -> Option<Write> {

@@ -8,6 +8,7 @@ mod deployment;
 mod hpa;
 mod index;
 mod model;
+mod node_autoscalers;
 mod objects;
 mod reconciler;
 pub mod register;

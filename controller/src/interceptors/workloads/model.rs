@@ -81,6 +81,7 @@ impl Stage {
 
 /// A pod of the workload that is neither terminating nor finished.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Member {
     pub(super) name: String,
     pub(super) uid: String,
@@ -90,6 +91,14 @@ pub(super) struct Member {
     pub(super) ready_since: Option<Timestamp>,
     /// The scheduler's message, while it finds no node.
     pub(super) unschedulable: Option<String>,
+    /// Whether it has no node yet.
+    pub(super) is_unbound: bool,
+    /// Whether preemption or a node autoscaler is making room for it.
+    pub(super) is_room_coming: bool,
+    /// Whether a container has failed to start.
+    pub(super) is_failing: bool,
+    /// Whether an aborted surge has left it as the last available replica.
+    pub(super) is_deferred: bool,
     pub(super) release: Option<Release>,
     pub(super) stage: Stage,
     /// Empty without a request.
@@ -112,6 +121,10 @@ impl Member {
                 .unwrap_or_default(),
             ready_since: pod.ready_since(),
             unschedulable: pod.unschedulable().map(str::to_owned),
+            is_unbound: pod.spec.node_name.is_none(),
+            is_room_coming: pod.status.is_nominated,
+            is_failing: pod.status.has_failing_container || pod.status.has_failing_init_container,
+            is_deferred: false,
             release: Release::of(&pod.metadata),
             stage,
             request_uid,
@@ -147,6 +160,8 @@ pub(super) enum Verdict {
     TimedOut(String),
     /// Completes with a Warning event.
     Failed(String),
+    /// Completes with a Warning event, unless a node autoscaler is adding a node for a replacement.
+    Aborted(String),
 }
 
 /// By the pod's UID.

@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 
-use drydock_drain::surge::{self, RAISE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
+use drydock_drain::surge::{
+    self, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION,
+};
 use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::{NamespaceResourceScope, Resource as _};
@@ -29,12 +31,23 @@ pub(super) struct Slim<F> {
     pub(super) facts: F,
 }
 
+impl<F> Slim<F> {
+    pub(super) fn has_opted_in(&self) -> bool {
+        surge::opt_in(&self.metadata) == Ok(Some(true))
+    }
+}
+
 impl<'de, F: Facts> Deserialize<'de> for Slim<F> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let full = F::Full::deserialize(deserializer)?;
-        let annotations = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, RAISE_ANNOTATION]
-            .into_iter()
-            .filter_map(|key| Some((key.to_owned(), full.annotations().get(key)?.clone())));
+        let annotations = [
+            SURGE_ANNOTATION,
+            TIMEOUT_ANNOTATION,
+            MAX_SURGE_ANNOTATION,
+            RAISE_ANNOTATION,
+        ]
+        .into_iter()
+        .filter_map(|key| Some((key.to_owned(), full.annotations().get(key)?.clone())));
         let metadata = ObjectMeta {
             name: full.meta().name.clone(),
             namespace: full.namespace(),
@@ -98,6 +111,8 @@ pub(super) struct ReplicaSet {
     pub(super) revision: Option<u64>,
     /// Why it cannot create a pod.
     pub(super) failure: Option<String>,
+    /// Where its pods can run. It is not kept for the many old ReplicaSets that have no replicas.
+    pub(super) constraints: Option<Box<Constraints>>,
 }
 
 impl Facts for ReplicaSet {
@@ -111,8 +126,13 @@ impl Facts for ReplicaSet {
             .and_then(|status| status.conditions)
             .into_iter()
             .flatten();
+        let replicas = count(full.spec.replicas);
+        let template = full.spec.template.and_then(|template| template.spec);
         Self {
-            replicas: count(full.spec.replicas),
+            replicas,
+            constraints: template
+                .filter(|_| replicas > 0)
+                .map(|template| Box::new(Constraints::of(&template))),
             revision,
             failure: conditions
                 .find(|condition| condition.type_.as_deref() == Some("ReplicaFailure"))

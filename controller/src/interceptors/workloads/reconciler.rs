@@ -1,6 +1,6 @@
 //! Runs one interceptor: observes a workload with all its turns, asks for a plan, writes, and hands out the verdicts.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::cluster::Cluster;
 use super::index::Key;
 use super::model::{Member, Stage, Verdict, Verdicts};
+use super::node_autoscalers;
 use super::ticket::Ticket;
 use super::write::Write;
 use crate::cache::pod::Pod;
@@ -42,8 +43,10 @@ pub(super) struct Interceptor {
     pub(super) unavailable: fn(&Cluster) -> Option<String>,
     /// The workload of a pod. A pod without one is decided by itself.
     pub(super) key: fn(&Cluster, &Pod) -> Option<Key>,
-    /// Whether a pod has the interceptor without naming it. Reports invalid annotations.
+    /// Whether a pod has the interceptor without naming it.
     pub(super) applies: fn(&Cluster, &Pod) -> bool,
+    /// Publishes an Event for each invalid annotation that the interceptor would read for a pod.
+    pub(super) report_annotations: fn(&Cluster, &Pod),
     /// Whether a pod or autoscaler has a change that may have to be undone.
     pub(super) is_marked: fn(&ObjectMeta) -> bool,
     pub(super) plan: fn(&Cluster, &Workload) -> Plan,
@@ -62,6 +65,18 @@ pub(super) struct Plan {
     pub(super) writes: Vec<Write>,
     /// They hold only if all writes succeed.
     pub(super) verdicts: Verdicts,
+    /// The UIDs of the pods that become [`Member::is_deferred`].
+    pub(super) deferred: Vec<String>,
+}
+
+impl Plan {
+    pub(super) const fn new(writes: Vec<Write>, verdicts: Verdicts) -> Self {
+        Self {
+            writes,
+            verdicts,
+            deferred: Vec::new(),
+        }
+    }
 }
 
 /// What is remembered of a workload while it has turns or marks.
@@ -71,6 +86,8 @@ struct Busy {
     tickets: HashMap<String, Arc<Ticket>>,
     /// The resource versions that writes have replaced, by UID.
     replaced: HashMap<Option<String>, Option<String>>,
+    /// The UIDs of the unschedulable pods for which a node autoscaler is adding a node.
+    scaling_up: HashSet<String>,
 }
 
 #[derive(Debug)]
@@ -113,8 +130,7 @@ impl Reconciler {
     pub(super) async fn intercept(&self, turn: Turn) -> String {
         loop {
             if let Some(pod) = pod_of(&self.cluster.context.stores, &turn) {
-                // For its warnings: it was not asked about a pod that names the interceptor.
-                (self.interceptor.applies)(&self.cluster, &pod);
+                (self.interceptor.report_annotations)(&self.cluster, &pod);
                 let key = self.key(&pod);
                 let (ticket, verdict) = Ticket::new(turn.clone(), self.interceptor.declaration.name);
                 lock(&self.busy)
@@ -131,6 +147,7 @@ impl Reconciler {
                     Ok(Verdict::Complete(message)) => return message,
                     Ok(Verdict::TimedOut(message)) => return warn("SurgeTimedOut", message),
                     Ok(Verdict::Failed(message)) => return warn("SurgeFailed", message),
+                    Ok(Verdict::Aborted(message)) => return warn("SurgeAborted", message),
                     // The pod has another owner now.
                     Ok(Verdict::Wait(..)) | Err(_) => {}
                 }
@@ -191,6 +208,14 @@ impl Reconciler {
             };
             Member::new(pod, stage, request.uid().unwrap_or_default())
         });
+        let members = members.map(|member| Member {
+            is_room_coming: member.is_room_coming || busy.scaling_up.contains(&member.uid),
+            is_deferred: busy
+                .tickets
+                .get(&member.uid)
+                .is_some_and(|ticket| ticket.is_deferred()),
+            ..member
+        });
         Workload {
             key: key.clone(),
             members: members.collect(),
@@ -198,9 +223,35 @@ impl Reconciler {
         }
     }
 
+    /// Whether a node autoscaler is adding a node for a pod of the workload. The next plan knows those pods.
+    async fn finds_scale_up(&self, workload: &Workload) -> bool {
+        let members = workload.members.iter();
+        let unschedulable: HashSet<_> = members
+            .filter(|member| member.unschedulable.is_some())
+            .map(|member| member.uid.clone())
+            .collect();
+        let host = &self.cluster.context.clients.host;
+        let found = node_autoscalers::scaling_up(host, &workload.key.namespace, unschedulable).await;
+        self.update(&workload.key, |busy| {
+            let is_new = !found.is_subset(&busy.scaling_up);
+            busy.scaling_up = found;
+            is_new
+        })
+    }
+
     /// Returns `false` if a write is to be retried with backoff.
     async fn act(&self, workload: &Workload, busy: &Busy) -> bool {
-        let Plan { writes, mut verdicts } = (self.interceptor.plan)(&self.cluster, workload);
+        let Plan {
+            writes,
+            mut verdicts,
+            deferred,
+        } = (self.interceptor.plan)(&self.cluster, workload);
+        let aborts = verdicts
+            .values()
+            .any(|verdict| matches!(verdict, Verdict::Aborted(_)));
+        if aborts && Box::pin(self.finds_scale_up(workload)).await {
+            return true;
+        }
         if let Some(cause) = (self.interceptor.unavailable)(&self.cluster) {
             verdicts = Verdict::failed(cause).for_all(&workload.members);
         }
@@ -222,6 +273,9 @@ impl Reconciler {
         let results = stream::iter(writes).map(|write| self.write(&workload.key, busy, write));
         let results: Vec<_> = results.buffer_unordered(CONCURRENT_WRITES).collect().await;
         if results.iter().all(|result| *result == Written::Yes) {
+            for ticket in deferred.iter().filter_map(|uid| busy.tickets.get(uid)) {
+                ticket.defer();
+            }
             for (ticket, verdict) in completions {
                 ticket.report(verdict);
             }

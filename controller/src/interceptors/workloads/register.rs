@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_drain::surge::{MODE_ANNOTATION, Mode, Raise};
+use drydock_drain::surge::{MODE_ANNOTATION, MaxSurge, Mode, Raise};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
@@ -37,6 +37,9 @@ pub struct Flags {
         default_value = "10m"
     )]
     surge_timeout: GoDuration,
+    /// How many pods of a Deployment are replaced at a time: a number or a percentage. Without it, the Deployment's strategy decides.
+    #[arg(long, env = "DRYDOCK_MAX_SURGE", value_name = "PODS")]
+    max_surge: Option<MaxSurge>,
 }
 
 impl Register for Flags {
@@ -44,12 +47,23 @@ impl Register for Flags {
         if self.surge_timeout.0.is_zero() {
             return Err(InvalidFlag::new("surge-timeout", "must be positive"));
         }
+        if self.max_surge.is_some_and(|limit| limit.of(1) == 0) {
+            return Err(InvalidFlag::new(
+                "max-surge",
+                "must be positive; --surge turns surges off",
+            ));
+        }
         Ok(())
     }
 
     fn register(self, registry: &mut Registry) {
         registry.lease_annotation(MODE_ANNOTATION, self.surge.to_string());
-        let cluster = Arc::new(Cluster::watch(registry, self.surge, self.surge_timeout.0));
+        let cluster = Arc::new(Cluster::watch(
+            registry,
+            self.surge,
+            self.max_surge,
+            self.surge_timeout.0,
+        ));
         // These two undo their changes to pods in every mode.
         add(registry, &cluster, &deployment::INTERCEPTOR);
         add(registry, &cluster, &replicaset::INTERCEPTOR);

@@ -1,11 +1,14 @@
 //! `replicaset.apps.k8s.io`: gives the pod the lowest deletion cost, so that a concurrent scale-down takes no second pod.
 
+use std::sync::Arc;
+
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{REPLICA_SET_INTERCEPTOR, deletion_cost};
 
 use super::cluster::Cluster;
 use super::index::Key;
 use super::model::{Stage, Verdict};
+use super::objects::{ReplicaSet, Slim};
 use super::reconciler::{Interceptor, Plan, Workload};
 use super::write::{Change, Write};
 use crate::cache::pod::Pod;
@@ -20,16 +23,16 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     queue: "replicaset",
     unavailable: |_| None,
     key: |_, _| None,
-    applies,
+    applies: |cluster, pod| replica_set(cluster, pod).is_some_and(|set| set.has_opted_in()),
+    report_annotations: |cluster, pod| cluster.report_annotations(replica_set(cluster, pod).as_deref()),
     is_marked: deletion_cost::is_lowered,
     plan,
 };
 
-fn applies(cluster: &Cluster, pod: &Pod) -> bool {
-    // A Deployment copies its annotations to its ReplicaSets.
-    let set = Key::of_controller(pod).and_then(|key| cluster.replica_sets.get(&key));
-    cluster.owners(pod).all(|owner| owner.kind != "Deployment")
-        && set.is_some_and(|set| cluster.has_opted_in(&*set))
+/// The pod's ReplicaSet, unless it belongs to a Deployment, which copies its own annotations to it.
+fn replica_set(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
+    let is_bare = cluster.owners(pod).all(|owner| owner.kind != "Deployment");
+    cluster.replica_sets.of(pod).filter(|_| is_bare)
 }
 
 fn plan(_: &Cluster, workload: &Workload) -> Plan {

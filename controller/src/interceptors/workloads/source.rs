@@ -70,6 +70,7 @@ impl BuiltIn for Source {
     }
 
     fn applies_to(&self, pod: &Pod) -> bool {
+        (self.interceptor.report_annotations)(&self.cluster, pod);
         if !(self.interceptor.applies)(&self.cluster, pod) {
             return false;
         }

@@ -25,9 +25,12 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     unavailable: |cluster| cluster.stateful_sets.unavailable(),
     key: |_, pod| Key::of_controller(pod),
     applies: |cluster, pod| {
-        let set = Key::of_controller(pod).and_then(|key| cluster.stateful_sets.get(&key));
-        set.is_some_and(|set| cluster.has_opted_in(&*set))
+        cluster
+            .stateful_sets
+            .of(pod)
+            .is_some_and(|set| set.has_opted_in())
     },
+    report_annotations: |cluster, pod| cluster.report_annotations(cluster.stateful_sets.of(pod).as_deref()),
     is_marked: |_| false,
     plan,
 };
@@ -37,10 +40,7 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
         Some(set) => decide(&set.facts, &workload.members, cluster.timer(Some(&set.metadata))),
         None => Verdict::skipped("no StatefulSet controls the pod").for_all(&workload.members),
     };
-    Plan {
-        writes: Vec::new(),
-        verdicts,
-    }
+    Plan::new(Vec::new(), verdicts)
 }
 
 fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {

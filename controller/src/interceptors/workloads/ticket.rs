@@ -33,6 +33,7 @@ struct State {
     message: String,
     reported_at: Timestamp,
     interval: SignedDuration,
+    is_deferred: bool,
 }
 
 impl Ticket {
@@ -65,6 +66,16 @@ impl Ticket {
     /// Whether it has no final verdict.
     pub(super) fn is_open(&self) -> bool {
         lock(&self.state).done.is_some()
+    }
+
+    /// Whether an aborted surge has left the pod as the last available replica. A restart forgets that, which costs
+    /// one more attempt at a surge.
+    pub(super) fn is_deferred(&self) -> bool {
+        lock(&self.state).is_deferred
+    }
+
+    pub(super) fn defer(&self) {
+        lock(&self.state).is_deferred = true;
     }
 
     pub(super) fn report(&self, verdict: Verdict) {

@@ -73,6 +73,9 @@ spec:
         {{- with (.Values.surge).unreadyDelaySeconds }}
         - --surge-unready-delay={{ . }}s
         {{- end }}
+        {{- with (.Values.surge).maxSurge }}
+        - --max-surge={{ . }}
+        {{- end }}
         {{- if .Values.bridge.enabled }}
         - --eviction-bridge
         - --tls-cert-file=/etc/drydock/serving/tls.crt

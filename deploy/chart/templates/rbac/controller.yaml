@@ -188,6 +188,10 @@ rules:
 - apiGroups: [autoscaling]
   resources: [horizontalpodautoscalers]
   verbs: [list, watch, patch]
+# Whether a node autoscaler is adding a node for an unschedulable replacement.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -136,7 +136,7 @@ rules:
   resources: [horizontalpodautoscalers]
   verbs: [list]
 - apiGroups: [""]
-  resources: [resourcequotas]
+  resources: [limitranges, resourcequotas, services]
   verbs: [list]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]

@@ -1,19 +1,21 @@
 //! Which pods of a Deployment are released, let go, or returned to their ReplicaSet.
 
 use drydock_client::reason::Reason;
-use drydock_drain::surge::{Deployment, Method, Release, Skip};
+use drydock_drain::surge::{ABORT_AFTER, Deployment, FullWait, Method, Release, Skip};
 use jiff::Timestamp;
 
+use super::rollout::{Revision, Rollout};
 use crate::interceptors::workloads::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
 
 pub(super) struct View<'a> {
     pub(super) deployment: &'a Deployment,
-    /// The UID of the ReplicaSet with the current template.
-    pub(super) current: &'a str,
-    /// Whether that one is scaled to `replicas`, and all others to 0.
-    pub(super) is_rolled_out: bool,
-    /// Why it cannot create a pod.
-    pub(super) failure: Option<&'a str>,
+    /// The ReplicaSet whose pods are replaced.
+    pub(super) source: Revision<'a>,
+    pub(super) rollout: Rollout,
+    /// Whether its pods have a hard topology spread constraint.
+    pub(super) has_spread: bool,
+    /// Whether the PDB allows a disruption now.
+    pub(super) budget_allows: bool,
     pub(super) members: &'a [Member],
     pub(super) timer: Timer,
 }
@@ -21,7 +23,11 @@ pub(super) struct View<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Decision<'a> {
     pub(super) release: Vec<&'a Member>,
+    /// How many replicas are unavailable, for the records of these releases.
+    pub(super) unavailable: usize,
     pub(super) undo: Vec<&'a Member>,
+    /// The UIDs of the pods that an aborted surge leaves as the last available replica.
+    pub(super) deferred: Vec<String>,
     pub(super) verdicts: Verdicts,
 }
 
@@ -58,7 +64,7 @@ pub(super) fn decide<'a>(view: &View<'a>, method: impl Fn(&Member) -> Result<Met
                 round.let_go(member, Verdict::skipped(skip))
             }
             (Err(skip), _) => round.let_go(member, Verdict::skipped(skip)),
-            (Ok(_), Some(release)) => round.await_replacement(member, release),
+            (Ok(_), Some(release)) => round.await_replacement(member, since, release),
             (Ok(method), None) => round.admit(member, since, method),
         };
         round.decision.verdicts.insert(member.uid.clone(), verdict);
@@ -66,23 +72,12 @@ pub(super) fn decide<'a>(view: &View<'a>, method: impl Fn(&Member) -> Result<Met
     round.decision
 }
 
-/// The counts that change from one verdict to the next.
-struct Round<'v, 'a> {
-    view: &'v View<'a>,
-    /// The current ReplicaSet, unless the Deployment is scaled to 0.
-    wanted: Option<&'a str>,
-    /// Whether no pod is about to be deleted by a rollout, by scaling or after an undo.
-    is_steady: bool,
-    available: usize,
-    released: usize,
-    /// Whether an eviction is about to make room for the next pod.
-    is_moving: bool,
-    /// The ReplicaSet's pods that are not available, the oldest last.
-    pending: Vec<&'a Member>,
-    last_progress: Timestamp,
-    /// One timeout covers all waiting pods.
-    timed_out: Option<Verdict>,
-    decision: Decision<'a>,
+/// Why waiting does not bring a replacement.
+struct DeadEnd {
+    /// A clause.
+    cause: String,
+    /// When the ReplicaSet last tried.
+    since: Timestamp,
 }
 
 impl View<'_> {
@@ -97,37 +92,121 @@ impl View<'_> {
     }
 
     /// Whether the pod serves, and can be expected to stay.
-    fn counts(&self, member: &Member) -> bool {
-        (member.release.is_some() || member.owner == self.current)
-            && !member.stage.is_past()
-            && self.is_available(member)
+    fn serves(&self, member: &Member) -> bool {
+        !member.stage.is_past() && self.is_available(member)
     }
+
+    /// Whether it also counts towards the replicas of the source.
+    fn counts(&self, member: &Member) -> bool {
+        (member.release.is_some() || member.owner == self.source.uid) && self.serves(member)
+    }
+
+    /// Whether a pod that is not available is on its way. A slow start cannot be told from a readiness probe that will
+    /// never pass, so both count until the pod is older than the timeout.
+    fn is_starting(&self, pod: &Member) -> bool {
+        match (pod.ready_since, &pod.unschedulable) {
+            (Some(_), _) => true,
+            (None, Some(_)) => pod.is_room_coming,
+            (None, None) => {
+                !pod.is_failing
+                    && self.timer.now.duration_since(pod.created).unsigned_abs() <= self.timer.timeout
+            }
+        }
+    }
+
+    /// `pending` has the source's pods that are not available, the oldest last.
+    fn dead_end(&self, pending: &[&Member]) -> Option<DeadEnd> {
+        // Pods that were unavailable before the first release are no replacements.
+        let releases = self.members.iter().filter_map(|member| member.release.as_ref());
+        let earlier = releases.min_by_key(|release| release.time).map_or(0, |first| {
+            let earlier = pending
+                .iter()
+                .filter(|pod| pod.created.as_second() < first.time.as_second());
+            earlier.count().min(first.unavailable)
+        });
+        let replacements = pending.get(..pending.len() - earlier)?;
+        if replacements.iter().any(|pod| self.is_starting(pod)) {
+            return None;
+        }
+        let newest = replacements.first();
+        let cause = match (self.source.failure, newest) {
+            (Some(why), _) => format!("the ReplicaSet cannot create a pod: {why}"),
+            (None, Some(pod)) => match &pod.unschedulable {
+                Some(why) => format!("the pod {} cannot be scheduled: {why}", pod.name),
+                None => format!("the pod {} fails to start", pod.name),
+            },
+            (None, None) => return None,
+        };
+        Some(DeadEnd {
+            cause: cause.trim_end_matches('.').to_owned(),
+            since: newest.map(|pod| pod.created).unwrap_or_default(),
+        })
+    }
+}
+
+/// The counts that change from one verdict to the next.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+struct Round<'v, 'a> {
+    view: &'v View<'a>,
+    /// The source, unless the Deployment is scaled to 0.
+    wanted: Option<&'a str>,
+    /// Whether no pod is about to be deleted by a rollout, by scaling or after an undo.
+    is_steady: bool,
+    /// The available replicas of the source, released ones included.
+    available: usize,
+    /// The available replicas of all ReplicaSets.
+    serving: usize,
+    released: usize,
+    /// Whether an eviction is about to make room for the next pod.
+    is_moving: bool,
+    /// Whether a pod has been let go and is still there.
+    is_leaving: bool,
+    /// Whether the source has all its pods, and each has a node.
+    is_placed: bool,
+    /// The source's pods that are not available, the oldest last.
+    pending: Vec<&'a Member>,
+    last_progress: Timestamp,
+    dead_end: Option<DeadEnd>,
+    /// One abort covers all waiting pods.
+    aborted: Option<Verdict>,
+    /// So does one timeout.
+    timed_out: Option<Verdict>,
+    decision: Decision<'a>,
 }
 
 impl<'v, 'a> Round<'v, 'a> {
     fn new(view: &'v View<'a>) -> Self {
         let members = || view.members.iter();
-        let owned = || members().filter(|member| member.owner == view.current);
-        let wanted = (view.deployment.replicas > 0).then_some(view.current);
+        let owned = || members().filter(|member| member.owner == view.source.uid);
+        let wanted = (view.deployment.replicas > 0).then_some(view.source.uid);
         let undo: Vec<_> = members().filter(|member| is_obsolete(member, wanted)).collect();
         let released = members().filter(|member| member.release.is_some()).count();
+        let available = members().filter(|member| view.counts(member)).count();
         let mut pending: Vec<_> = owned().filter(|member| !view.is_available(member)).collect();
         pending.sort_by_key(|member| std::cmp::Reverse(member.created));
+        let has_no_surplus = match view.rollout {
+            Rollout::Complete => members().len() - released <= view.source.replicas,
+            Rollout::Stalled => owned().count() <= view.source.replicas,
+            Rollout::Progressing => false,
+        };
         Self {
             view,
             wanted,
-            is_steady: view.deployment.is_observed
-                && view.is_rolled_out
-                && undo.is_empty()
-                && members().len() - released <= view.deployment.replicas,
-            available: members().filter(|member| view.counts(member)).count(),
+            is_steady: view.deployment.is_observed && undo.is_empty() && has_no_surplus,
+            available,
+            serving: members().filter(|member| view.serves(member)).count(),
             released,
             is_moving: members().any(|member| member.stage == Stage::Evicting),
+            is_leaving: members().any(|member| member.stage.is_past()),
+            is_placed: owned().filter(|member| !member.is_unbound).count() >= view.source.replicas,
+            dead_end: view.dead_end(&pending),
             pending,
             last_progress: view.timer.last_progress(view.members),
+            aborted: None,
             timed_out: None,
             decision: Decision {
                 undo,
+                unavailable: view.source.replicas.saturating_sub(available),
                 ..Decision::default()
             },
         }
@@ -144,31 +223,96 @@ impl<'v, 'a> Round<'v, 'a> {
         self.available - usize::from(self.view.counts(member))
     }
 
+    fn serving_without(&self, member: &Member) -> usize {
+        self.serving - usize::from(self.view.serves(member))
+    }
+
     fn let_go(&mut self, member: &Member, verdict: Verdict) -> Verdict {
         self.available = self.available_without(member);
-        self.is_moving = true;
+        self.serving = self.serving_without(member);
+        (self.is_moving, self.is_leaving) = (true, true);
         verdict
     }
 
-    fn await_replacement(&mut self, member: &'a Member, release: &Release) -> Verdict {
-        let replicas = self.view.deployment.replicas;
-        if self.timed_out.is_none() && self.is_steady && self.available_without(member) >= replicas {
-            let message =
-                format!("Replaced: {replicas} of {replicas} replicas are available without this pod.");
-            return self.let_go(member, Verdict::Complete(message));
+    /// Why a turn that began at `since` has waited in vain for [`ABORT_AFTER`].
+    fn stuck(&self, since: Timestamp) -> Option<&str> {
+        let dead_end = self.dead_end.as_ref().filter(|_| self.is_steady)?;
+        let since = since.max(self.last_progress).max(dead_end.since);
+        (self.view.timer.now.duration_since(since) >= ABORT_AFTER).then_some(&dead_end.cause)
+    }
+
+    /// Aborts the Deployment's surge if this pod waits in vain and can be spared. Returns whether it is aborted.
+    fn aborts(&mut self, member: &Member, since: Timestamp) -> bool {
+        let (others, view) = (self.serving_without(member), self.view);
+        if self.aborted.is_none()
+            && FullWait::of(others, view.budget_allows, view.deployment.has_own_timeout).is_none()
+        {
+            let message = self
+                .stuck(since)
+                .map(|cause| format!("Not replaced first: {cause}."));
+            self.aborted = message.map(Verdict::Aborted);
         }
-        let awaited = match (self.pending.pop(), self.view.failure) {
+        self.aborted.is_some()
+    }
+
+    /// After an abort a pod goes without a replacement, as soon as another replica is available.
+    fn go_unless_last(&mut self, member: &Member, since: Timestamp) -> Verdict {
+        if self.serving_without(member) > 0 {
+            let later = "Not replaced first: the surge was aborted, and another replica is available.";
+            let verdict = self
+                .aborted
+                .clone()
+                .unwrap_or_else(|| Verdict::Complete(later.to_owned()));
+            return self.let_go(member, verdict);
+        }
+        self.decision.deferred.push(member.uid.clone());
+        self.wait(since, &self.awaited(self.pending.first().copied()))
+    }
+
+    fn awaited(&self, pod: Option<&Member>) -> Awaited {
+        match (pod, self.view.source.failure) {
             (None, Some(why)) => Awaited(
                 Some(Reason::ReplacementUnschedulable),
                 format!("a replacement to be created: {why}"),
             ),
             (None, None) if !self.is_steady => rollout(),
             (pod, _) => Awaited::replacement(pod),
-        };
+        }
+    }
+
+    /// The timeout of a pod that is not released counts from the last progress.
+    fn wait(&self, since: Timestamp, awaited: &Awaited) -> Verdict {
+        let timer = self.view.timer;
+        if self.is_moving && self.is_steady {
+            return timer.wait(timer.now, awaited);
+        }
+        timer.wait(since.max(self.last_progress), awaited)
+    }
+
+    fn await_replacement(&mut self, member: &'a Member, since: Timestamp, release: &Release) -> Verdict {
+        let (view, available) = (self.view, self.available_without(member));
+        let replicas = view.source.replicas;
+        if self.timed_out.is_none() {
+            // Replicas that were unavailable before the release may never recover, so they are not awaited for long.
+            let has_waited = view.budget_allows && view.timer.now.duration_since(since) >= ABORT_AFTER;
+            let excluded = if has_waited { release.unavailable } else { 0 };
+            if self.is_steady && available >= replicas.saturating_sub(excluded).max(1) {
+                let available = available.min(replicas);
+                let message =
+                    format!("Replaced: {available} of {replicas} replicas are available without this pod.");
+                return self.let_go(member, Verdict::Complete(message));
+            }
+            if self.aborts(member, since) {
+                // The undo also ends the backoff of a ReplicaSet whose pods were rejected.
+                self.decision.undo.push(member);
+                return self.go_unless_last(member, since);
+            }
+        }
+        let pod = self.pending.pop();
         let verdict = self
             .timed_out
             .clone()
-            .unwrap_or_else(|| self.view.timer.wait(release.time, &awaited));
+            .unwrap_or_else(|| view.timer.wait(release.time, &self.awaited(pod)));
         if verdict.is_final() {
             self.decision.undo.push(member);
             self.timed_out = Some(verdict.clone());
@@ -180,37 +324,63 @@ impl<'v, 'a> Round<'v, 'a> {
         if let Some(verdict) = &self.timed_out {
             return verdict.clone();
         }
-        let (deployment, timer) = (self.view.deployment, self.view.timer);
+        if self.aborted.is_some() || member.is_deferred {
+            return self.go_unless_last(member, since);
+        }
+        let view = self.view;
+        if !self.is_steady || member.owner != view.source.uid {
+            return self.wait(since, &rollout());
+        }
+        let is_last = self.serving_without(member) == 0;
+        let method = match method {
+            // The other replicas do not start, so only a surge keeps the application up.
+            Method::EvictFirst(_) if is_last && self.is_placed && self.stuck(since).is_some() => {
+                Method::Surge
+            }
+            method => method,
+        };
         let Deployment {
             max_surge,
             max_unavailable,
             ..
-        } = *deployment;
+        } = *view.deployment;
+        let can_go = self.available_without(member) + max_unavailable.max(1) >= view.source.replicas;
+        // Whether a surge keeps the spread is judged from pods that stay where they are.
+        let is_alone = !view.has_spread || self.released == 0;
+        let others_first = |why: &str| {
+            Awaited(
+                None,
+                format!("other pods of the Deployment to be replaced first ({why})"),
+            )
+        };
         let awaited = match method {
-            _ if !self.is_steady || member.owner != self.view.current => rollout(),
-            Method::Surge if self.released < max_surge => {
+            _ if !is_alone => others_first("it has a topology spread constraint"),
+            Method::Surge if self.released >= max_surge => others_first(&format!("maxSurge is {max_surge}")),
+            Method::Surge if !view.has_spread || (self.is_placed && !self.is_leaving) => {
                 self.released += 1;
-                self.last_progress = timer.now;
+                self.last_progress = view.timer.now;
                 self.decision.release.push(member);
                 Awaited::replacement(None)
             }
-            Method::Surge => Awaited(
-                None,
-                format!("other pods of the Deployment to be replaced first (maxSurge is {max_surge})"),
-            ),
-            Method::Paced if self.available_without(member) + max_unavailable >= deployment.replicas => {
+            Method::Paced if can_go => {
                 let message =
                     format!("Not replaced first: maxSurge is 0, and maxUnavailable is {max_unavailable}.");
                 return self.let_go(member, Verdict::Complete(message));
             }
-            Method::Paced => Awaited::replacement(self.pending.last().copied()),
+            Method::EvictFirst(obstacle) if can_go && !is_last => {
+                return self.let_go(
+                    member,
+                    Verdict::Complete(format!("Not replaced first: {obstacle}.")),
+                );
+            }
+            _ => {
+                if self.released == 0 && self.aborts(member, since) {
+                    return self.go_unless_last(member, since);
+                }
+                self.awaited(self.pending.last().copied())
+            }
         };
-        let since = if self.is_moving && self.is_steady {
-            timer.now
-        } else {
-            since.max(self.last_progress)
-        };
-        timer.wait(since, &awaited)
+        self.wait(since, &awaited)
     }
 }
 

@@ -1,19 +1,23 @@
 //! `deployment.apps.k8s.io`: releases a pod from its ReplicaSet, and lets it go when the replacement is available.
 
 mod decide;
+mod rollout;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_drain::budgets::{Health, rejection};
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
-    self, Consent, DEPLOYMENT_INTERCEPTOR, Deployment, Method, PodFacts, Release, Skip,
+    self, Consent, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, Method, PodFacts, Release, Skip, Topology,
 };
 use kube::ResourceExt;
 
 use self::decide::{View, decide, is_obsolete};
+use self::rollout::Revision;
 use super::cluster::Cluster;
 use super::index::Key;
 use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
@@ -37,6 +41,7 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     unavailable,
     key,
     applies,
+    report_annotations,
     is_marked: surge::is_marked,
     plan,
 };
@@ -52,21 +57,34 @@ fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
     cluster.owners(pod).find(|owner| owner.kind == "Deployment")
 }
 
+fn deployment_of(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Deployment>>> {
+    cluster.deployments.get(&key(cluster, pod)?)
+}
+
+fn has_replica_set(pod: &Pod) -> bool {
+    surge::controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet")
+}
+
 fn applies(cluster: &Cluster, pod: &Pod) -> bool {
-    let owner = surge::controller_of(&pod.metadata);
-    if owner.is_none_or(|owner| owner.kind != "ReplicaSet") {
-        return false;
-    }
-    if let Some(namespace) = cluster.context.stores.namespaces.get("", pod.namespace()) {
-        cluster.report_annotations(&*namespace);
-    }
-    match key(cluster, pod).and_then(|key| cluster.deployments.get(&key)) {
-        Some(deployment) => {
-            cluster.report_annotations(&*deployment);
-            consent(cluster, &deployment, pod).is_ok()
+    has_replica_set(pod)
+        && match deployment_of(cluster, pod) {
+            Some(deployment) => consent(cluster, &deployment, pod).is_ok(),
+            // So that a missing permission is reported for the pods that it probably affects.
+            None => unavailable(cluster).is_some() && consent(cluster, &Slim::default(), pod).is_ok(),
         }
-        // So that a missing permission is reported for the pods that it probably affects.
-        None => unavailable(cluster).is_some() && consent(cluster, &Slim::default(), pod).is_ok(),
+}
+
+fn report_annotations(cluster: &Cluster, pod: &Pod) {
+    if has_replica_set(pod) {
+        cluster.report_annotations(
+            cluster
+                .context
+                .stores
+                .namespaces
+                .get("", pod.namespace())
+                .as_deref(),
+        );
+        cluster.report_annotations(deployment_of(cluster, pod).as_deref());
     }
 }
 
@@ -83,11 +101,45 @@ fn consent(cluster: &Cluster, deployment: &Slim<Deployment>, pod: &Pod) -> Resul
     )
 }
 
+/// What [`method`] reads that is the same for all pods of a ReplicaSet.
+struct Surroundings {
+    has_schedulable_node: bool,
+    topology: Topology,
+    released: usize,
+}
+
+impl Surroundings {
+    fn new(
+        cluster: &Cluster,
+        workload: &Workload,
+        view: &View<'_>,
+        constraints: Option<&Constraints>,
+    ) -> Self {
+        let mut turns = active(view.members).into_iter();
+        let next = turns.find(|(member, _)| member.owner == view.source.uid);
+        let next = next.and_then(|(member, _)| workload.pods.get(&member.uid));
+        Self {
+            has_schedulable_node: constraints
+                .filter(|_| view.needs_node())
+                .is_none_or(|constraints| cluster.has_schedulable_node(constraints, workload.pods.values())),
+            topology: constraints
+                .zip(next)
+                .map(|(constraints, pod)| cluster.topology(constraints, pod))
+                .unwrap_or_default(),
+            released: view
+                .members
+                .iter()
+                .filter(|member| member.release.is_some())
+                .count(),
+        }
+    }
+}
+
 fn method(
     cluster: &Cluster,
     deployment: &Slim<Deployment>,
     pod: &Pod,
-    has_schedulable_node: bool,
+    surroundings: &Surroundings,
 ) -> Result<Method, Skip> {
     let stores = &cluster.context.stores;
     let consent = consent(cluster, deployment, pod)?;
@@ -96,16 +148,38 @@ fn method(
         let claim = cluster.claims.get(pod.namespace(), name);
         claim.is_some_and(|claim| surge::is_exclusive(&claim))
     });
-    let closed_budget = cluster.closed_budget(pod);
+    let budgets = cluster.budgets(pod);
     let facts = PodFacts {
         is_ready: pod.is_ready(),
         is_terminating: pod.is_terminating(),
-        is_node_ready: node.is_none_or(|node| node.is_some_and(|node| is_ready(&node))),
-        has_schedulable_node,
+        is_node_ready: node
+            .as_ref()
+            .is_none_or(|node| node.as_deref().is_some_and(is_ready)),
+        has_schedulable_node: surroundings.has_schedulable_node,
         exclusive_claim: exclusive_claim.map(String::as_str),
-        closed_budget: closed_budget.as_deref(),
+        closed_budget: budgets
+            .iter()
+            .find(|budget| surge::never_allows(budget))
+            .and_then(|budget| budget.metadata.name.as_deref()),
+        is_needed_by_budget: budgets.iter().any(|budget| {
+            surge::needs_every_replica(budget, deployment.facts.replicas, surroundings.released)
+        }),
+        obstacle: node
+            .flatten()
+            .and_then(|node| surroundings.topology.obstacle(&node)),
     };
     surge::method(consent, &deployment.facts, &facts)
+}
+
+/// Whether the PDBs allow the eviction of a ready pod. The pods of a Deployment share theirs, so one is asked.
+fn budget_allows(cluster: &Cluster, workload: &Workload) -> bool {
+    let turns = active(&workload.members);
+    let pod = turns
+        .first()
+        .and_then(|(member, _)| workload.pods.get(&member.uid));
+    let budgets = pod.map(|pod| cluster.budgets(pod)).unwrap_or_default();
+    let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
+    rejection(Health::Ready, &budgets).is_none()
 }
 
 /// What keeps the controller from knowing whether a surge is safe.
@@ -128,10 +202,7 @@ fn unknown(cluster: &Cluster, deployment: &Deployment) -> Option<String> {
 fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
     let undo_all = |verdicts| {
         let obsolete = workload.members.iter().filter(|member| is_obsolete(member, None));
-        Plan {
-            writes: undo(workload, obsolete),
-            verdicts,
-        }
+        Plan::new(undo(workload, obsolete), verdicts)
     };
     let without_surge = |verdict: Verdict| undo_all(verdict.for_all(&workload.members));
     // Unless it names the interceptor, the pod had a Deployment when it was requested.
@@ -162,48 +233,75 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
             .iter()
             .filter(|member| member.stage == Stage::Unrequested && member.release.is_some());
         let timer = cluster.timer(Some(&deployment.metadata));
-        return Plan {
-            writes: undo(workload, canceled),
-            verdicts: all_wait(workload, timer, format!("a watch to recover: {cause}")),
-        };
+        let verdicts = all_wait(workload, timer, format!("a watch to recover: {cause}"));
+        return Plan::new(undo(workload, canceled), verdicts);
     }
+    let namespace = cluster.context.stores.namespaces.get("", &workload.key.namespace);
+    let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
+    let deployment = Slim {
+        metadata: deployment.metadata.clone(),
+        facts: deployment.facts.with_defaults(namespace, cluster.max_surge),
+    };
+    plan_surge(cluster, workload, &deployment)
+        .unwrap_or_else(|| without_surge(Verdict::skipped("the Deployment has no ReplicaSet")))
+}
+
+/// `None` if the Deployment has no ReplicaSet.
+fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployment>) -> Option<Plan> {
     let mut sets = cluster.replica_sets.index.get([&workload.key]);
     sets.retain(|set| controller(&set.metadata).map(|owner| &owner.uid) == deployment.metadata.uid.as_ref());
     sets.sort_by_key(|set| set.facts.revision);
-    let Some((current, older)) = sets.split_last() else {
-        return without_surge(Verdict::skipped("the Deployment has no ReplicaSet"));
-    };
+    let revisions: Vec<_> = sets.iter().map(|set| Revision::of(set)).collect();
+    let timer = cluster.timer(Some(&deployment.metadata));
+    let (source, rollout) = rollout::source(&deployment.facts, &revisions, &workload.members, timer.now)?;
+    let set = sets
+        .iter()
+        .find(|set| set.metadata.uid.as_deref() == Some(source.uid))?;
+    let constraints = set.facts.constraints.as_deref();
     let view = View {
         deployment: &deployment.facts,
-        current: current.metadata.uid.as_deref().unwrap_or_default(),
-        is_rolled_out: current.facts.replicas == deployment.facts.replicas
-            && older.iter().all(|set| set.facts.replicas == 0),
-        failure: current.facts.failure.as_deref(),
+        source,
+        rollout,
+        has_spread: constraints.is_some_and(Constraints::has_spread),
+        budget_allows: budget_allows(cluster, workload),
         members: &workload.members,
-        timer: cluster.timer(Some(&deployment.metadata)),
+        timer,
     };
-    let has_node =
-        !view.needs_node() || cluster.has_schedulable_node(&deployment.facts, workload.pods.values());
+    let surroundings = Surroundings::new(cluster, workload, &view, constraints);
+    let unknown = Surroundings {
+        has_schedulable_node: true,
+        topology: Topology::default(),
+        released: surroundings.released,
+    };
     let decision = decide(&view, |member| {
         let pod = workload.pods.get(&member.uid).ok_or(Skip::Terminating)?;
-        method(cluster, &deployment, pod, has_node)
+        // Another ReplicaSet has another template, with other scheduling rules.
+        let is_of_source = member.release.is_some() || member.owner == source.uid;
+        method(
+            cluster,
+            deployment,
+            pod,
+            if is_of_source { &surroundings } else { &unknown },
+        )
     });
     let mut writes = undo(workload, decision.undo.into_iter());
     writes.extend(decision.release.into_iter().filter_map(|member| {
         let pod = &workload.pods.get(&member.uid)?.metadata;
         let release = Release {
-            replica_set: current.name_any(),
+            replica_set: set.name_any(),
             replica_set_uid: member.owner.clone(),
             request_uid: member.request_uid.clone(),
-            time: view.timer.now,
+            time: timer.now,
+            unavailable: decision.unavailable,
         };
         let change = Change::Pod(release.patch(pod, &deployment.metadata));
         Some(Write::new(pod, change, vec![member.uid.clone()]))
     }));
-    Plan {
+    Some(Plan {
         writes,
         verdicts: decision.verdicts,
-    }
+        deferred: decision.deferred,
+    })
 }
 
 fn all_wait(workload: &Workload, timer: Timer, what: String) -> Verdicts {

@@ -2,10 +2,11 @@
 //! decision has no memory, so a restart of Drydock is a plan that is carried out in part.
 
 use drydock_client::reason::Reason;
-use drydock_drain::surge::{Deployment, Method, Release, Skip};
+use drydock_drain::surge::{Deployment, Method, Obstacle, Release, Skip};
 use fastrand::Rng;
 
 use super::decide::{View, decide};
+use super::rollout::{Revision, Rollout, source};
 use crate::interceptors::workloads::model::fixtures::{at, completed, member, timer};
 use crate::interceptors::workloads::model::{Member, Stage, Verdict, Verdicts};
 
@@ -19,6 +20,11 @@ struct World {
     next: Stage,
     replaced: usize,
     timeouts: usize,
+    aborts: usize,
+    /// The most pods that may exist.
+    quota: usize,
+    budget_allows: bool,
+    obstacle: Option<Obstacle>,
 }
 
 impl World {
@@ -39,6 +45,10 @@ impl World {
             next: Stage::Evicting,
             replaced: 0,
             timeouts: 0,
+            aborts: 0,
+            quota: usize::MAX,
+            budget_allows: true,
+            obstacle: None,
         };
         world.sync_replica_sets();
         world.start_pods();
@@ -61,6 +71,9 @@ impl World {
     fn sync_replica_sets(&mut self) {
         let (current, replicas) = (self.current(), self.deployment.replicas);
         for _ in self.count(|pod| pod.owner == current)..replicas {
+            if self.pods.len() >= self.quota {
+                break;
+            }
             self.serial += 1;
             let pod = member(&format!("web-{}", self.serial), Stage::Unrequested);
             self.pods.push(Member {
@@ -91,25 +104,59 @@ impl World {
     fn request(&mut self, index: usize) {
         self.serial += 1;
         self.pods[index].stage = Stage::Active(at(self.now));
+        self.pods[index].is_deferred = false;
         self.pods[index].request_uid = self.serial.to_string();
+    }
+
+    fn view<'a>(&self, deployment: &'a Deployment, current: &'a str, members: &'a [Member]) -> View<'a> {
+        let is_short = self.count(|pod| pod.owner == current) < deployment.replicas;
+        View {
+            deployment,
+            source: Revision {
+                uid: current,
+                replicas: deployment.replicas,
+                failure: (is_short && self.pods.len() >= self.quota).then_some("exceeded quota"),
+            },
+            rollout: if self.has_old_pods() {
+                Rollout::Progressing
+            } else {
+                Rollout::Complete
+            },
+            has_spread: self.obstacle == Some(Obstacle::Spread),
+            budget_allows: self.budget_allows,
+            members,
+            timer: timer(self.now),
+        }
+    }
+
+    /// Reconciles at this time, evicts the pods that were let go, and returns how many those are.
+    fn evict_at(&mut self, now: i64) -> usize {
+        self.now = now;
+        self.reconcile(|| true);
+        let evicted = self.count(|pod| pod.stage.is_past());
+        self.pods.retain(|pod| !pod.stage.is_past());
+        self.sync_replica_sets();
+        evicted
+    }
+
+    /// Changes the pods that are not ready.
+    fn pending(&mut self, change: impl Fn(&mut Member)) {
+        self.pods
+            .iter_mut()
+            .filter(|pod| pod.ready_since.is_none())
+            .for_each(change);
     }
 
     /// Carries out each write and verdict for which `lands` holds, and checks the invariants.
     fn reconcile(&mut self, mut lands: impl FnMut() -> bool) -> Verdicts {
         let (before, current, deployment) = (self.pods.clone(), self.current(), self.deployment.clone());
-        let view = View {
-            deployment: &deployment,
-            current: &current,
-            is_rolled_out: !self.has_old_pods(),
-            failure: None,
-            members: &before,
-            timer: timer(self.now),
-        };
+        let view = self.view(&deployment, &current, &before);
+        let obstacle = self.obstacle;
         let decision = decide(&view, |pod| match pod.ready_since {
             None => Err(Skip::NotReady),
             _ if deployment.replicas == 0 => Err(Skip::NoReplicas),
             _ if deployment.max_surge == 0 => Ok(Method::Paced),
-            _ => Ok(Method::Surge),
+            _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),
         });
         let index = |uid: &str| before.iter().position(|pod| pod.uid == uid).unwrap();
         let mut unwritten = decision.undo.len() + decision.release.len();
@@ -130,6 +177,7 @@ impl World {
                 replica_set_uid: std::mem::take(&mut pod.owner),
                 request_uid: pod.request_uid.clone(),
                 time: at(self.now),
+                unavailable: decision.unavailable,
             });
             let owned = self.count(|pod| pod.release.is_none()).max(deployment.replicas);
             let total = owned + self.count(|pod| pod.release.is_some());
@@ -139,12 +187,27 @@ impl World {
             );
             unwritten -= 1;
         }
+        for uid in decision.deferred.iter().filter(|_| unwritten == 0) {
+            self.pods[index(uid)].is_deferred = true;
+        }
         let mut finals: Vec<_> = decision
             .verdicts
             .iter()
             .filter(|(_, verdict)| verdict.is_final())
             .collect();
-        finals.sort_by_key(|(_, verdict)| matches!(verdict, Verdict::TimedOut(_)));
+        finals.sort_by_key(|(uid, verdict)| match verdict {
+            Verdict::TimedOut(_) => 2,
+            Verdict::Aborted(_) => 1,
+            _ => u8::from(before[index(uid)].is_deferred),
+        });
+        // The verdicts of one round land in any order.
+        let released = finals
+            .iter()
+            .filter_map(|(uid, _)| before[index(uid)].release.as_ref());
+        let unavailable = released
+            .map(|release| release.unavailable)
+            .max()
+            .unwrap_or_default();
         for (uid, verdict) in finals.into_iter().filter(|_| unwritten == 0 && lands()) {
             self.pods[index(uid)].stage = self.next;
             if matches!(verdict, Verdict::TimedOut(_)) {
@@ -153,18 +216,29 @@ impl World {
                 assert!(before.iter().any(is_overdue) && self.pods[index(uid)].release.is_none());
                 self.timeouts += 1;
             } else if before[index(uid)].ready_since.is_some() {
-                let ready_by = at(self.now - i64::from(deployment.min_ready_seconds));
-                let staying = self.count(|pod| {
-                    !pod.stage.is_past() && pod.ready_since.is_some_and(|since| since <= ready_by)
-                });
-                assert!(
-                    staying + usize::from(deployment.max_surge == 0) >= deployment.replicas,
-                    "too few are left"
-                );
-                self.replaced += 1;
+                self.check_what_stays(&before[index(uid)], verdict, unavailable);
             }
         }
         decision.verdicts
+    }
+
+    fn check_what_stays(&mut self, pod: &Member, verdict: &Verdict, unavailable: usize) {
+        let deployment = &self.deployment;
+        let ready_by = at(self.now - i64::from(deployment.min_ready_seconds));
+        let staying =
+            self.count(|pod| !pod.stage.is_past() && pod.ready_since.is_some_and(|since| since <= ready_by));
+        if pod.is_deferred || matches!(verdict, Verdict::Aborted(_)) {
+            assert!(
+                staying > 0 || deployment.replicas == 0,
+                "the last replica was let go"
+            );
+            self.aborts += 1;
+            return;
+        }
+        let is_paced = deployment.max_surge == 0 || self.obstacle.is_some();
+        let missing = unavailable.max(usize::from(is_paced));
+        assert!(staying + missing >= deployment.replicas, "too few are left");
+        self.replaced += 1;
     }
 
     fn step(&mut self, random: &mut Rng) {
@@ -176,6 +250,7 @@ impl World {
             (3, Some(_)) => self.pods[index].stage = Stage::Unrequested,
             (4, Some(_)) => self.pods[index].ready_since = None,
             (5, Some(Stage::Evicting)) => self.pods[index].stage = Stage::Rejected,
+            (6, Some(_)) => self.pods[index].is_failing = true,
             (6..16, Some(Stage::Unrequested)) => self.request(index),
             (6..16, Some(Stage::Later)) => self.pods[index].stage = Stage::Evicting,
             (6..16, Some(Stage::Evicting | Stage::Rejected)) => drop(self.pods.remove(index)),
@@ -189,7 +264,7 @@ impl World {
 
 #[test]
 fn any_history_keeps_the_invariants_and_leaves_nothing_behind() {
-    let (mut replaced, mut timeouts) = (0, 0);
+    let (mut replaced, mut timeouts, mut aborts) = (0, 0, 0);
     for seed in 0..1000 {
         println!("seed {seed}");
         let mut random = Rng::with_seed(seed);
@@ -218,10 +293,11 @@ fn any_history_keeps_the_invariants_and_leaves_nothing_behind() {
         assert!(world.pods.len() == world.deployment.replicas && !world.has_old_pods());
         replaced += world.replaced;
         timeouts += world.timeouts;
+        aborts += world.aborts;
     }
     assert!(
-        replaced > 1000 && timeouts > 100,
-        "{replaced} replaced, {timeouts} timed out"
+        replaced > 1000 && timeouts > 100 && aborts > 10,
+        "{replaced} replaced, {timeouts} timed out, {aborts} aborted"
     );
 }
 
@@ -247,6 +323,7 @@ fn slow_replacements_do_not_time_out_the_pods_behind_them() {
 #[test]
 fn a_stuck_replacement_blocks_after_30_seconds_and_one_timeout_covers_all() {
     let mut world = World::new(2, 1);
+    world.deployment.has_own_timeout = true;
     world.request(0);
     world.reconcile(|| true);
     world.sync_replica_sets();
@@ -297,15 +374,131 @@ fn a_pdb_that_closes_during_a_surge_undoes_the_release() {
     world.request(0);
     world.reconcile(|| true);
     world.sync_replica_sets();
-    let view = View {
-        deployment: &world.deployment,
-        current: &world.current(),
-        is_rolled_out: true,
-        failure: None,
-        members: &world.pods,
-        timer: timer(0),
-    };
+    let current = world.current();
+    let view = world.view(&world.deployment, &current, &world.pods);
     assert!(!view.needs_node());
     let decision = decide(&view, |_| Err(Skip::ClosedBudget("web".to_owned())));
     assert_eq!(decision.undo.len(), 1);
+}
+
+fn unschedulable(pod: &mut Member) {
+    pod.unschedulable = Some("No room.".to_owned());
+}
+
+#[test]
+fn a_surge_is_aborted_after_30_seconds_unless_waiting_can_help() {
+    type Change = fn(&mut World);
+    let cases: [(usize, Change, usize); 7] = [
+        (3, |world| world.pending(unschedulable), 1),
+        (3, |world| world.pending(|pod| pod.is_failing = true), 1),
+        (3, |_| {}, 0),
+        (1, |world| world.pending(unschedulable), 0),
+        (
+            3,
+            |world| {
+                world.pending(unschedulable);
+                world.pending(|pod| pod.is_room_coming = true);
+            },
+            0,
+        ),
+        (
+            3,
+            |world| {
+                world.pending(unschedulable);
+                world.budget_allows = false;
+            },
+            0,
+        ),
+        (
+            3,
+            |world| {
+                world.pending(unschedulable);
+                world.deployment.has_own_timeout = true;
+            },
+            0,
+        ),
+    ];
+    for (case, (replicas, change, evicted)) in cases.into_iter().enumerate() {
+        let mut world = World::new(replicas, 1);
+        world.request(0);
+        world.evict_at(0);
+        change(&mut world);
+        assert_eq!(
+            [29, 30].map(|now| world.evict_at(now)),
+            [0, evicted],
+            "case {case}"
+        );
+        assert_eq!(world.count(|pod| pod.release.is_some()), 1 - evicted);
+    }
+}
+
+#[test]
+fn an_abort_covers_all_waiting_pods_and_the_last_goes_once_another_is_available() {
+    for max_surge in [1, 4] {
+        let mut world = World::new(4, max_surge);
+        world.quota = 4;
+        (0..4).for_each(|index| world.request(index));
+        assert_eq!([0, 30, 31].map(|now| world.evict_at(now)), [0, 3, 0]);
+        assert_eq!(world.count(|pod| pod.release.is_some()), 0);
+        world.start_pods();
+        assert_eq!(world.evict_at(32), 1);
+    }
+}
+
+#[test]
+fn a_replica_that_was_unavailable_before_delays_a_surge_by_30_seconds() {
+    let mut world = World::new(3, 1);
+    world.pods[2].ready_since = None;
+    world.now = 100;
+    world.request(0);
+    world.evict_at(100);
+    assert_eq!(world.evict_at(200), 0, "the replacement is starting");
+    world.pods.last_mut().unwrap().ready_since = Some(at(200));
+    assert_eq!((world.evict_at(200), world.aborts), (1, 0));
+}
+
+#[test]
+fn pods_with_a_spread_go_one_at_a_time_and_keep_a_replica() {
+    let mut world = World::new(2, 2);
+    world.obstacle = Some(Obstacle::Spread);
+    world.deployment.max_unavailable = 2;
+    (0..2).for_each(|index| world.request(index));
+    assert_eq!([0, 100].map(|now| world.evict_at(now)), [1, 0]);
+    assert_eq!(world.count(|pod| pod.release.is_some()), 0);
+    // Once the other replica fails, only a surge keeps the application up.
+    world.pending(|pod| pod.is_failing = true);
+    assert_eq!(world.evict_at(101), 0);
+    assert_eq!(world.count(|pod| pod.release.is_some()), 1);
+}
+
+#[test]
+fn in_a_stalled_rollout_a_pod_is_replaced_by_its_own_replica_set() {
+    let revisions = ["old", "new"].map(|uid| Revision {
+        uid,
+        replicas: 1,
+        failure: None,
+    });
+    let old = Member {
+        owner: "old".to_owned(),
+        ..member("a", Stage::Active(at(0)))
+    };
+    let new = Member {
+        owner: "new".to_owned(),
+        ready_since: None,
+        ..member("b", Stage::Unrequested)
+    };
+    let members = [old, new];
+    for (now, is_paused, expected) in [
+        (29, false, ("new", Rollout::Progressing)),
+        (30, false, ("old", Rollout::Stalled)),
+        (0, true, ("old", Rollout::Stalled)),
+    ] {
+        let deployment = Deployment {
+            replicas: 1,
+            is_paused,
+            ..Deployment::default()
+        };
+        let (set, rollout) = source(&deployment, &revisions, &members, at(now)).unwrap();
+        assert_eq!((set.uid, rollout), expected);
+    }
 }

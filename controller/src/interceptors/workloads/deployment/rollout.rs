@@ -1,0 +1,79 @@
+//! Which ReplicaSet of a Deployment creates the replacements.
+
+use drydock_drain::surge::{ABORT_AFTER, Deployment};
+use jiff::Timestamp;
+
+use crate::interceptors::workloads::model::{Member, active};
+use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
+
+/// A ReplicaSet of the Deployment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Revision<'a> {
+    pub(super) uid: &'a str,
+    pub(super) replicas: usize,
+    /// Why it cannot create a pod.
+    pub(super) failure: Option<&'a str>,
+}
+
+impl<'a> Revision<'a> {
+    pub(super) fn of(set: &'a Slim<ReplicaSet>) -> Self {
+        Self {
+            uid: set.metadata.uid.as_deref().unwrap_or_default(),
+            replicas: set.facts.replicas,
+            failure: set.facts.failure.as_deref(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rollout {
+    /// The newest ReplicaSet has all replicas.
+    Complete,
+    /// The Deployment controller is about to delete pods, so none is released.
+    Progressing,
+    /// It is paused or makes no progress. Each ReplicaSet keeps its size, and replaces its own pods.
+    Stalled,
+}
+
+/// The ReplicaSet whose pods are replaced now. `revisions` has the newest last.
+pub(super) fn source<'a>(
+    deployment: &Deployment,
+    revisions: &[Revision<'a>],
+    members: &[Member],
+    now: Timestamp,
+) -> Option<(Revision<'a>, Rollout)> {
+    let (newest, older) = revisions.split_last()?;
+    if older.iter().all(|old| old.replicas == 0) {
+        let is_scaled = newest.replicas == deployment.replicas;
+        return Some((
+            *newest,
+            if is_scaled {
+                Rollout::Complete
+            } else {
+                Rollout::Progressing
+            },
+        ));
+    }
+    let new_pods = members.iter().filter(|member| member.owner == newest.uid);
+    let progress = new_pods.map(|pod| pod.ready_since.unwrap_or(pod.created)).max();
+    let is_stalled = deployment.is_paused
+        || progress.map_or(newest.failure.is_some(), |time| {
+            now.duration_since(time).as_secs()
+                >= ABORT_AFTER.as_secs() + i64::from(deployment.min_ready_seconds)
+        });
+    // A surge that has begun keeps its ReplicaSet, also while its replacement looks like progress of the rollout.
+    let mut released = members.iter().filter_map(|member| member.release.as_ref());
+    let scaled = |uid: &str| revisions.iter().find(|set| set.uid == uid && set.replicas > 0);
+    let begun = released
+        .find_map(|release| scaled(&release.replica_set_uid))
+        .filter(|set| is_stalled || set.uid == newest.uid);
+    let next = || {
+        let turns = active(members).into_iter();
+        let mut ready = turns.filter(|(member, _)| is_stalled && member.ready_since.is_some());
+        ready.find_map(|(member, _)| scaled(&member.owner))
+    };
+    Some(match begun.or_else(next) {
+        Some(set) => (*set, Rollout::Stalled),
+        None => (*newest, Rollout::Progressing),
+    })
+}

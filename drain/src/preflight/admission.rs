@@ -1,0 +1,124 @@
+//! Whether a `ResourceQuota` or a `LimitRange` rejects a replacement.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, Pod, ResourceQuota};
+
+use super::facts::Facts;
+use super::resources::{Amounts, amounts, limits, merge, requests, total};
+use crate::pod_fields;
+
+/// What some pods request, and their limits.
+#[derive(Default)]
+struct Usage {
+    requests: Amounts,
+    limits: Amounts,
+}
+
+impl Usage {
+    fn of(pod: &Pod) -> Self {
+        Self {
+            requests: requests(pod),
+            limits: limits(pod),
+        }
+    }
+
+    /// The amount that counts against this resource of a quota.
+    fn get(&self, name: &str) -> i128 {
+        let amount = match name.strip_prefix("limits.") {
+            Some(name) => self.limits.get(name),
+            None => self
+                .requests
+                .get(name.trim_start_matches("requests.").trim_start_matches("count/")),
+        };
+        amount.copied().unwrap_or_default()
+    }
+}
+
+pub(super) struct Admission<'a> {
+    facts: &'a Facts,
+    /// By namespace, the quota of the evicted pods whose replacements were rejected.
+    freed: BTreeMap<&'a str, Usage>,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) const fn new(facts: &'a Facts) -> Self {
+        Self {
+            facts,
+            freed: BTreeMap::new(),
+        }
+    }
+
+    /// Why the replacement is rejected, as a clause. In a surge the pod itself still uses its quota.
+    pub(super) fn rejection(&self, pod: &Pod, is_surge: bool) -> Option<String> {
+        let namespace = &pod.metadata.namespace;
+        let mut ranges = self.facts.limit_ranges.iter();
+        if let Some(range) = ranges.find(|one| one.metadata.namespace == *namespace && violates(one, pod)) {
+            let name = range.metadata.name.as_deref().unwrap_or_default();
+            return Some(format!("the LimitRange {name} rejects its requests or limits"));
+        }
+        let mut quotas = self.facts.quotas.iter();
+        let quota =
+            quotas.find(|one| one.metadata.namespace == *namespace && self.exceeds(one, pod, is_surge))?;
+        let name = quota.metadata.name.as_deref().unwrap_or_default();
+        Some(format!("the quota {name} allows no further pod"))
+    }
+
+    /// Records that the pod is evicted, and that its replacement is rejected.
+    pub(super) fn free(&mut self, pod: &'a Pod) {
+        let (freed, usage) = (
+            self.freed.entry(pod_fields::namespace(pod)).or_default(),
+            Usage::of(pod),
+        );
+        for (sum, added) in [
+            (&mut freed.requests, usage.requests),
+            (&mut freed.limits, usage.limits),
+        ] {
+            merge(sum, added, i128::saturating_add);
+        }
+    }
+
+    /// Quotas with scopes are not evaluated.
+    fn exceeds(&self, quota: &ResourceQuota, pod: &Pod, is_surge: bool) -> bool {
+        let mut specs = quota.spec.iter();
+        let is_scoped = specs.any(|spec| spec.scopes.is_some() || spec.scope_selector.is_some());
+        let Some(status) = quota.status.as_ref().filter(|_| !is_scoped) else {
+            return false;
+        };
+        let (usage, used) = (Usage::of(pod), amounts(status.used.as_ref()));
+        let freed = self.freed.get(pod_fields::namespace(pod));
+        amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
+            let (needed, used) = (usage.get(name), used.get(name).copied().unwrap_or_default());
+            let used = used.saturating_sub(freed.map_or(0, |freed| freed.get(name)));
+            needed > 0 && used.saturating_add(if is_surge { needed } else { 0 }) > *hard
+        })
+    }
+}
+
+/// Whether the pod is outside a minimum or maximum. It was admitted once, but the `LimitRange` may be newer.
+fn violates(range: &LimitRange, pod: &Pod) -> bool {
+    let is_outside = |item: &LimitRangeItem, values: &Amounts| {
+        let (min, max) = (amounts(item.min.as_ref()), amounts(item.max.as_ref()));
+        values.iter().any(|(name, value)| {
+            min.get(name).is_some_and(|min| value < min) || max.get(name).is_some_and(|max| value > max)
+        })
+    };
+    let mut items = range.spec.iter().flat_map(|spec| &spec.limits);
+    items.any(|item| match item.type_.as_str() {
+        "Pod" => {
+            is_outside(item, &total(pod, |resources| resources.requests.as_ref()))
+                || is_outside(item, &limits(pod))
+        }
+        "Container" => {
+            let containers = pod.spec.iter().flat_map(|spec| {
+                let init = spec.init_containers.iter().flatten();
+                spec.containers.iter().chain(init)
+            });
+            containers
+                .filter_map(|container| container.resources.as_ref())
+                .flat_map(|resources| [&resources.requests, &resources.limits])
+                .any(|values| is_outside(item, &amounts(values.as_ref())))
+        }
+        _ => false,
+    })
+}

@@ -1,0 +1,105 @@
+//! Surges that cannot succeed, or that would do harm.
+
+use serde_json::{Value, json};
+
+use super::{Scene, anti_affinity, scene};
+use crate::surge::{MAX_SURGE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
+
+const ANNOTATIONS: &str = "deployment.metadata.annotations";
+
+fn surged(pods: &str) -> Scene {
+    scene(pods).with("surge", "all")
+}
+
+fn quota(used: &str, hard: &str) -> Value {
+    json!([{"metadata": {"namespace": "shop"}, "status": {"hard": {"pods": hard}, "used": {"pods": used}}}])
+}
+
+#[test]
+fn a_surge_is_aborted_unless_the_pod_cannot_be_spared() {
+    let full = surged("ab").with("quotas", quota("2", "2"));
+    full.finds("?ReplacementUnschedulable FewerReplicas")
+        .says("waits 30 s");
+    full.pdb(2, 1).says("waits 30 s");
+    full.pdb(2, 2).says("timeout, since its PDB");
+    full.with(ANNOTATIONS, json!({TIMEOUT_ANNOTATION: "1h"}))
+        .says("sets its own timeout");
+    surged("a")
+        .with("quotas", quota("1", "1"))
+        .says("last available replica");
+    // The last replica waits for the replacement of the first.
+    let together = surged("aa").with("quotas", quota("2", "2"));
+    together
+        .finds("?ReplacementUnschedulable FewerReplicas")
+        .says("keeps 1 of 2");
+    together
+        .with("quotas", quota("2", "0"))
+        .finds("?AllReplicas ?NoRoom ?ReplacementUnschedulable ?ReplacementUnschedulable");
+}
+
+#[test]
+fn a_newer_limit_range_rejects_every_replacement() {
+    let limits = json!([{"type": "Container", "max": {"cpu": "1"}}]);
+    let limited = surged("ab").with(
+        "ranges",
+        json!([{"metadata": {"namespace": "shop"}, "spec": {"limits": limits}}]),
+    );
+    let cpu = "pods.*.spec.containers.0.resources.requests.cpu";
+    limited.with(cpu, "1").finds("Surged");
+    limited
+        .with(cpu, "1001m")
+        .finds("?NoRoom ?ReplacementUnschedulable FewerReplicas")
+        .says("LimitRange");
+}
+
+#[test]
+fn one_replica_per_node_is_evicted_without_waiting() {
+    let apart = surged("ab").with("pods.*.spec.affinity", anti_affinity());
+    apart
+        .finds("?NoRoom Paced")
+        .says("It is not surged: pod anti-affinity");
+    apart
+        .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}))
+        .says("waits 30 s");
+}
+
+#[test]
+fn a_hard_spread_is_kept_unless_the_owner_prefers_the_surge() {
+    let spread = json!([{
+        "maxSkew": 1, "topologyKey": "host", "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app": "web"}},
+    }]);
+    let with_spread = |pods| surged(pods).with("pods.*.spec.topologySpreadConstraints", spread.clone());
+    with_spread("a").finds("Surged");
+    let even = with_spread("ab");
+    even.finds("?NoRoom Paced").says("topology spread");
+    let closed = even.pdb(2, 2);
+    closed.finds("!BudgetNever ?NoRoom Protected");
+    closed
+        .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}))
+        .finds("?SpreadAtRisk Surged");
+}
+
+#[test]
+fn a_max_surge_of_zero_on_the_namespace_turns_the_surge_off() {
+    surged("ab")
+        .with(
+            "namespace.metadata.annotations",
+            json!({MAX_SURGE_ANNOTATION: "0"}),
+        )
+        .finds("FewerReplicas")
+        .says("maxSurge is 0");
+}
+
+#[test]
+fn a_surged_workload_behind_a_service_needs_a_pre_stop_hook() {
+    let service =
+        json!([{"metadata": {"name": "front", "namespace": "shop"}, "spec": {"selector": {"app": "web"}}}]);
+    let served = surged("a").with("services", service);
+    served.finds("NoPreStop Surged").says("Service front");
+    served.with("services.0.spec.selector.app", "db").finds("Surged");
+    served.with("services.0.spec.selector", json!({})).finds("Surged");
+    served
+        .with("pods.0.spec.containers.0.lifecycle.preStop", json!({}))
+        .finds("Surged");
+}

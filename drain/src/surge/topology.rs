@@ -1,0 +1,331 @@
+//! What the pods that run now mean for a replacement. The scheduler counts a released pod until it is evicted, so a
+//! surge can place the replacement where an eviction would not, or nowhere.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::core::v1::{Node, PodAffinityTerm, TopologySpreadConstraint};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+
+use super::constraints::Constraints;
+
+/// Pods with the same value were created from the same template.
+const TEMPLATE_LABEL: &str = "pod-template-hash";
+
+/// Why a pod is better evicted before its replacement is created. Displays as a clause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// The replacement could run in another topology domain, and the spread would end skewed.
+    #[error("a replacement that starts first could violate the topology spread constraint")]
+    Spread,
+    /// The replacement would stay Pending.
+    #[error("pod anti-affinity or a host port rules out every node for an extra pod")]
+    Occupied,
+}
+
+/// The part of the cluster that the scheduler's rules read.
+#[derive(Debug, Default)]
+pub struct Layout<'a> {
+    /// Every node, and whether it is ready and not cordoned.
+    pub nodes: Vec<(&'a Node, bool)>,
+    /// The pods of the namespace that are neither terminating nor finished, each with its node.
+    pub pods: Vec<(&'a ObjectMeta, &'a Node)>,
+}
+
+/// The rules of one pod template, evaluated against a [`Layout`].
+#[derive(Debug, Default)]
+pub struct Topology {
+    spreads: Vec<Spread>,
+    is_occupied: bool,
+}
+
+/// A hard topology spread constraint, with the scheduler's counts.
+#[derive(Debug)]
+struct Spread {
+    key: String,
+    max_skew: usize,
+    /// Whether the constraint selects the pod itself.
+    is_selected: bool,
+    /// The matching pods in each eligible domain.
+    counts: BTreeMap<String, usize>,
+    /// The scheduler's global minimum.
+    minimum: usize,
+    /// The names of the nodes whose pods are counted.
+    eligible: BTreeSet<String>,
+    /// The domains with a node for the replacement in which one more pod reaches `max_skew`.
+    at_limit: BTreeSet<String>,
+}
+
+/// A node, and which of the scheduler's filters it passes.
+struct Candidate<'a> {
+    node: &'a Node,
+    passes_labels: bool,
+    /// A node that is cordoned or not ready has a taint.
+    passes_taints: bool,
+}
+
+impl Topology {
+    /// Evaluates the rules for a replacement of `pod`.
+    #[must_use]
+    pub fn new(constraints: &Constraints, pod: &ObjectMeta, layout: &Layout<'_>) -> Self {
+        let template = label(pod, TEMPLATE_LABEL);
+        let replicas = layout
+            .pods
+            .iter()
+            .filter(|(other, _)| template.is_some() && label(other, TEMPLATE_LABEL) == template);
+        let hosts: BTreeMap<_, _> = replicas.map(|(_, node)| (name(node), *node)).collect();
+        let by_labels = constraints.label_filter();
+        let by_taints = constraints.taint_filter(hosts.values().copied());
+        let has_keys = |node: &Node| {
+            let mut keys = constraints.spreads.iter().map(|spread| &spread.topology_key);
+            keys.all(|key| label(&node.metadata, key).is_some())
+        };
+        let nodes = layout.nodes.iter().filter(|(node, _)| has_keys(node));
+        let candidates: Vec<_> = nodes
+            .map(|&(node, is_schedulable)| Candidate {
+                node,
+                passes_labels: by_labels(node),
+                passes_taints: is_schedulable && by_taints(node),
+            })
+            .collect();
+        let terms = constraints.anti_affinity.iter();
+        let taken: Vec<_> = terms
+            .filter_map(|term| taken_domains(term, pod, layout))
+            .collect();
+        let is_taken = |node: &Node| {
+            (constraints.has_host_port && hosts.contains_key(name(node)))
+                || taken.iter().any(|(key, domains)| {
+                    label(&node.metadata, key).is_some_and(|domain| domains.contains(domain))
+                })
+        };
+        let usable = || candidates.iter().filter(|one| one.is_usable());
+        Self {
+            is_occupied: usable().next().is_some() && usable().all(|one| is_taken(one.node)),
+            spreads: constraints
+                .spreads
+                .iter()
+                .map(|spread| Spread::new(spread, pod, &candidates, layout))
+                .collect(),
+        }
+    }
+
+    /// What speaks against surging the pod that runs on `host`.
+    #[must_use]
+    pub fn obstacle(&self, host: &Node) -> Option<Obstacle> {
+        if self.spreads.iter().any(|spread| spread.can_break(host)) {
+            return Some(Obstacle::Spread);
+        }
+        self.is_occupied.then_some(Obstacle::Occupied)
+    }
+
+    /// Whether the topology spread constraints allow one more pod on the node.
+    #[must_use]
+    pub fn spread_allows(&self, node: &Node) -> bool {
+        self.spreads.iter().all(|spread| {
+            label(&node.metadata, &spread.key).is_some_and(|domain| spread.skew(domain) <= spread.max_skew)
+        })
+    }
+}
+
+impl Candidate<'_> {
+    const fn is_usable(&self) -> bool {
+        self.passes_labels && self.passes_taints
+    }
+}
+
+impl Spread {
+    fn new(
+        rule: &TopologySpreadConstraint,
+        pod: &ObjectMeta,
+        candidates: &[Candidate<'_>],
+        layout: &Layout<'_>,
+    ) -> Self {
+        let selects = selector(
+            rule.label_selector.as_ref(),
+            rule.match_label_keys.as_deref(),
+            pod,
+        );
+        let domain = |node: &Node| {
+            label(&node.metadata, &rule.topology_key)
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let eligible = candidates.iter().filter(|one| {
+            (one.passes_labels || rule.node_affinity_policy.as_deref() == Some("Ignore"))
+                && (one.passes_taints || rule.node_taints_policy.as_deref() != Some("Honor"))
+        });
+        let (eligible, mut counts): (BTreeSet<_>, BTreeMap<_, usize>) = eligible
+            .map(|one| (name(one.node).to_owned(), (domain(one.node), 0)))
+            .unzip();
+        for (other, node) in &layout.pods {
+            if eligible.contains(name(node)) && selects(other) {
+                *counts.entry(domain(node)).or_default() += 1;
+            }
+        }
+        let has_enough_domains = counts.len() >= usize::try_from(rule.min_domains.unwrap_or(1)).unwrap_or(1);
+        let minimum = counts.values().copied().min().filter(|_| has_enough_domains);
+        let mut spread = Self {
+            key: rule.topology_key.clone(),
+            max_skew: usize::try_from(rule.max_skew).unwrap_or(1),
+            is_selected: selects(pod),
+            minimum: minimum.unwrap_or_default(),
+            counts,
+            eligible,
+            at_limit: BTreeSet::new(),
+        };
+        let usable = candidates.iter().filter(|one| one.is_usable());
+        spread.at_limit = usable
+            .map(|one| domain(one.node))
+            .filter(|domain| spread.skew(domain) == spread.max_skew)
+            .collect();
+        spread
+    }
+
+    /// The skew of a domain after it has taken the replacement.
+    fn skew(&self, domain: &str) -> usize {
+        let count = self.counts.get(domain).copied().unwrap_or_default();
+        (count + usize::from(self.is_selected)).saturating_sub(self.minimum)
+    }
+
+    /// Whether the pod's eviction lowers the minimum after the replacement has used up the skew in another domain.
+    fn can_break(&self, host: &Node) -> bool {
+        let own = label(&host.metadata, &self.key).unwrap_or_default();
+        self.is_selected
+            && self.eligible.contains(name(host))
+            && self.counts.get(own) == Some(&self.minimum)
+            && self.at_limit.iter().any(|domain| domain != own)
+    }
+}
+
+/// The topology key of an anti-affinity term, and the domains that it rules out. `None` for terms that need more than
+/// the pods of this namespace.
+fn taken_domains<'a>(
+    term: &'a PodAffinityTerm,
+    pod: &ObjectMeta,
+    layout: &Layout<'a>,
+) -> Option<(&'a str, BTreeSet<&'a str>)> {
+    if term.namespaces.is_some() || term.namespace_selector.is_some() || term.mismatch_label_keys.is_some() {
+        return None;
+    }
+    let selects = selector(
+        term.label_selector.as_ref(),
+        term.match_label_keys.as_deref(),
+        pod,
+    );
+    let others = layout.pods.iter().filter(|(other, _)| selects(other));
+    let domains = others.filter_map(|&(_, node)| label(&node.metadata, &term.topology_key));
+    Some((&term.topology_key, domains.collect()))
+}
+
+/// Tests other pods against a label selector and its `matchLabelKeys`, whose values are those of `pod`.
+fn selector(
+    labels: Option<&LabelSelector>,
+    keys: Option<&[String]>,
+    pod: &ObjectMeta,
+) -> impl Fn(&ObjectMeta) -> bool {
+    let selector = labels.and_then(|labels| Selector::try_from(labels).ok());
+    move |other| {
+        let is_shared = |key: &String| label(pod, key).is_none_or(|value| label(other, key) == Some(value));
+        selector
+            .as_ref()
+            .is_some_and(|selector| selector.matches(|key| label(other, key)))
+            && keys.unwrap_or_default().iter().all(is_shared)
+    }
+}
+
+fn label<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    object.labels.as_ref()?.get(key).map(String::as_str)
+}
+
+fn name(node: &Node) -> &str {
+    node.metadata.name.as_deref().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The obstacle for the pod on the first node, which is cordoned. Each word is a node: its zone, then a `*` for each
+    /// replica on it.
+    fn obstacle(spec: &Value, nodes: &str) -> Option<Obstacle> {
+        let pod = json!({"labels": {"app": "web", TEMPLATE_LABEL: "h"}});
+        let pod: ObjectMeta = serde_json::from_value(pod).unwrap();
+        let node = |(index, word): (usize, &str)| {
+            let labels = json!({"zone": &word[..1], "host": index.to_string()});
+            let node = json!({"metadata": {"name": index.to_string(), "labels": labels}});
+            (serde_json::from_value::<Node>(node).unwrap(), word.len() - 1)
+        };
+        let nodes: Vec<_> = nodes.split(' ').enumerate().map(node).collect();
+        let mut layout = Layout::default();
+        for (index, (node, replicas)) in nodes.iter().enumerate() {
+            layout.nodes.push((node, index > 0));
+            layout.pods.extend(std::iter::repeat_n((&pod, node), *replicas));
+        }
+        let constraints = Constraints::of(&serde_json::from_value(spec.clone()).unwrap());
+        Topology::new(&constraints, &pod, &layout).obstacle(&nodes[0].0)
+    }
+
+    #[test]
+    fn a_surge_is_avoided_only_where_it_can_break_a_hard_spread() {
+        for (changes, nodes, can_break) in [
+            (json!({}), "c* c a* b*", true),
+            (json!({"matchLabelKeys": [TEMPLATE_LABEL]}), "c* c a* b*", true),
+            (json!({}), "c* a* b*", true),
+            (json!({}), "c** c a* b*", false),
+            (json!({}), "c* c a** b**", false),
+            (json!({}), "c* c a* b", false),
+            (json!({}), "c* c a b", false),
+            (json!({"maxSkew": 2}), "c* c a* b*", false),
+            (json!({"maxSkew": 2}), "c* c a** b*", true),
+            (json!({"minDomains": 4}), "c* c a* b*", false),
+            (
+                json!({"whenUnsatisfiable": "ScheduleAnyway"}),
+                "c* c a* b*",
+                false,
+            ),
+            (json!({"nodeTaintsPolicy": "Honor"}), "c* c a* b*", false),
+            (
+                json!({"labelSelector": {"matchLabels": {"app": "db"}}}),
+                "c* c a* b*",
+                false,
+            ),
+            (json!({"topologyKey": "host"}), "c* c a* b*", false),
+            (json!({"topologyKey": "host"}), "c* a* b*", true),
+        ] {
+            let mut spread = json!({
+                "maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
+                "labelSelector": {"matchLabels": {"app": "web"}},
+            });
+            for (key, value) in changes.as_object().unwrap() {
+                spread[key] = value.clone();
+            }
+            let found = obstacle(&json!({"topologySpreadConstraints": [spread]}), nodes);
+            assert_eq!(found, can_break.then_some(Obstacle::Spread), "{changes} {nodes}");
+        }
+    }
+
+    #[test]
+    fn replicas_occupy_nodes_by_anti_affinity_and_host_ports() {
+        let apart = |key: &str| {
+            let term = json!({"topologyKey": key, "labelSelector": {"matchLabels": {"app": "web"}}});
+            json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}})
+        };
+        let port =
+            |port: Value, is_host: bool| json!({"hostNetwork": is_host, "containers": [{"ports": [port]}]});
+        for (spec, nodes, is_occupied) in [
+            (apart("host"), "a* b* c*", true),
+            (apart("host"), "a* a b*", false),
+            (apart("zone"), "a* a b*", true),
+            (apart("host"), "a*", false),
+            (port(json!({"hostPort": 80}), false), "a* b*", true),
+            (port(json!({"hostPort": 80}), false), "a* b* c", false),
+            (port(json!({"containerPort": 80}), true), "a* b*", true),
+            (port(json!({"containerPort": 80}), false), "a* b*", false),
+        ] {
+            let expected = is_occupied.then_some(Obstacle::Occupied);
+            assert_eq!(obstacle(&spec, nodes), expected, "{spec} {nodes}");
+        }
+    }
+}

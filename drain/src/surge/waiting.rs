@@ -1,0 +1,46 @@
+//! How long a pod waits for a replacement that does not come.
+
+use jiff::SignedDuration;
+
+/// How long a replacement may make no progress before the surge is aborted.
+pub const ABORT_AFTER: SignedDuration = SignedDuration::from_secs(30);
+
+/// Why a pod waits for the whole surge timeout instead of [`ABORT_AFTER`]. Displays as a clause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant's message describes it")]
+pub enum FullWait {
+    #[error("it is the last available replica")]
+    LastReplica,
+    #[error("its PDB allows no disruption")]
+    Budget,
+    #[error("the Deployment sets its own timeout")]
+    OwnTimeout,
+}
+
+impl FullWait {
+    /// `None` if the surge of the pod may be aborted. `others` counts the available replicas that stay.
+    #[must_use]
+    pub const fn of(others: usize, budget_allows: bool, has_own_timeout: bool) -> Option<Self> {
+        if others == 0 {
+            Some(Self::LastReplica)
+        } else if !budget_allows {
+            Some(Self::Budget)
+        } else if has_own_timeout {
+            Some(Self::OwnTimeout)
+        } else {
+            None
+        }
+    }
+}
+
+/// Whether a container that waits for this reason has failed to start, and is not merely slow.
+#[must_use]
+pub fn is_start_failure(reason: &str) -> bool {
+    reason.ends_with("BackOff")
+        || [
+            "CreateContainerConfigError",
+            "ErrImageNeverPull",
+            "InvalidImageName",
+        ]
+        .contains(&reason)
+}
