@@ -177,6 +177,12 @@ pub fn is_under_maintenance(node: &Node) -> bool {
         .is_some_and(|annotations| annotations.contains_key(STATUS_ANNOTATION))
 }
 
+/// Whether the node is cordoned.
+#[must_use]
+pub fn is_unschedulable(node: &Node) -> bool {
+    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+}
+
 /// Whether the node has the drain taint.
 #[must_use]
 pub fn is_tainted(node: &Node) -> bool {
@@ -194,10 +200,9 @@ pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a No
     else {
         return None;
     };
-    let is_unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable);
     let is_undone = match record(node) {
         None => *is_restored,
-        Some(before) => is_unschedulable != Some(true) || before == *after,
+        Some(before) => !is_unschedulable(node) || before == *after,
     };
     is_undone.then_some(after)
 }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::time::Duration;
 
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::client::Body;
 use kube::core::Status;
 use kube::core::response::StatusDetails;
@@ -17,6 +17,9 @@ use serde_json::value::{RawValue, to_raw_value};
 
 /// The deadline of one call. Watches have none.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
+
+/// How many objects a page of a list has.
+const PAGE: u32 = 500;
 
 /// The clients of the two APIs. They are the same where Drydock's kinds are aggregated into the cluster.
 #[derive(Clone)]
@@ -114,6 +117,30 @@ pub async fn call<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, E
         Ok(Err(kube::Error::Api(status))) => Err(Error::Status(status)),
         Ok(Err(error)) => Err(Error::Client(Box::new(error))),
         Err(_) => Err(Error::Timeout(CALL_DEADLINE)),
+    }
+}
+
+/// Lists objects in pages, so that they need not fit into memory together. The read is consistent.
+///
+/// # Errors
+///
+/// [`Error`].
+pub async fn for_each_listed<K>(
+    api: &Api<K>,
+    params: ListParams,
+    mut visit: impl FnMut(K),
+) -> Result<(), Error>
+where
+    K: Clone + DeserializeOwned + Debug,
+{
+    let mut params = params.limit(PAGE);
+    loop {
+        let page = call(api.list(&params)).await?;
+        page.items.into_iter().for_each(&mut visit);
+        match page.metadata.continue_.filter(|token| !token.is_empty()) {
+            Some(token) => params = params.continue_token(&token),
+            None => return Ok(()),
+        }
     }
 }
 

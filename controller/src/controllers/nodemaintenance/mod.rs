@@ -1,9 +1,10 @@
-//! The nodemaintenance controller: which changes queue a reconciliation, and one reconciliation, which observes, plans
-//! and acts on all maintenances that have changed, together with those that they depend on. Start at
+//! The nodemaintenance controller: which changes queue a reconciliation, and one reconciliation, which observes, plans,
+//! confirms and acts on all maintenances that have changed, together with those that they depend on. Start at
 //! [`Controller::reconcile`]; the rules are in [`plan`].
 
 pub mod act;
 mod components;
+mod confirm;
 pub mod debounce;
 pub mod index;
 pub mod metrics;
@@ -15,15 +16,16 @@ mod own_interceptors;
 pub mod own_pods;
 pub mod pace;
 pub mod plan;
+mod reads;
 pub mod recovery;
 pub mod register;
 pub mod replacement;
 pub mod request_facts;
 mod rollout_jobs;
-#[cfg(test)]
-mod scale;
 pub mod shared;
 pub mod successor;
+#[cfg(test)]
+mod tests;
 mod volumes;
 mod withheld;
 
@@ -34,6 +36,7 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::plan::{Rules, entries, targeted_from};
 use drydock_machinery::own_pods::PART_OF;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::Api;
 use kube::api::ListParams;
@@ -48,10 +51,12 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 
 pub use act::DeletedRequests;
 use act::PlanExecutor;
+use confirm::Confirmer;
 use debounce::Debounce;
 pub use index::ClusterIndex;
 use model::Plan;
-use observe::{ObservedCluster, Observer};
+use nodes::is_unchanged;
+use observe::{Observation, ObservedCluster, Observer};
 use own_interceptors::OwnInterceptors;
 use own_pods::inventory::{self, Lookup};
 use plan::plan;
@@ -64,6 +69,7 @@ const SERVER_RETRY: Duration = Duration::from_secs(2);
 pub struct Controller {
     context: Arc<Context>,
     observer: Arc<Observer>,
+    confirmer: Confirmer,
     executor: PlanExecutor,
     debounce: Arc<Debounce>,
     own_pods: Arc<Lookup>,
@@ -102,8 +108,7 @@ impl Controller {
             .own_interceptors
             .resolve(&mut observation.cluster.state, begun)
             .await;
-        let planned = compute(move || (plan(&observation.cluster.state, begun), observation));
-        let Some((mut plan, observation)) = planned.await else {
+        let Some((mut plan, observation)) = Box::pin(self.confirmed_plan(observation, begun)).await else {
             return Outcome::Retry;
         };
         plan.next = plan.next.into_iter().chain(expiry).min();
@@ -118,6 +123,20 @@ impl Controller {
                 .flatten()
                 .min(),
         )
+    }
+
+    /// The plan, without the steps that consistent reads do not confirm. `None` at shutdown.
+    async fn confirmed_plan(&self, observation: Observation, now: Timestamp) -> Option<(Plan, Observation)> {
+        let planned =
+            |observation: Observation| compute(move || (plan(&observation.cluster.state, now), observation));
+        let (mut plan, mut observation) = planned(observation).await?;
+        let doubts = self.confirmer.check(&observation.cluster, &plan).await;
+        // Doubts only keep nodes from advancing, so the second plan has no step that the first one lacked.
+        if doubts.mark(&mut observation.cluster.state) {
+            (plan, observation) = planned(observation).await?;
+        }
+        doubts.restrict(&observation.cluster.state, &mut plan);
+        Some((plan, observation))
     }
 
     /// A plan that reverts somebody's change of a node needs the server: without it nobody can end the maintenance, and the
@@ -260,15 +279,6 @@ pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
             .unwrap_or(name)
             .clone(),
     )
-}
-
-/// The kubelet updates the node status every few minutes; the stored fields rarely change.
-fn is_unchanged(change: &Change<Node>) -> bool {
-    matches!((&change.old, &change.new), (Some(old), Some(new))
-        if old.spec == new.spec
-            && old.status == new.status
-            && old.metadata.labels == new.metadata.labels
-            && old.metadata.annotations == new.metadata.annotations)
 }
 
 /// Whether the pod is on a node under maintenance, or may be a replica that an own pod there waits for, or

@@ -137,6 +137,8 @@ pub struct NodeFacts {
     pub unused_volumes: Vec<String>,
     /// Its node agent, if that is live.
     pub agent: Option<Agent>,
+    /// Why it may have pods or volumes that the state lacks. It then passes no entry, and is not drained.
+    pub unconfirmed: Option<String>,
 }
 
 /// Where the record of a node comes from.
@@ -520,9 +522,18 @@ pub enum MaintenanceEvent {
     },
 }
 
+/// The premise of a plan that a node has no pods besides those in the state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Vacancy {
+    /// Whether the plan also relies on the volumes of its evicted pods being detached.
+    pub includes_volumes: bool,
+}
+
 /// The output of the planner, in the order of execution. Numbers are indexes into the lists of [`ClusterState`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
+    /// What has to be confirmed before anything is executed, by node.
+    pub vacancies: BTreeMap<usize, Vacancy>,
     /// Changes of nodes.
     pub nodes: Vec<(usize, NodeAction)>,
     /// Changes of the requests of pods.

@@ -13,6 +13,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
+use super::nodes::is_unchanged;
 use crate::cache::context::Context;
 use crate::cache::node_state;
 use crate::registry::Registry;
@@ -39,7 +40,7 @@ pub(super) fn register(registry: &mut Registry) {
         let queue = Arc::clone(&queue);
         move |change: &Change<Node>| {
             if let Some(node) = &change.new
-                && !super::is_unchanged(change)
+                && !is_unchanged(change)
                 && patch(node, Timestamp::UNIX_EPOCH).is_some()
             {
                 queue.add(node.name_any());
@@ -96,7 +97,7 @@ fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     };
     let is_true = |type_| find(node, type_).is_some_and(|one| one.status == "True");
     let is_draining = record.draining().is_some();
-    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    let is_cordoned = node_state::is_unschedulable(node);
     let is_drained = is_draining && is_cordoned && record.is_drained();
     let has_stage = |stage: Stage| record.maintenances.iter().any(|one| one.stage == stage);
     let wanted = [

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use super::model::{NodeFacts, RecordSource};
 use crate::cache::node_state::{self, Untidy};
 use crate::cache::stores::is_ready;
+use crate::runtime::informer::Change;
 
 /// The nodes, sorted by name.
 #[derive(Debug, Default)]
@@ -68,24 +69,36 @@ impl Nodes {
         selected: &mut Vec<usize>,
     ) {
         for index in indexes {
-            let Some((node, facts)) = self.objects.get(index).zip(self.facts.get(index)) else {
+            let Some(node) = self.objects.get(index) else {
                 continue;
             };
-            // A selector on the label that maintenances set would take and release its nodes for ever.
-            let label = |key: &str| {
-                let value = node.metadata.labels.as_ref()?.get(key);
-                value.map(String::as_str).filter(|_| key != HELD_LABEL)
-            };
-            match (
-                selected.binary_search(&index),
-                matcher.matches(&facts.name, label),
-            ) {
+            match (selected.binary_search(&index), is_selected(matcher, node)) {
                 (Err(at), true) => selected.insert(at, index),
                 (Ok(at), false) => drop(selected.remove(at)),
                 _ => {}
             }
         }
     }
+}
+
+/// Whether the selector matches the node.
+pub(super) fn is_selected(matcher: &NodeMatcher, node: &Node) -> bool {
+    // A selector on the label that maintenances set would take and release its nodes for ever.
+    let label = |key: &str| {
+        let value = node.metadata.labels.as_ref()?.get(key);
+        value.map(String::as_str).filter(|_| key != HELD_LABEL)
+    };
+    matcher.matches(node.metadata.name.as_deref().unwrap_or_default(), label)
+}
+
+/// Whether nothing that plans read differs. The kubelet updates the node status every few minutes.
+pub(super) fn is_unchanged(change: &Change<Node>) -> bool {
+    matches!((&change.old, &change.new), (Some(old), Some(new))
+        if old.spec == new.spec
+            && old.status == new.status
+            && old.metadata.uid == new.metadata.uid
+            && old.metadata.labels == new.metadata.labels
+            && old.metadata.annotations == new.metadata.annotations)
 }
 
 fn facts_of(object: &Node) -> NodeFacts {
@@ -107,15 +120,12 @@ fn facts_of(object: &Node) -> NodeFacts {
             RecordSource::Annotation
         },
         name: object.metadata.name.clone().unwrap_or_default(),
-        is_unschedulable: object
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.unschedulable)
-            .unwrap_or(false),
+        is_unschedulable: node_state::is_unschedulable(object),
         is_tainted: node_state::is_tainted(object),
         is_unready: !is_ready(object),
         unused_volumes: Vec::new(),
         agent: None,
+        unconfirmed: None,
         record,
     }
 }

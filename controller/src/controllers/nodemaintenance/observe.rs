@@ -49,6 +49,8 @@ pub struct ObservedCluster {
     pub maintenances: Vec<Arc<NodeMaintenance>>,
     /// The objects of `state.nodes`, by the same indexes.
     pub nodes: Vec<Arc<Node>>,
+    /// The pods of rollouts' Jobs, which `state` leaves out.
+    pub job_pods: Vec<PodFacts>,
 }
 
 /// What is planned in one round.
@@ -298,16 +300,22 @@ impl Observer {
             };
             node.agent = self.stores.agent(&node.name);
             if let Some(volumes) = &self.volumes {
-                node.unused_volumes =
-                    volumes.unused(&node.name, contents.pods.iter().map(|cached| &*cached.pod));
+                let pods = contents.pods.iter().map(|cached| &*cached.pod);
+                node.unused_volumes = volumes.unused(volumes.attached_to(&node.name), pods);
             }
             state.lives.extend(contents.lives.iter().cloned());
-            let pods = contents.pods.iter().filter(|one| !jobs.own(index, &one.pod));
-            state.pods.extend(pods.map(|cached| PodFacts {
-                node: index,
-                namespace_deleted: cached.namespace_deleted,
-                pod: cached.facts.clone(),
-            }));
+            for cached in &contents.pods {
+                let pods = if jobs.own(index, &cached.pod) {
+                    &mut observed.job_pods
+                } else {
+                    &mut state.pods
+                };
+                pods.push(PodFacts {
+                    node: index,
+                    namespace_deleted: cached.namespace_deleted,
+                    pod: cached.facts.clone(),
+                });
+            }
         }
         state.requests = cache.requests.clone();
         observed

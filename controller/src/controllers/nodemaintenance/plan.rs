@@ -34,6 +34,7 @@ mod report;
 mod requests;
 mod returning;
 mod taint;
+mod vacancies;
 mod volumes;
 
 use std::collections::{BTreeSet, HashSet};
@@ -71,6 +72,7 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
     for index in 0..state.maintenances.len() {
         plan_maintenance(&progress, &holds, &blockers, index, &mut plan);
     }
+    plan.vacancies = vacancies::find(&progress);
     plan.next = plan.next.into_iter().chain(progress.next.get()).min();
     plan.leaving_for = progress.leaving_for;
     plan

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::confirm::Confirmer;
 use super::metrics::{MaintenanceMetrics, counts};
 use super::model::StaticPods;
 use super::own_pods::{inventory::Lookup, rescue};
@@ -9,6 +10,7 @@ use super::volumes::Volumes;
 use super::{Controller, Observer, OwnInterceptors, PlanExecutor, add_handlers, node_conditions};
 use crate::cache::node_state;
 use crate::registry::{Register, Registry};
+use crate::runtime::work_queue::WorkQueue;
 
 /// The flags.
 #[derive(Debug, clap::Args)]
@@ -26,54 +28,63 @@ impl Register for Flags {
         let stores = context.stores.clone();
         context.metrics.add_counts(move || counts(&stores));
 
-        let host = registry.unfenced.host.clone();
-        let own_pods = Arc::new(Lookup::new(
-            host.clone(),
-            context.stores.pods.clone(),
-            registry.own_namespace.clone(),
-        ));
-        registry.in_background({
-            let (context, own_pods) = (Arc::clone(&context), Arc::clone(&own_pods));
-            |cancel| rescue::run(context, host, own_pods, cancel)
-        });
-
         let queue = registry.queue("nodemaintenances", |()| false);
-        let index = registry.shared();
-        let (deleted, debounce) = Default::default();
-        add_handlers(
-            &mut registry.informers,
-            &context.stores,
-            &queue,
-            &index,
-            &deleted,
-            &debounce,
-        );
+        let controller = controller(registry, &queue, self.static_pods);
         // Nodes may still be held by maintenances that no longer exist, and no change would report them.
         queue.add(());
-        let mut observer = Observer::new(context.stores.clone(), index, self.static_pods);
-        observer.pod_groups = registry.shared();
-        observer.volumes = Some(Volumes::watch(registry, {
-            let (queue, nodes) = (Arc::clone(&queue), context.stores.nodes.clone());
-            move |node| {
-                if nodes
-                    .get("", node)
-                    .is_some_and(|node| node_state::is_under_maintenance(&node))
-                {
-                    queue.add(());
-                }
-            }
-        }));
+        registry.in_background({
+            let (host, own_pods) = (registry.unfenced.host.clone(), Arc::clone(&controller.own_pods));
+            |cancel| rescue::run(context, host, own_pods, cancel)
+        });
         node_conditions::register(registry);
-        let controller = Controller {
-            observer: Arc::new(observer),
-            executor: PlanExecutor::new(Arc::clone(&context), deleted),
-            own_interceptors: OwnInterceptors::new(registry),
-            context,
-            debounce,
-            own_pods,
-        };
         registry.workers(1, queue, controller, |controller, ()| async move {
             controller.reconcile().await
         });
+    }
+}
+
+/// The controller, with the watches that fill `queue`.
+pub(super) fn controller(
+    registry: &mut Registry,
+    queue: &Arc<WorkQueue<()>>,
+    static_pods: StaticPods,
+) -> Controller {
+    let context = Arc::clone(&registry.context);
+    let index = registry.shared();
+    let (deleted, debounce) = Default::default();
+    add_handlers(
+        &mut registry.informers,
+        &context.stores,
+        queue,
+        &index,
+        &deleted,
+        &debounce,
+    );
+    let volumes = Volumes::watch(registry, {
+        let (queue, nodes) = (Arc::clone(queue), context.stores.nodes.clone());
+        move |node| {
+            if nodes
+                .get("", node)
+                .is_some_and(|node| node_state::is_under_maintenance(&node))
+            {
+                queue.add(());
+            }
+        }
+    });
+    let mut observer = Observer::new(context.stores.clone(), index, static_pods);
+    observer.pod_groups = registry.shared();
+    observer.volumes = Some(Arc::clone(&volumes));
+    Controller {
+        observer: Arc::new(observer),
+        confirmer: Confirmer::new(Arc::clone(&context), volumes),
+        executor: PlanExecutor::new(Arc::clone(&context), deleted),
+        own_interceptors: OwnInterceptors::new(registry),
+        own_pods: Arc::new(Lookup::new(
+            registry.unfenced.host.clone(),
+            context.stores.pods.clone(),
+            registry.own_namespace.clone(),
+        )),
+        context,
+        debounce,
     }
 }

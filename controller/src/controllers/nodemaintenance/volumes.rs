@@ -7,21 +7,56 @@ use std::sync::{Arc, Mutex};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::ResourceExt;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Cached;
 use crate::registry::Registry;
+use crate::runtime::api::{Error, for_each_listed};
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::sync::lock;
+
+/// The names of the attached volumes, by node and attachment.
+#[derive(Debug, Default)]
+pub(super) struct Attachments(BTreeMap<(String, String), String>);
+
+impl Attachments {
+    /// All attachments, by a consistent read.
+    pub(super) async fn read(host: &Client) -> Result<Self, Error> {
+        let mut all = Self::default();
+        let api: Api<VolumeAttachment> = Api::all(host.clone());
+        for_each_listed(&api, ListParams::default(), |one| all.apply(None, Some(&one))).await?;
+        Ok(all)
+    }
+
+    fn apply(&mut self, old: Option<&VolumeAttachment>, new: Option<&VolumeAttachment>) {
+        let key = |one: &VolumeAttachment| (one.spec.node_name.clone(), one.name_any());
+        if let Some(old) = old {
+            self.0.remove(&key(old));
+        }
+        if let Some(new) = new
+            && new.status.as_ref().is_some_and(|status| status.attached)
+        {
+            let volume = new.spec.source.persistent_volume_name.clone();
+            self.0.insert(key(new), volume.unwrap_or_else(|| new.name_any()));
+        }
+    }
+
+    /// The volumes that are attached to the node, in a stable order.
+    pub(super) fn of(&self, node: &str) -> Vec<String> {
+        let from_node = self.0.range((node.to_owned(), String::new())..);
+        let of_node = from_node.take_while(|(key, _)| key.0 == node);
+        of_node.map(|(_, volume)| volume.clone()).collect()
+    }
+}
 
 /// The attached volumes, and the claims that name them.
 #[derive(Debug)]
 pub(super) struct Volumes {
     attachments: Store<VolumeAttachment>,
     claims: Store<PersistentVolumeClaim>,
-    /// The name of the volume, by node and attachment.
-    attached: Mutex<BTreeMap<(String, String), String>>,
+    attached: Mutex<Attachments>,
 }
 
 impl Volumes {
@@ -39,24 +74,10 @@ impl Volumes {
         registry
             .watch()
             .add_handler(move |change: &Change<VolumeAttachment>| {
-                this.apply(change);
+                lock(&this.attached).apply(change.old.as_deref(), change.new.as_deref());
                 change.states().for_each(|one| changed(&one.spec.node_name));
             });
         volumes
-    }
-
-    fn apply(&self, change: &Change<VolumeAttachment>) {
-        let key = |one: &VolumeAttachment| (one.spec.node_name.clone(), one.name_any());
-        let mut attached = lock(&self.attached);
-        if let Some(old) = &change.old {
-            attached.remove(&key(old));
-        }
-        if let Some(new) = &change.new
-            && new.status.as_ref().is_some_and(|status| status.attached)
-        {
-            let volume = new.spec.source.persistent_volume_name.clone();
-            attached.insert(key(new), volume.unwrap_or_else(|| new.name_any()));
-        }
     }
 
     /// Why it is not known which volumes are attached, or to whom they belong.
@@ -66,18 +87,17 @@ impl Volumes {
             .or_else(|| self.claims.unavailable())
     }
 
-    /// The volumes that are attached to the node, in a stable order.
+    /// The volumes that the cache shows as attached to the node, in a stable order.
     pub(super) fn attached_to(&self, node: &str) -> Vec<String> {
-        let attached = lock(&self.attached);
-        let of_node = attached
-            .range((node.to_owned(), String::new())..)
-            .take_while(|(key, _)| key.0 == node);
-        of_node.map(|(_, volume)| volume.clone()).collect()
+        lock(&self.attached).of(node)
     }
 
-    /// Those of them that none of its pods uses.
-    pub(super) fn unused<'a>(&self, node: &str, pods: impl Iterator<Item = &'a Pod>) -> Vec<String> {
-        let mut volumes = self.attached_to(node);
+    /// Those of the volumes that none of the pods uses.
+    pub(super) fn unused<'a>(
+        &self,
+        mut volumes: Vec<String>,
+        pods: impl Iterator<Item = &'a Pod>,
+    ) -> Vec<String> {
         if !volumes.is_empty() {
             let used: HashSet<String> = pods
                 .filter(|pod| !pod.is_terminal())

@@ -80,6 +80,7 @@ fn drain_of_one_node() -> (ObservedCluster, Stores) {
         nodes: vec![Arc::new(typed(
             json!({"metadata": {"name": "one", "resourceVersion": "3"}}),
         ))],
+        job_pods: Vec::new(),
     };
     (observed, stores)
 }

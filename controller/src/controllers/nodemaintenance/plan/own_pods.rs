@@ -89,6 +89,8 @@ pub(super) fn due(
             (true, false) => busy.insert(pod.node),
         };
     }
+    let nodes = state.nodes.iter().enumerate();
+    busy.extend(nodes.filter_map(|(index, node)| node.unconfirmed.as_ref().map(|_| index)));
     // The PDB of a storage pod may wait for the server's volume, and later entries wait for that pod.
     let has_turn = |node: usize| {
         let drainers = state

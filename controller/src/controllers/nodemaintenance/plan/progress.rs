@@ -63,6 +63,7 @@ pub(super) struct DrainProgress<'a> {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct NodeProgress<'a> {
     pub(super) level: Option<PlanPosition>,
+    is_unconfirmed: bool,
     /// The earliest among the pods that are left and count.
     next_target: Option<TargetedFrom>,
     /// The earliest among those that neither a PDB nor the pause of a successor holds.
@@ -136,13 +137,17 @@ impl<'a> NodeProgress<'a> {
     }
 
     pub(super) fn is_drained(&self) -> bool {
+        self.is_empty() && !self.is_unconfirmed
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
         self.next_target.is_none() && !self.returning.values().any(|one| one.is_settling)
     }
 
     fn has_passed(&self, position: &PlanPosition) -> bool {
-        self.level
-            .as_ref()
-            .is_some_and(|level| level > position || (level == position && !self.has_targeted_pods()))
+        self.level.as_ref().is_some_and(|level| {
+            level > position || (level == position && !self.has_targeted_pods() && !self.is_unconfirmed)
+        })
     }
 
     fn count_pod(
@@ -239,6 +244,7 @@ impl<'a> DrainProgress<'a> {
     fn resume(&mut self) {
         for (index, facts) in self.state.nodes.iter().enumerate() {
             let (mut node, mut targets) = (NodeProgress::default(), Vec::new());
+            node.is_unconfirmed = facts.unconfirmed.is_some();
             if let Some(record) = &facts.record {
                 if !self.starts_anew(index) {
                     node.level.clone_from(&record.reached);
@@ -423,7 +429,8 @@ impl<'a> DrainProgress<'a> {
             .take_while(|entry| {
                 self.nodes_of(drainer).all(|(_, node)| {
                     node.has_passed(&entry.position)
-                        || escalation::has_timed_out(self, maintenance, node, &entry.position)
+                        || (!node.is_unconfirmed
+                            && escalation::has_timed_out(self, maintenance, node, &entry.position))
                 })
             })
             .count()
@@ -501,7 +508,7 @@ impl<'a> DrainProgress<'a> {
             return DRAINED_MESSAGE.to_owned();
         }
         let governors = self.governors(index);
-        if !node.has_targeted_pods() {
+        if !node.has_targeted_pods() && !node.is_unconfirmed {
             let awaited = governors
                 .iter()
                 .filter_map(|drainer| self.awaited.get(*drainer))

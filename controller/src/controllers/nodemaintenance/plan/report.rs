@@ -93,6 +93,13 @@ pub(super) fn report_drain(
     if let Some(detach) = nodes.iter().find_map(|(_, node)| node.detach.as_ref()) {
         message = format!("{message} {}", detach.message);
     }
+    let facts = nodes
+        .iter()
+        .filter_map(|(index, _)| progress.state.nodes.get(*index));
+    let mut doubts = facts.filter_map(|node| Some((&node.name, node.unconfirmed.as_ref()?)));
+    if let Some((name, cause)) = doubts.next() {
+        message = format!("{message} The drain waits to confirm the state of node {name}: {cause}.");
+    }
     if let Some(description) = comes_back {
         message = format!("{message} {description}.");
     }
@@ -308,8 +315,8 @@ fn drained_condition(
         return ("False", "NoNodes", "No node is selected.".to_owned());
     }
     if !is_drained {
-        let message = if nodes.iter().all(|(_, node)| node.is_drained()) {
-            "Selected nodes are not cordoned."
+        let message = if nodes.iter().all(|(_, node)| node.is_empty()) {
+            "Selected nodes are not confirmed to be cordoned and empty."
         } else if nodes
             .iter()
             .all(|(_, node)| node.is_drained() || node.detach.iter().any(|one| !one.has_timed_out))

@@ -1,0 +1,428 @@
+//! Confirms by consistent reads what a plan takes from the caches and cannot undo. A watch can lag without failing, and a
+//! cache then shows neither a new pod nor a canceled maintenance. Start at [`Confirmer::check`].
+//!
+//! | step | what is read |
+//! | --- | --- |
+//! | a node is drained, or goes on to a later entry | its pods, after its cordon was observed; its volumes, if it had any |
+//! | either of these, or a pod's eviction is requested | the maintenance |
+//! | the condition `Drained` becomes true | the selected nodes |
+//!
+//! A step that is not confirmed waits. Nothing is read while a drain only waits for its pods.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus};
+use futures_util::{StreamExt, stream};
+use jiff::Timestamp;
+use kube::Api;
+
+use super::model::{ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy};
+use super::observe::ObservedCluster;
+use super::reads::{self, Extent};
+use super::volumes::{Attachments, Volumes};
+use crate::cache::context::Context;
+use crate::cache::node_state;
+use crate::runtime::api::call;
+use crate::runtime::backoff::backoff;
+use crate::runtime::sync::lock;
+
+/// How many reads are in flight at a time.
+const CONCURRENT_READS: usize = 32;
+/// For how long reads of one kind begin in a round. The others are left for the next round.
+const MAX_ROUND: Duration = Duration::from_secs(5);
+/// The delay before a read is repeated that did not confirm the cache.
+const FIRST_RETRY: Duration = Duration::from_millis(500);
+/// The longest such delay.
+const LONGEST_RETRY: Duration = Duration::from_secs(10);
+/// How long a result is kept. An entry of a large drain can need several rounds of reads.
+const KEPT_FOR: Duration = Duration::from_mins(10);
+
+/// What is read.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Subject {
+    /// The pods and volumes of the node of this name.
+    Contents(String),
+    /// The maintenance of this name.
+    Maintenance(String),
+    /// The nodes of the maintenance of this name.
+    Selection(String),
+}
+
+/// The result of the last read of a subject.
+#[derive(Debug, Clone)]
+enum Finding {
+    /// The cache was right. That stays valid while the plan has the same premises.
+    Confirmed(Premises),
+    /// It was not, or the read failed, for this many consecutive times.
+    Doubted { cause: String, failures: u32 },
+}
+
+/// What the contents of a node were read for. Every step changes the node, and so its version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Premises {
+    node_version: Option<String>,
+    maintenances: Vec<String>,
+    vacancy: Vacancy,
+}
+
+/// The steps of a plan that have to wait. Numbers are indexes into the lists of [`ClusterState`].
+#[derive(Debug, Default)]
+pub(super) struct Doubts {
+    /// The nodes that may have more pods or volumes than the cache shows, each with the cause.
+    nodes: BTreeMap<usize, String>,
+    /// The nodes of maintenances that may have changed.
+    of_outdated: HashSet<usize>,
+    /// The maintenances whose nodes may differ from the cached ones.
+    selections: HashSet<usize>,
+    /// When to read again.
+    retry: Option<Timestamp>,
+}
+
+impl Doubts {
+    /// Marks the doubted nodes. Returns whether there are any, so that the state has to be planned again.
+    pub(super) fn mark(&self, state: &mut ClusterState) -> bool {
+        for (index, cause) in &self.nodes {
+            if let Some(node) = state.nodes.get_mut(*index) {
+                node.unconfirmed = Some(cause.clone());
+            }
+        }
+        !self.nodes.is_empty()
+    }
+
+    /// Removes the other steps that have to wait from the plan.
+    pub(super) fn restrict(&self, state: &ClusterState, plan: &mut Plan) {
+        let requests = std::mem::take(&mut plan.requests).into_iter();
+        plan.requests = requests
+            .filter(|one| !evicts_for(state, plan, *one).is_some_and(|node| self.of_outdated.contains(&node)))
+            .collect();
+        plan.maintenances
+            .retain(|(index, _)| !self.selections.contains(index));
+        let names = self.selections.iter();
+        let names: HashSet<_> = names
+            .filter_map(|index| Some(&state.maintenances.get(*index)?.name))
+            .collect();
+        plan.events.retain(
+            |event| !matches!(event, MaintenanceEvent::Drained { maintenance } if names.contains(maintenance)),
+        );
+        plan.next = plan.next.into_iter().chain(self.retry).min();
+    }
+}
+
+/// The node whose drain is the cause, if this change of a request can lead to an eviction.
+fn evicts_for(state: &ClusterState, plan: &Plan, (pod, action): (usize, RequestAction)) -> Option<usize> {
+    let evicts = matches!(action, RequestAction::Create { .. } | RequestAction::Join { .. })
+        || (action == RequestAction::Amend && plan.terms.contains_key(&pod));
+    let own_node = state.pods.get(pod).filter(|_| evicts)?.node;
+    Some(plan.leaving_for.get(&pod).copied().unwrap_or(own_node))
+}
+
+/// Reads from the APIs, and remembers the results. Losing them only costs reads.
+#[derive(Debug)]
+pub(super) struct Confirmer {
+    context: Arc<Context>,
+    volumes: Arc<Volumes>,
+    /// Each with the time at which it expires.
+    findings: Mutex<HashMap<Subject, (Finding, Timestamp)>>,
+}
+
+impl Confirmer {
+    pub(super) fn new(context: Arc<Context>, volumes: Arc<Volumes>) -> Self {
+        Self {
+            context,
+            volumes,
+            findings: Mutex::default(),
+        }
+    }
+
+    /// Reads what the plan relies on, and returns what the reads do not confirm.
+    pub(super) async fn check(&self, observed: &ObservedCluster, plan: &Plan) -> Doubts {
+        self.forget_obsolete(observed, plan);
+        let mut doubts = Doubts {
+            nodes: self.check_contents(observed, plan).await,
+            ..Doubts::default()
+        };
+        self.check_maintenances(observed, plan, &mut doubts).await;
+        doubts.selections = self.check_selections(observed, plan, &doubts).await;
+        // The watch reports a cordon, but nothing reports that a read would succeed now.
+        let is_cordoned = |index: &usize| {
+            observed
+                .state
+                .nodes
+                .get(*index)
+                .is_some_and(|node| node.is_unschedulable)
+        };
+        if doubts.nodes.keys().any(is_cordoned)
+            || !doubts.of_outdated.is_empty()
+            || !doubts.selections.is_empty()
+        {
+            doubts.retry = self.context.clock.now().checked_add(FIRST_RETRY).ok();
+        }
+        doubts
+    }
+
+    fn forget_obsolete(&self, observed: &ObservedCluster, plan: &Plan) {
+        let mut findings = lock(&self.findings);
+        if findings.is_empty() {
+            return;
+        }
+        // An expired doubt still counts the failures.
+        let oldest = self.context.clock.now().checked_sub(LONGEST_RETRY).ok();
+        findings.retain(|_, (_, expiry)| Some(*expiry) > oldest);
+        for (index, node) in observed.state.nodes.iter().enumerate() {
+            if !plan.vacancies.contains_key(&index) {
+                findings.remove(&Subject::Contents(node.name.clone()));
+            }
+        }
+    }
+
+    /// The nodes whose pods or volumes are not confirmed.
+    async fn check_contents(&self, observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, String> {
+        let mut doubted = BTreeMap::new();
+        let mut due = Vec::new();
+        for (index, premises) in premises(observed, plan) {
+            let Some(node) = observed.state.nodes.get(index) else {
+                continue;
+            };
+            match self.finding(&Subject::Contents(node.name.clone())) {
+                // A read before the cordon would say nothing about the time after it.
+                _ if !node.is_unschedulable => drop(doubted.insert(index, "it is not cordoned".to_owned())),
+                Some(Finding::Doubted { cause, .. }) => drop(doubted.insert(index, cause)),
+                Some(Finding::Confirmed(known)) if known == premises => {}
+                _ => due.push((index, node.name.clone(), premises)),
+            }
+        }
+        if due.is_empty() {
+            return doubted;
+        }
+        // The API cannot select attachments by node, so all nodes of a round share one list.
+        let attachments = if due.iter().any(|(.., premises)| premises.vacancy.includes_volumes) {
+            let listed = Attachments::read(&self.context.clients.host).await;
+            listed.map_err(|error| format!("cannot list VolumeAttachments: {error}"))
+        } else {
+            Ok(Attachments::default())
+        };
+        let pods = observed.state.pods.iter().chain(&observed.job_pods);
+        let cached: CachedPods<'_> = pods.map(|pod| (pod.uid.as_str(), &pod.labels)).collect();
+        let mut reads = Vec::new();
+        for (index, name, premises) in due {
+            let attachments = Some(&attachments).filter(|_| premises.vacancy.includes_volumes);
+            let read = self.read_contents(name.clone(), &cached, attachments);
+            reads.push((index, Subject::Contents(name), Some(premises), read));
+        }
+        doubted.extend(self.read_all(reads).await);
+        doubted
+    }
+
+    async fn read_contents(
+        &self,
+        node: String,
+        cached: &CachedPods<'_>,
+        attachments: Option<&Result<Attachments, String>>,
+    ) -> Result<(), String> {
+        let listed = reads::pods_on(&self.context.clients.host, &node).await;
+        let pods = listed.map_err(|error| format!("cannot list its pods: {error}"))?;
+        // Labels decide whether a drain takes a pod.
+        let mut running = pods.iter().filter(|pod| !pod.is_terminal());
+        if let Some(pod) = running.find(|pod| cached.get(pod.uid()) != Some(&pod.labels())) {
+            let (namespace, name) = (pod.namespace(), pod.name());
+            return Err(format!(
+                "the controller's watch of pods has not delivered pod {namespace}/{name} as it is now"
+            ));
+        }
+        let Some(attachments) = attachments else {
+            return Ok(());
+        };
+        let attached = attachments.as_ref().map_err(String::clone)?.of(&node);
+        match self.volumes.unused(attached, pods.iter()).first() {
+            Some(volume) => Err(format!("volume {volume} is still attached")),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds the nodes of the maintenances that the plan acts for, and that are not confirmed to be unchanged.
+    async fn check_maintenances(&self, observed: &ObservedCluster, plan: &Plan, doubts: &mut Doubts) {
+        let state = &observed.state;
+        let advancing = plan.vacancies.keys().copied();
+        let evicting = plan
+            .requests
+            .iter()
+            .filter_map(|one| evicts_for(state, plan, *one));
+        let acting: HashSet<usize> = advancing
+            .filter(|node| !doubts.nodes.contains_key(node))
+            .chain(evicting)
+            .collect();
+        let mut reads = Vec::new();
+        for (index, (one, object)) in state.maintenances.iter().zip(&observed.maintenances).enumerate() {
+            if one.is_draining() && one.nodes.iter().any(|node| acting.contains(node)) {
+                let subject = Subject::Maintenance(one.name.clone());
+                reads.push((index, subject, None, self.read_maintenance(object)));
+            }
+        }
+        for (index, cause) in self.read_all(reads).await {
+            for node in state.maintenances.get(index).iter().flat_map(|one| &one.nodes) {
+                doubts.of_outdated.insert(*node);
+                if plan.vacancies.contains_key(node) {
+                    doubts.nodes.entry(*node).or_insert_with(|| cause.clone());
+                }
+            }
+        }
+    }
+
+    async fn read_maintenance(&self, cached: &NodeMaintenance) -> Result<(), String> {
+        let (cached, api) = (&cached.metadata, self.context.clients.drydock.clone());
+        let name = cached.name.as_deref().unwrap_or_default();
+        let read = call(Api::<NodeMaintenance>::all(api).get_metadata(name)).await;
+        let current = read
+            .map_err(|error| format!("cannot read maintenance {name}: {error}"))?
+            .metadata;
+        if current.uid != cached.uid
+            || current.generation != cached.generation
+            || current.deletion_timestamp.is_some()
+        {
+            return Err(format!("maintenance {name} has changed"));
+        }
+        Ok(())
+    }
+
+    /// The maintenances that the plan reports as drained, and whose nodes are not confirmed.
+    async fn check_selections(
+        &self,
+        observed: &ObservedCluster,
+        plan: &Plan,
+        doubts: &Doubts,
+    ) -> HashSet<usize> {
+        let mut reads = Vec::new();
+        for (index, action) in &plan.maintenances {
+            let found = observed.state.maintenances.get(*index);
+            let Some((one, object)) = found.zip(observed.maintenances.get(*index)) else {
+                continue;
+            };
+            if matches!(action, MaintenanceAction::WriteStatus(status) if is_drained(status))
+                && !is_drained(&one.status)
+                && !one.nodes.iter().any(|node| doubts.nodes.contains_key(node))
+            {
+                let nodes = one.nodes.iter().filter_map(|node| observed.nodes.get(*node));
+                let uids = nodes.map(|node| node.metadata.uid.clone()).collect();
+                let subject = Subject::Selection(one.name.clone());
+                reads.push((*index, subject, None, self.read_selection(object, uids)));
+            }
+        }
+        let doubted = self.read_all(reads).await;
+        doubted.into_iter().map(|(index, _)| index).collect()
+    }
+
+    /// Confirms that the maintenance selects exactly the nodes with these UIDs, and that they are cordoned.
+    async fn read_selection(
+        &self,
+        maintenance: &NodeMaintenance,
+        cached: BTreeSet<Option<String>>,
+    ) -> Result<(), String> {
+        let (mut selected, mut are_cordoned) = (BTreeSet::new(), true);
+        let host = &self.context.clients.host;
+        reads::visit_nodes(host, maintenance, Extent::Selected, |node, is_selected| {
+            if is_selected {
+                selected.insert(node.metadata.uid.clone());
+                are_cordoned &= node_state::is_unschedulable(node);
+            }
+        })
+        .await
+        .map_err(|error| format!("cannot list its nodes: {error}"))?;
+        if selected != cached || !are_cordoned {
+            return Err("the controller's watch of nodes has not delivered a change of its nodes".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Awaits the reads that are due, and returns the indexes that are not confirmed, each with the cause.
+    async fn read_all<F>(&self, reads: Vec<(usize, Subject, Option<Premises>, F)>) -> Vec<(usize, String)>
+    where
+        F: Future<Output = Result<(), String>>,
+    {
+        let until = self.context.clock.now().checked_add(MAX_ROUND).ok();
+        let mut attempts = Vec::new();
+        for (index, subject, premises, read) in reads {
+            attempts.push(async move {
+                let result = match self.finding(&subject) {
+                    Some(Finding::Doubted { cause, .. }) => Err(cause),
+                    _ if Some(self.context.clock.now()) >= until => {
+                        Err("it has not been read yet".to_owned())
+                    }
+                    _ => self.remember(subject, premises, read.await),
+                };
+                result.err().map(|cause| (index, cause))
+            });
+        }
+        let results: Vec<_> = stream::iter(attempts)
+            .buffer_unordered(CONCURRENT_READS)
+            .collect()
+            .await;
+        results.into_iter().flatten().collect()
+    }
+
+    /// The result of the last read, unless it has expired.
+    fn finding(&self, subject: &Subject) -> Option<Finding> {
+        let (finding, expiry) = lock(&self.findings).get(subject).cloned()?;
+        (expiry > self.context.clock.now()).then_some(finding)
+    }
+
+    /// Stores a doubt, or a confirmation that has premises, and passes the result on.
+    fn remember(
+        &self,
+        subject: Subject,
+        premises: Option<Premises>,
+        result: Result<(), String>,
+    ) -> Result<(), String> {
+        let mut findings = lock(&self.findings);
+        let failures = match findings.remove(&subject) {
+            Some((Finding::Doubted { failures, .. }, _)) => failures.saturating_add(1),
+            _ => 1,
+        };
+        let (finding, lifetime) = match (&result, premises) {
+            (Ok(()), None) => return result,
+            (Ok(()), Some(premises)) => (Finding::Confirmed(premises), KEPT_FOR),
+            (Err(cause), _) => {
+                // A cache is often a moment behind, so only a repeated doubt is worth a warning.
+                if failures > 1 {
+                    tracing::warn!(?subject, cause, "a drain waits until a read confirms the cache");
+                }
+                let cause = cause.clone();
+                let delay = backoff(failures, FIRST_RETRY, LONGEST_RETRY, 0.0);
+                (Finding::Doubted { cause, failures }, delay)
+            }
+        };
+        let now = self.context.clock.now();
+        findings.insert(subject, (finding, now.checked_add(lifetime).unwrap_or(now)));
+        result
+    }
+}
+
+/// The labels of the pods that the plan knew, by UID.
+type CachedPods<'a> = HashMap<&'a str, &'a BTreeMap<String, String>>;
+
+/// The premises of each node that the plan takes to be vacated.
+fn premises(observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, Premises> {
+    let of_node = |(index, vacancy): (&usize, &Vacancy)| {
+        let premises = Premises {
+            node_version: observed.nodes.get(*index)?.metadata.resource_version.clone(),
+            maintenances: Vec::new(),
+            vacancy: *vacancy,
+        };
+        Some((*index, premises))
+    };
+    let mut all: BTreeMap<usize, Premises> = plan.vacancies.iter().filter_map(of_node).collect();
+    for maintenance in observed.state.maintenances.iter().filter(|one| one.is_draining()) {
+        for node in &maintenance.nodes {
+            if let Some(premises) = all.get_mut(node) {
+                premises.maintenances.push(maintenance.uid.clone());
+            }
+        }
+    }
+    all
+}
+
+fn is_drained(status: &NodeMaintenanceStatus) -> bool {
+    let mut conditions = status.conditions.iter();
+    conditions.any(|one| one.type_ == DRAINED && one.status == "True")
+}

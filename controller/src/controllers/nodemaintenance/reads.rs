@@ -1,0 +1,91 @@
+//! Consistent reads of nodes and pods, for the decisions that must not rely on a cache.
+
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
+use drydock_machinery::names::label_value_errors;
+use drydock_machinery::selector::NodeMatcher;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::ListParams;
+use kube::{Api, Client};
+
+use super::nodes::is_selected;
+use crate::cache::pod::Pod;
+use crate::runtime::api::{Error, call, for_each_listed};
+
+/// How many nodes are read one by one, instead of listing all.
+const MAX_SINGLE_READS: usize = 10;
+
+/// Which nodes a read has to return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// Those that the maintenance selects now.
+    Selected,
+    /// Also those that it may have selected before their labels changed.
+    EverSelected,
+}
+
+/// Calls `visit` for at least the nodes of `extent`, each with whether the selector of the maintenance matches it.
+pub(super) async fn visit_nodes(
+    host: &Client,
+    maintenance: &NodeMaintenance,
+    extent: Extent,
+    mut visit: impl FnMut(&Node, bool),
+) -> Result<(), Error> {
+    let selector = maintenance.spec.node_selector.as_ref();
+    let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
+    let selector = selector.filter(|_| matcher.is_some());
+    // The selector cannot change after the stage Idle, so one that lists its nodes has never selected another. A rollout
+    // has a maintenance for each node, and must not read the whole cluster each time.
+    let lists = match selector.and_then(listed_nodes) {
+        Some(names) if names.len() <= MAX_SINGLE_READS => {
+            let one = |name| ListParams::default().fields(&format!("metadata.name={name}"));
+            names.into_iter().map(one).collect()
+        }
+        _ => vec![ListParams {
+            label_selector: selector
+                .filter(|_| extent == Extent::Selected)
+                .and_then(required_label),
+            ..ListParams::default()
+        }],
+    };
+    let nodes: Api<Node> = Api::all(host.clone());
+    for list in lists {
+        for_each_listed(&nodes, list, |node| {
+            visit(
+                &node,
+                matcher
+                    .as_ref()
+                    .is_some_and(|matcher| is_selected(matcher, &node)),
+            );
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// The only nodes that a valid selector can select; `None` unless each term names one.
+fn listed_nodes(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
+    let terms = selector.node_selector_terms.iter();
+    let names = terms.map(|term| {
+        let field = term.match_fields.iter().find(|field| field.operator == "In")?;
+        field.values.first().map(String::as_str)
+    });
+    names.collect()
+}
+
+/// A label selector that every selected node matches, if there is a simple one.
+fn required_label(selector: &NodeSelector) -> Option<String> {
+    let [term] = selector.node_selector_terms.as_slice() else {
+        return None;
+    };
+    let label = term.match_expressions.iter().find(|one| one.operator == "In")?;
+    let is_plain = |value: &String| !value.is_empty() && label_value_errors(value).is_empty();
+    (label.values.iter().all(is_plain)).then(|| format!("{} in ({})", label.key, label.values.join(",")))
+}
+
+/// The pods that are bound to the node. Without a limit, kube-apiserver answers from its index by node.
+pub(super) async fn pods_on(host: &Client, node: &str) -> Result<Vec<Pod>, Error> {
+    let params = ListParams::default().fields(&format!("spec.nodeName={node}"));
+    Ok(call(Api::<Pod>::all(host.clone()).list(&params)).await?.items)
+}

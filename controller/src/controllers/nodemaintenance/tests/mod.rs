@@ -1,0 +1,255 @@
+//! The whole controller against a mock of both APIs. A test decides which watches deliver.
+
+mod lagging_watches;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::nodemaintenance::{NodeMaintenanceSpec, STATUS_ANNOTATION};
+use drydock_drain::plan::Rules;
+use drydock_machinery::clock::ManualClock;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use kube::runtime::watcher::Event;
+use serde_json::{Value, json};
+
+use super::model::StaticPods;
+use super::{Controller, register};
+use crate::cache::node_state::NodeRecord;
+use crate::fixtures::{self, Received, ReceivedRequest, failure, merge, not_found, typed};
+use crate::registry::Registry;
+use crate::runtime::informer::{Informer, Object};
+
+const PODS: &str = "pods";
+const NODES: &str = "nodes";
+const MAINTENANCES: &str = "nodemaintenances";
+const REQUESTS: &str = "evictionrequests";
+const ATTACHMENTS: &str = "volumeattachments";
+const CLAIMS: &str = "persistentvolumeclaims";
+const RESOURCES: [&str; 6] = [PODS, NODES, MAINTENANCES, REQUESTS, ATTACHMENTS, CLAIMS];
+
+/// The stored objects.
+#[derive(Default)]
+struct Api {
+    /// By resource and name.
+    objects: BTreeMap<(&'static str, String), Value>,
+    version: u64,
+    /// The resource that cannot be read.
+    unreadable: Option<&'static str>,
+}
+
+impl Api {
+    /// Creates an object, or applies a merge patch to it.
+    fn write(&mut self, resource: &'static str, name: &str, patch: &Value) -> Value {
+        self.version += 1;
+        let created = json!({"metadata": {
+            "name": name, "uid": format!("{name}-{}", self.version), "creationTimestamp": "1970-01-01T00:00:00Z",
+        }});
+        let object = self.objects.entry((resource, name.to_owned())).or_insert(created);
+        merge(object, patch);
+        object["metadata"]["resourceVersion"] = json!(self.version.to_string());
+        if patch.get("spec").is_some() {
+            object["metadata"]["generation"] = json!(self.version);
+        }
+        object.clone()
+    }
+
+    fn list(&self, resource: &str) -> Vec<Value> {
+        let of_resource = self.objects.iter().filter(|(key, _)| key.0 == resource);
+        of_resource.map(|(_, object)| object.clone()).collect()
+    }
+
+    fn respond(&mut self, request: &ReceivedRequest) -> (u16, Value) {
+        let mut segments = request.path.split('/');
+        let Some(resource) = segments.find_map(|one| RESOURCES.into_iter().find(|known| *known == one))
+        else {
+            return not_found();
+        };
+        let name = segments.next();
+        let stored = name.and_then(|name| self.objects.get(&(resource, name.to_owned())));
+        let version = &request.body["metadata"]["resourceVersion"];
+        match (request.method.as_str(), name, stored) {
+            ("GET", ..) if self.unreadable == Some(resource) => {
+                failure(500, "InternalError", "down", json!({}))
+            }
+            ("GET", None, _) => {
+                let mut items = self.list(resource);
+                let mut parameters = request.query.split('&');
+                if let Some(selector) = parameters.find_map(|one| one.strip_prefix("fieldSelector=")) {
+                    let (field, value) = selector.split_once("%3D").unwrap();
+                    let pointer = format!("/{}", field.replace('.', "/"));
+                    items.retain(|item| item.pointer(&pointer).unwrap() == value);
+                }
+                (200, json!({"metadata": {}, "items": items}))
+            }
+            ("GET", _, Some(stored)) => (200, stored.clone()),
+            // The JSON patch that follows a conflict: in these tests the fields that it tests have changed.
+            ("PATCH", ..) if request.body.is_array() => failure(422, "Invalid", "test failed", json!({})),
+            ("PATCH", _, Some(stored))
+                if !version.is_null() && *version != stored["metadata"]["resourceVersion"] =>
+            {
+                failure(409, "Conflict", "modified", json!({}))
+            }
+            ("PATCH", Some(name), stored) if stored.is_some() || resource == REQUESTS => {
+                (200, self.write(resource, name, &request.body))
+            }
+            _ => not_found(),
+        }
+    }
+}
+
+/// The APIs, and a controller that watches them.
+struct World {
+    api: Arc<Mutex<Api>>,
+    received: Received,
+    clock: Arc<ManualClock>,
+    registry: Registry,
+    controller: Controller,
+    /// The resource whose watch delivers nothing.
+    lagging: Option<&'static str>,
+}
+
+impl World {
+    /// Ready nodes of these names in the pool `a`, which the caches know.
+    fn with_nodes(names: &[&str]) -> Self {
+        let api = Arc::new(Mutex::new(Api::default()));
+        let (clients, received) = fixtures::api_double({
+            let api = Arc::clone(&api);
+            move |request| api.lock().unwrap().respond(request)
+        });
+        let clock = fixtures::clock_at(1000);
+        let mut registry = fixtures::registry(&clients);
+        registry.context = fixtures::context(registry.context.stores.clone(), clients, &clock);
+        let queue = registry.queue("test", |()| false);
+        let controller = register::controller(&mut registry, &queue, StaticPods::Reported);
+        let mut world = Self {
+            api,
+            received,
+            clock,
+            registry,
+            controller,
+            lagging: None,
+        };
+        for name in names {
+            world.add_node(name);
+        }
+        world.deliver();
+        world
+    }
+
+    fn write(&self, resource: &'static str, name: &str, patch: &Value) {
+        self.api.lock().unwrap().write(resource, name, patch);
+    }
+
+    fn get(&self, resource: &'static str, name: &str) -> Value {
+        self.api.lock().unwrap().objects[&(resource, name.to_owned())].clone()
+    }
+
+    fn delete(&self, resource: &'static str, name: &str) {
+        let mut api = self.api.lock().unwrap();
+        api.objects.remove(&(resource, name.to_owned())).unwrap();
+    }
+
+    fn add_node(&self, name: &str) {
+        let node = json!({
+            "metadata": {"labels": {"pool": "a"}}, "spec": {},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        });
+        self.write(NODES, name, &node);
+    }
+
+    /// Adds a running pod, whose UID is its name.
+    fn add_pod(&self, name: &str, node: &str) {
+        let pod = json!({
+            "metadata": {"namespace": "shop", "uid": name}, "spec": {"nodeName": node},
+            "status": {"phase": "Running"},
+        });
+        self.write(PODS, name, &pod);
+    }
+
+    fn add_daemon_set_pod(&self, name: &str, node: &str) {
+        self.add_pod(name, node);
+        let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "cni", "uid": "d", "controller": true});
+        self.write(PODS, name, &json!({"metadata": {"ownerReferences": [owner]}}));
+    }
+
+    /// Adds a maintenance that drains the pool, unless `options` say otherwise.
+    fn drain(&self, name: &str, options: &Value) {
+        let pool = json!({"matchExpressions": [{"key": "pool", "operator": "In", "values": ["a"]}]});
+        let mut spec = json!({
+            "stage": "Drain", "nodeSelector": {"nodeSelectorTerms": [pool]},
+            "drainPlan": Rules::of(&NodeMaintenanceSpec::default()).spec.drain_plan,
+        });
+        merge(&mut spec, options);
+        self.write(MAINTENANCES, name, &json!({"spec": spec}));
+    }
+
+    /// Brings all caches up to date, except the lagging one.
+    fn deliver(&mut self) {
+        fn relist<K: Object>(informer: &mut Informer<K>, api: &Api, lagging: Option<&str>) {
+            let resource = K::plural(&());
+            if lagging != Some(&*resource) {
+                informer.deliver(Event::Init);
+                for object in api.list(&resource) {
+                    informer.deliver(Event::InitApply(typed(object)));
+                }
+                informer.deliver(Event::InitDone);
+            }
+        }
+        let (api, registry) = (self.api.lock().unwrap(), &mut self.registry);
+        relist(&mut registry.informers.pods, &api, self.lagging);
+        relist(&mut registry.informers.nodes, &api, self.lagging);
+        relist(&mut registry.informers.maintenances, &api, self.lagging);
+        relist(&mut registry.informers.requests, &api, self.lagging);
+        relist(registry.watch::<VolumeAttachment>(), &api, self.lagging);
+        relist(registry.watch::<PersistentVolumeClaim>(), &api, self.lagging);
+    }
+
+    /// Reconciles once a second.
+    async fn run_for(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.deliver();
+            Box::pin(self.controller.reconcile()).await;
+            self.clock.advance(Duration::from_secs(1));
+        }
+    }
+
+    /// Reconciles for longer than any backoff of a read.
+    async fn settle(&mut self) {
+        self.run_for(15).await;
+    }
+
+    /// The condition `Drained` of a maintenance.
+    fn condition(&self, maintenance: &str) -> Value {
+        self.get(MAINTENANCES, maintenance)["status"]["conditions"][0].clone()
+    }
+
+    fn is_drained(&self, maintenance: &str) -> bool {
+        self.condition(maintenance)["status"] == "True"
+    }
+
+    fn record(&self, node: &str) -> NodeRecord {
+        let node = self.get(NODES, node);
+        serde_json::from_str(
+            node["metadata"]["annotations"][STATUS_ANNOTATION]
+                .as_str()
+                .unwrap(),
+        )
+        .unwrap()
+    }
+
+    /// The names of the pods whose eviction was requested.
+    fn requested(&self) -> Vec<String> {
+        let api = self.api.lock().unwrap();
+        let requests = api.objects.keys().filter(|key| key.0 == REQUESTS);
+        requests.map(|key| key.1.clone()).collect()
+    }
+
+    /// How often a resource was listed.
+    fn lists(&self, resource: &str) -> usize {
+        let received = self.received.lock().unwrap();
+        let is_list = |one: &&ReceivedRequest| one.method == "GET" && one.last_segment() == resource;
+        received.iter().filter(is_list).count()
+    }
+}
