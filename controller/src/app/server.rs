@@ -1,7 +1,8 @@
 //! Builds the parts of the process in order, runs them, and stops them in reverse order.
 //!
 //! Watches start before leadership is acquired, so that a new leader acts at once. When leadership is lost the
-//! controllers stop and the process exits; after a restart it decides again from the stored objects.
+//! controllers stop and the process exits; after a restart it decides again from the stored objects. Evictions in flight
+//! are awaited first, whatever ends the process.
 //!
 //! Controllers and watches share one thread: they wait for servers most of the time, and threads that wake each other cost
 //! more than they compute. Plans and rules are computed by threads of

@@ -20,7 +20,7 @@ pub use self::flags::{GoDuration, InvalidFlag};
 pub use self::secure_port::SecurePort;
 use crate::cache::context::Context;
 use crate::cache::stores::{Cached, Informers};
-use crate::runtime::api::Clients;
+use crate::runtime::api::{CALL_DEADLINE, Clients};
 use crate::runtime::informer::{Informer, ObjectKey};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
@@ -160,6 +160,26 @@ impl Registry {
         let controller = Arc::new(controller);
         let reconcile = move |key| reconcile(Arc::clone(&controller), key);
         self.while_leading(move |cancel| work_queue::run(queue, count, cancel, reconcile));
+    }
+
+    /// As [`workers`](Self::workers), for a controller that evicts pods. At shutdown its reconciliations get the time of one
+    /// call to finish: an eviction that is cut off can use up a PDB's allowed disruption for two minutes without deleting the pod.
+    pub fn evicting_workers<C, K, R>(
+        &mut self,
+        count: usize,
+        queue: Arc<WorkQueue<K>>,
+        controller: C,
+        reconcile: fn(Arc<C>, K) -> R,
+    ) where
+        C: Send + Sync + 'static,
+        K: Ord + Hash + Clone + Send + Sync + 'static,
+        R: Future<Output = Outcome> + Send + 'static,
+    {
+        let controller = Arc::new(controller);
+        let reconcile = move |key| reconcile(Arc::clone(&controller), key);
+        self.while_leading(move |cancel| {
+            work_queue::run_with_grace(queue, count, cancel, CALL_DEADLINE, reconcile)
+        });
     }
 
     /// Runs a loop in the leader, after the initial lists.

@@ -16,7 +16,7 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 /// The deadline of one call. Watches have none.
-const CALL_DEADLINE: Duration = Duration::from_secs(15);
+pub const CALL_DEADLINE: Duration = Duration::from_secs(15);
 
 /// How many objects a page of a list has.
 const PAGE: u32 = 500;

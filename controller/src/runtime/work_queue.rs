@@ -288,6 +288,25 @@ where
     F: Fn(K) -> R + Clone + Send + Sync + 'static,
     R: Future<Output = Outcome> + Send + 'static,
 {
+    run_with_grace(queue, workers, cancel, Duration::ZERO, reconcile).await;
+}
+
+/// As [`run`], but a reconciliation in progress may continue for `grace` after the cancellation. No new one begins.
+///
+/// # Panics
+///
+/// As [`run`].
+pub async fn run_with_grace<K, F, R>(
+    queue: Arc<WorkQueue<K>>,
+    workers: usize,
+    cancel: CancellationToken,
+    grace: Duration,
+    reconcile: F,
+) where
+    K: Ord + Hash + Clone + Send + Sync + 'static,
+    F: Fn(K) -> R + Clone + Send + Sync + 'static,
+    R: Future<Output = Outcome> + Send + 'static,
+{
     queue.begin();
     let mut tasks = JoinSet::new();
     for _ in 0..workers {
@@ -295,15 +314,26 @@ where
         tasks.spawn(async move {
             let work = async {
                 loop {
-                    let key = queue.next().await;
+                    let key = tokio::select! {
+                        biased;
+                        () = cancel.cancelled() => return,
+                        key = queue.next() => key,
+                    };
                     let started = queue.clock.now();
                     let outcome = reconcile(key.clone()).await;
                     queue.metrics.worked(queue.clock.now().duration_since(started));
                     queue.done(&key, outcome);
                 }
             };
+            let deadline = async {
+                cancel.cancelled().await;
+                if !grace.is_zero() {
+                    tokio::time::sleep(grace).await;
+                    tracing::warn!("an operation did not finish within the shutdown grace period");
+                }
+            };
             tokio::select! {
-                () = cancel.cancelled() => {}
+                () = deadline => {}
                 () = work => {}
             }
         });
@@ -374,6 +404,39 @@ mod tests {
         assert_eq!(queue.next().await, 1);
         queue.done(&1, Outcome::Wait(None));
         assert_eq!(queue.len(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_in_progress_may_finish_within_the_grace_period_and_no_more_begins() {
+        // A key is the number of seconds that its work takes.
+        for (keys, grace, expected, seconds) in [
+            ([5, 7, 2], 15, &[5, 7][..], 7),
+            ([5, 100, 2], 15, &[5], 16),
+            ([5, 7, 2], 0, &[], 1),
+        ] {
+            let (queue, cancel, begun) = (queue(), CancellationToken::new(), Instant::now());
+            for key in keys {
+                queue.add(key);
+            }
+            let finished: Arc<Mutex<Vec<u32>>> = Arc::default();
+            let noted = Arc::clone(&finished);
+            let running = run_with_grace(queue, 2, cancel.clone(), Duration::from_secs(grace), move |key| {
+                let noted = Arc::clone(&noted);
+                async move {
+                    tokio::time::sleep(Duration::from_secs(key.into())).await;
+                    lock(&noted).push(key);
+                    Outcome::Wait(None)
+                }
+            });
+            tokio::join!(running, async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                cancel.cancel();
+            });
+            assert_eq!(
+                (lock(&finished).as_slice(), begun.elapsed().as_secs()),
+                (expected, seconds)
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -108,7 +108,7 @@ impl Register for Flags {
             gone_pods,
             writes,
         );
-        registry.workers(WORKERS, queue, controller, |controller, key| async move {
+        registry.evicting_workers(WORKERS, queue, controller, |controller, key| async move {
             controller.reconcile(key).await
         });
     }

@@ -23,7 +23,7 @@ impl Register for Flags {
         let turns = Turns::watch(&mut registry.informers.requests, DAEMON_SET_INTERCEPTOR);
         let interceptor = Interceptor::new(Arc::clone(&context), Arc::clone(&queue));
         interceptor.add_handlers(&mut registry.informers);
-        registry.workers(
+        registry.evicting_workers(
             WORKERS,
             queue,
             interceptor.clone(),
