@@ -13,12 +13,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus};
+use drydock_client::nodemaintenance::NodeMaintenance;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use kube::Api;
 
-use super::model::{ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy};
+use super::model::{
+    ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy, is_drained,
+};
 use super::observe::ObservedCluster;
 use super::reads::{self, Extent};
 use super::volumes::{Attachments, Volumes};
@@ -420,9 +422,4 @@ fn premises(observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, Premises
         }
     }
     all
-}
-
-fn is_drained(status: &NodeMaintenanceStatus) -> bool {
-    let mut conditions = status.conditions.iter();
-    conditions.any(|one| one.type_ == DRAINED && one.status == "True")
 }

@@ -1,15 +1,18 @@
 //! Input and output of the planner: the state of all maintenances, nodes, pods and requests, and the plan for them.
 
+mod event;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use drydock_client::nodemaintenance::{NodeMaintenanceStatus, PodType, Stage};
+use drydock_client::nodemaintenance::{DRAINED, NodeMaintenanceStatus, PodType, Stage};
 use drydock_drain::agent::Agent;
 use drydock_drain::plan::Rules;
 use drydock_drain::pods::{ComesBack, Profile};
 use jiff::Timestamp;
 
+pub use self::event::MaintenanceEvent;
 use super::own_pods::fates::Fates;
 use super::shared::Shared;
 use super::successor::Life;
@@ -98,6 +101,15 @@ impl Maintenance {
         stages.iter().any(|stage| stage.name == self.stage)
     }
 
+    /// When its stage Drain started.
+    pub(super) fn drain_start(&self) -> Option<Timestamp> {
+        let stages = self.status.stage_statuses.iter();
+        let drains = stages.filter(|stage| stage.name == Stage::Drain);
+        drains
+            .filter_map(|stage| Some(stage.start_timestamp.as_ref()?.0))
+            .min()
+    }
+
     /// The nodes that were unschedulable before they were touched.
     pub(super) fn cordoned_before(&self) -> HashSet<&str> {
         self.status.cordoned_before.iter().map(String::as_str).collect()
@@ -112,6 +124,12 @@ impl Maintenance {
     pub(super) fn is_draining(&self) -> bool {
         self.is_active() && self.stage == Stage::Drain
     }
+}
+
+/// Whether the condition `Drained` is true.
+pub(super) fn is_drained(status: &NodeMaintenanceStatus) -> bool {
+    let mut conditions = status.conditions.iter();
+    conditions.any(|one| one.type_ == DRAINED && one.status == "True")
 }
 
 /// A node.
@@ -377,27 +395,6 @@ impl ClusterState {
                     .get(&pod.uid)
                     .is_some_and(|request| request.has_missed_agent))
     }
-
-    /// Why the unfinished request of maintenances for the pod is blocked.
-    pub(super) fn blocked_reason(&self, pod: &PodFacts) -> Option<&str> {
-        let request = self
-            .requests
-            .get(&pod.uid)
-            .filter(|one| one.is_active_for_maintenance())?;
-        Some(&request.obstacle.as_ref()?.reason)
-    }
-
-    /// The maintenances that match, the oldest first: indexes into `maintenances`.
-    pub(super) fn by_age(&self, matches: impl Fn(&Maintenance) -> bool) -> Vec<usize> {
-        let mut order: Vec<(usize, &Maintenance)> = self
-            .maintenances
-            .iter()
-            .enumerate()
-            .filter(|(_, one)| matches(one))
-            .collect();
-        order.sort_by(|(_, a), (_, b)| (a.created, &a.name).cmp(&(b.created, &b.name)));
-        order.into_iter().map(|(index, _)| index).collect()
-    }
 }
 
 /// What to do with the request of a pod.
@@ -440,86 +437,6 @@ pub enum MaintenanceAction {
     Delete,
     /// Write this status.
     WriteStatus(Box<NodeMaintenanceStatus>),
-}
-
-/// An Event to publish about maintenances.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MaintenanceEvent {
-    /// A maintenance began to drain a node that has reached later drain targets.
-    FastForwarded {
-        /// The maintenance.
-        maintenance: String,
-        /// The node.
-        node: String,
-    },
-    /// A node was made schedulable while it is under maintenance.
-    CordonConflict {
-        /// The node.
-        node: String,
-        /// The maintenances that select it.
-        maintenances: Vec<String>,
-    },
-    /// Static pods are left on drained nodes.
-    StaticPods {
-        /// The maintenance.
-        maintenance: String,
-        /// How many.
-        count: usize,
-    },
-    /// DaemonSet pods that tolerate the drain taint are left on drained nodes.
-    TolerantDaemonSetPods {
-        /// The maintenance.
-        maintenance: String,
-        /// Which pods, for people.
-        description: String,
-    },
-    /// Controllers create pods again on nodes that are drained.
-    ComesBack {
-        /// The maintenance.
-        maintenance: String,
-        /// Which controllers, for people.
-        description: String,
-    },
-    /// An option has ended a wait.
-    Escalated {
-        /// The maintenance.
-        maintenance: String,
-        /// The reason of the Event.
-        reason: &'static str,
-        /// What happens now, for people.
-        note: String,
-    },
-    /// A stage has started.
-    StageStarted {
-        /// The maintenance.
-        maintenance: String,
-        /// The stage.
-        stage: Stage,
-    },
-    /// Something new holds the drain.
-    Blocked {
-        /// The maintenance.
-        maintenance: String,
-        /// Reason, names and cause, for people.
-        description: String,
-    },
-    /// Nodes that were selected exist no more, or are no longer selected.
-    NodesVanished {
-        /// The maintenance.
-        maintenance: String,
-        /// Their names, for people.
-        names: String,
-    },
-    /// All nodes of a maintenance are drained.
-    Drained {
-        /// The maintenance.
-        maintenance: String,
-    },
-    /// A maintenance was completed: its nodes are released and its requests withdrawn.
-    Completed {
-        /// The maintenance.
-        maintenance: String,
-    },
 }
 
 /// The premise of a plan that a node has no pods besides those in the state.

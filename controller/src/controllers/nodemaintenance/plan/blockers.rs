@@ -1,20 +1,26 @@
-//! What holds a drain: the targeted pods that cannot leave, and the controllers whose pods come back. The list contains
-//! the oldest blockers and changes only when their causes do: it contains no counts of attempts.
+//! What blocks a drain: the targeted pods that cannot be evicted, attached volumes, and the controllers whose pods come
+//! back. The list contains the oldest blockers and changes only when their causes do: it has no counts of attempts.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{
     Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, OWN_POD, OWN_POD_WAITING, RELEASED,
     RELEASED_ANNOTATION, RESTORED, RESTORED_ANNOTATION,
 };
 use drydock_client::reason::Reason;
+use drydock_drain::plan::Protection;
 use jiff::Timestamp;
 
-use super::escalation::{Excuse, excuse};
-use super::progress::{DrainProgress, has_passed};
+use super::cluster::{Maintenance, Pod};
+use super::entries::NodeProgress;
+use super::escalation::{Ignored, ignored};
+use super::ids::{ByNode, NodeId};
+use super::progress::Progress;
+use super::report;
+use super::targets::Protected;
+use super::timer::Timer;
 use crate::controllers::nodemaintenance::model::{
-    Maintenance, Obstacle, PodFacts, RequestFacts, RequestState, StaticPods, Withheld,
+    ClusterState, Obstacle, RequestFacts, RequestState, StaticPods, Withheld,
 };
 use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 use crate::controllers::nodemaintenance::replacement::LONGEST_DELETION;
@@ -22,8 +28,10 @@ use crate::runtime::conditions::whole_seconds;
 
 /// The reason of a request that stands in the way.
 const OBSTRUCTED: &str = Reason::RequestObstructed.as_str();
+/// The reason of a maintenance that selects no node.
+const NO_NODE_SELECTED: &str = Reason::NoNodeSelected.as_str();
 
-/// What holds the drain of a node. The derived order is by age.
+/// What blocks the drain of a node. The derived order is by age.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NodeBlocker<'a> {
     since: Timestamp,
@@ -35,92 +43,122 @@ pub(super) struct NodeBlocker<'a> {
     message: Cow<'a, str>,
 }
 
-/// The blockers of all nodes, by node.
-pub(super) type BlockersByNode<'a> = BTreeMap<usize, Vec<NodeBlocker<'a>>>;
+/// Since when something blocks, its reason, and its message.
+type Cause<'a> = (Timestamp, &'a str, Cow<'a, str>);
 
-/// Finds what holds the drains of all nodes.
-pub(super) fn find_blockers<'a>(progress: &DrainProgress<'a>) -> BlockersByNode<'a> {
-    let state = progress.state;
-    let mut blockers = BlockersByNode::new();
-    let name = |index: usize| state.nodes.get(index).map_or("", |node| node.name.as_str());
-    for (index, pod) in state.pods.iter().enumerate() {
-        let blocker = if let Some((reason, message)) = progress.protected.get(&index) {
-            let start = progress.starts.get(pod.node).copied().flatten();
-            let since = start.max(pod.created).unwrap_or(progress.now);
-            Some((since, reason.as_str(), Cow::Owned(message.clone())))
-        } else if progress.is_targeted(index, pod) {
-            pod_blocker(progress, pod).filter(|_| excuse(progress, pod) != Some(Excuse::Terminating))
-        } else if progress.drainers_of(pod.node).is_empty() {
-            forbidden_cancellation(progress, pod)
-        } else {
-            own_pod_blocker(progress, index, pod)
-        };
-        if let Some((since, reason, message)) = blocker {
-            blockers.entry(pod.node).or_default().push(NodeBlocker {
-                since,
-                node: name(pod.node),
-                namespace: &pod.namespace,
-                pod: &pod.name,
-                request: if state.requests.contains_key(&pod.uid) {
-                    &pod.uid
-                } else {
-                    ""
-                },
-                reason,
-                message,
-            });
+impl<'a> NodeBlocker<'a> {
+    fn new(node: &'a str, pod: Option<Pod<'a>>, (since, reason, message): Cause<'a>) -> Self {
+        Self {
+            since,
+            node,
+            namespace: pod.map_or("", |pod| &pod.facts.namespace),
+            pod: pod.map_or("", |pod| &pod.facts.name),
+            request: pod
+                .filter(|pod| pod.request.is_some())
+                .map_or("", |pod| &pod.facts.uid),
+            reason,
+            message,
         }
     }
-    for (index, node) in progress.nodes.iter().enumerate() {
-        if let Some(detach) = node.detach.as_ref().filter(|detach| !detach.has_timed_out) {
-            blockers.entry(index).or_default().push(NodeBlocker {
-                since: detach.since,
-                node: name(index),
-                namespace: "",
-                pod: "",
-                request: "",
-                reason: Reason::VolumeAttached.as_str(),
-                message: Cow::Owned(detach.message.clone()),
-            });
-        }
-        for controller in node.returning.values().filter(|one| one.is_blocking()) {
-            let pod = controller.present;
-            let has_request = |pod: &&PodFacts| state.requests.contains_key(&pod.uid);
-            blockers.entry(index).or_default().push(NodeBlocker {
-                since: controller.first_requested_at,
-                node: name(index),
-                namespace: &controller.life.namespace,
-                pod: pod.map_or("", |pod| pod.name.as_str()),
-                request: pod.filter(has_request).map_or("", |pod| pod.uid.as_str()),
-                reason: Reason::ComesBack.as_str(),
-                message: Cow::Owned(controller.describe(progress.now)),
-            });
-        }
+}
+
+/// The blockers of all nodes.
+pub(super) type Blockers<'a> = ByNode<Vec<NodeBlocker<'a>>>;
+
+pub(super) fn find<'a>(progress: &'a Progress<'a>) -> Blockers<'a> {
+    progress
+        .cluster
+        .nodes
+        .map(|node| of_node(progress, progress.node(node.id)))
+}
+
+fn of_node<'a>(progress: &Progress<'a>, one: NodeProgress<'a>) -> Vec<NodeBlocker<'a>> {
+    let name = one.node.facts.name.as_str();
+    let mut blockers = Vec::new();
+    for &pod in &one.node.pods {
+        blockers.extend(of_pod(progress, one, pod).map(|cause| NodeBlocker::new(name, Some(pod), cause)));
+    }
+    if let Some(detach) = one
+        .remaining
+        .detach
+        .as_ref()
+        .filter(|detach| !detach.has_timed_out)
+    {
+        let message = report::describe_detach(name, detach);
+        let cause = (detach.since, Reason::VolumeAttached.as_str(), message.into());
+        blockers.push(NodeBlocker::new(name, None, cause));
+    }
+    for controller in one.remaining.returning.values().filter(|one| one.is_blocking()) {
+        let message = report::describe_returning(controller, progress.timer.now);
+        let cause = (
+            controller.first_requested_at,
+            Reason::ComesBack.as_str(),
+            message.into(),
+        );
+        blockers.push(NodeBlocker {
+            namespace: &controller.last.namespace,
+            ..NodeBlocker::new(name, controller.present, cause)
+        });
     }
     blockers
 }
 
+fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> Option<Cause<'a>> {
+    let (node, timer) = (one.node, progress.timer);
+    if let Some(protected) = progress.targets.protected.get(&pod.id) {
+        let since = node.drain_start.max(pod.created).unwrap_or(timer.now);
+        Some(of_protected(*protected, since))
+    } else if progress.is_targeted(pod) {
+        let cause = of_targeted(progress.cluster.state, pod, timer);
+        cause.filter(|_| ignored(node, pod, timer) != Some(Ignored::Terminating))
+    } else if node.drains.is_empty() {
+        of_forbidden_cancellation(pod)
+    } else {
+        of_own_pod(
+            one.remaining.own.fates.get(&pod.id)?,
+            node.drain_start.unwrap_or(timer.now),
+        )
+    }
+}
+
+fn of_protected(protected: Protected<'_>, since: Timestamp) -> Cause<'_> {
+    match protected {
+        Protected::ByOption(protection, maintenance) => {
+            let loss = match protection {
+                Protection::Unmanaged => "No controller would recreate the pod",
+                Protection::EmptyDir => "The pod's emptyDir data would be lost",
+            };
+            let field = protection.field();
+            let message =
+                format!("{loss}. To evict it, set spec.{field} of maintenance {maintenance} to Evict.");
+            (since, protection.reason().as_str(), message.into())
+        }
+        Protected::GroupUnknown(cause) => (since, Reason::PodGroup.as_str(), cause.into()),
+        Protected::GroupMember { group, member } => {
+            let message = format!(
+                "PodGroup {group} can only be disrupted together, and the options of the drain keep its pod {member}."
+            );
+            (since, Reason::PodGroup.as_str(), message.into())
+        }
+    }
+}
+
 /// The blocker for a request that cannot be withdrawn.
-fn forbidden_cancellation<'a>(
-    progress: &DrainProgress<'a>,
-    pod: &PodFacts,
-) -> Option<(Timestamp, &'a str, Cow<'a, str>)> {
-    let request = progress.state.requests.get(&pod.uid)?;
+fn of_forbidden_cancellation(pod: Pod<'_>) -> Option<Cause<'static>> {
+    let request = pod
+        .request
+        .filter(|request| pod.is_requested() && request.is_cancellation_forbidden)?;
     let message = "An interceptor has set the cancellation policy Forbid. The maintenance ends when the pod is gone or the policy is Allow.";
-    (request.is_active_for_maintenance() && request.is_cancellation_forbidden).then_some((
+    Some((
         request.created,
         Reason::CancellationForbidden.as_str(),
-        Cow::Borrowed(message),
+        message.into(),
     ))
 }
 
-/// Since when and why an own pod is not evicted.
-fn own_pod_blocker<'a>(
-    progress: &DrainProgress<'a>,
-    index: usize,
-    pod: &PodFacts,
-) -> Option<(Timestamp, &'a str, Cow<'a, str>)> {
-    let (reason, message) = match progress.fates.get(&index)? {
+/// Why an own pod is not evicted.
+fn of_own_pod(fate: &Fate, since: Timestamp) -> Option<Cause<'static>> {
+    let (reason, message) = match fate {
         Fate::Stay(cause) => (
             OWN_POD,
             format!("Drydock needs this pod, and {cause}. It stays, with the node's DaemonSet pods."),
@@ -131,12 +169,52 @@ fn own_pod_blocker<'a>(
         ),
         Fate::Wait(None) | Fate::Go(_) => return None,
     };
-    let start = progress.starts.get(pod.node).copied().flatten();
-    Some((start.unwrap_or(progress.now), reason, Cow::Owned(message)))
+    Some((since, reason, message.into()))
+}
+
+/// The blockers of a draining maintenance, the oldest first. Those of pods never crowd out a node that waits for a person.
+pub(super) fn of_drain(
+    progress: &Progress<'_>,
+    blockers: &Blockers<'_>,
+    maintenance: &Maintenance<'_>,
+) -> Vec<Blocker> {
+    if maintenance.nodes.is_empty() && maintenance.withheld.is_empty() {
+        return vec![no_node_selected(progress, maintenance)];
+    }
+    let mut all = withheld(maintenance, progress.timer.now);
+    all.extend(oldest(blockers, maintenance.nodes.iter().copied()));
+    all.truncate(MAX_BLOCKERS);
+    all.sort_by_key(|blocker| blocker.since.clone());
+    all
+}
+
+/// The blocker of a maintenance that selects no node. It names those that were selected before.
+fn no_node_selected(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Blocker {
+    let known = maintenance.status.blockers.first();
+    if let Some(known) = known.filter(|known| known.reason == NO_NODE_SELECTED) {
+        return known.clone();
+    }
+    let now = progress.timer.now;
+    let (since, message) = match report::describe_vanished(progress.cluster, maintenance) {
+        Some(names) => (
+            now,
+            format!("No node is selected any more. Selected before: {names}."),
+        ),
+        None => (
+            maintenance.drain_start().unwrap_or(now),
+            "No node is selected.".to_owned(),
+        ),
+    };
+    Blocker {
+        reason: NO_NODE_SELECTED.to_owned(),
+        message,
+        since: Some(whole_seconds(since)),
+        ..Blocker::default()
+    }
 }
 
 /// The blockers for the nodes that the maintenance leaves alone.
-pub(super) fn withheld(maintenance: &Maintenance, now: Timestamp) -> Vec<Blocker> {
+pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blocker> {
     let name = &maintenance.name;
     let blocker = |(node, why): (&String, &Withheld)| {
         let (reason, message) = match why {
@@ -173,23 +251,21 @@ pub(super) fn withheld(maintenance: &Maintenance, now: Timestamp) -> Vec<Blocker
         .collect()
 }
 
-/// Since when a targeted pod cannot leave, and why; `None` when nothing is known to hold it.
-fn pod_blocker<'a>(
-    progress: &DrainProgress<'a>,
-    pod: &'a PodFacts,
-) -> Option<(Timestamp, &'a str, Cow<'a, str>)> {
-    let request = progress.state.requests.get(&pod.uid);
-    if progress.state.is_unstoppable(pod) {
-        let is_required = progress.state.static_pods == StaticPods::Required;
+/// Why a targeted pod is not evicted; `None` when nothing is known to block it.
+fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Option<Cause<'a>> {
+    if state.is_unstoppable(&pod) {
         let message = Cow::Borrowed("Only the kubelet of its node can end a static pod.");
         // Without a request, its namespace is being deleted.
-        let since = request.map(|request| request.created).or(pod.namespace_deleted);
+        let since = pod
+            .request
+            .map(|request| request.created)
+            .or(pod.namespace_deleted);
         return since
-            .filter(|_| is_required)
+            .filter(|_| state.static_pods == StaticPods::Required)
             .map(|since| (since, Reason::StaticPod.as_str(), message));
     }
-    let found = request.and_then(|request| request_blocker(progress, pod, request));
-    let refused = || progress.state.refused.get(&pod.uid).map(blocker_of);
+    let found = pod.request.and_then(|request| of_request(pod, request, timer));
+    let refused = || state.refused.get(&pod.uid).map(of_obstacle);
     let terminating = || {
         let message = Cow::Borrowed("Its namespace is being deleted, and it is deleted with it.");
         pod.namespace_deleted
@@ -198,14 +274,10 @@ fn pod_blocker<'a>(
     found.or_else(terminating).or_else(refused)
 }
 
-/// Since when and why the request does not end its pod.
-fn request_blocker<'a>(
-    progress: &DrainProgress<'a>,
-    pod: &'a PodFacts,
-    request: &'a RequestFacts,
-) -> Option<(Timestamp, &'a str, Cow<'a, str>)> {
+/// Why the request does not end its pod.
+fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Option<Cause<'a>> {
     if let Some(deletion) = &request.deletion {
-        let is_late = has_passed(deletion.since, LONGEST_DELETION, progress.now);
+        let is_late = timer.has_passed(deletion.since, LONGEST_DELETION);
         let message = format!(
             "The eviction request is being deleted and held by finalizers: {}.",
             deletion.finalizers.join(", ")
@@ -223,17 +295,19 @@ fn request_blocker<'a>(
     match (request.state, &request.obstacle) {
         // It is replaced now.
         (RequestState::Canceled, _) if request.replaced == 0 && !request.is_cancellation_forbidden => None,
-        (_, Some(obstacle)) => Some(blocker_of(obstacle)),
+        (_, Some(obstacle)) => Some(of_obstacle(obstacle)),
         (RequestState::Evicted, None) => {
             let since = request.ended?;
             let message = Cow::Borrowed("The eviction request is finished, and its pod is still there.");
-            has_passed(since, LONGEST_DELETION, progress.now).then_some((since, OBSTRUCTED, message))
+            timer
+                .has_passed(since, LONGEST_DELETION)
+                .then_some((since, OBSTRUCTED, message))
         }
         _ => None,
     }
 }
 
-fn blocker_of(obstacle: &Obstacle) -> (Timestamp, &str, Cow<'_, str>) {
+fn of_obstacle(obstacle: &Obstacle) -> Cause<'_> {
     (
         obstacle.since,
         obstacle.reason.as_str(),
@@ -242,8 +316,8 @@ fn blocker_of(obstacle: &Obstacle) -> (Timestamp, &str, Cow<'_, str>) {
 }
 
 /// The oldest blockers of these nodes, as the API shows them.
-pub(super) fn oldest(blockers: &BlockersByNode<'_>, nodes: impl Iterator<Item = usize>) -> Vec<Blocker> {
-    let mut found: Vec<&NodeBlocker<'_>> = nodes.filter_map(|node| blockers.get(&node)).flatten().collect();
+pub(super) fn oldest(blockers: &Blockers<'_>, nodes: impl Iterator<Item = NodeId>) -> Vec<Blocker> {
+    let mut found: Vec<&NodeBlocker<'_>> = nodes.flat_map(|node| &blockers[node]).collect();
     found.sort();
     found
         .into_iter()

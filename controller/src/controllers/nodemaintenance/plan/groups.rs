@@ -1,128 +1,146 @@
-//! Pod groups that can only be disrupted together: when one member is to leave, all are requested, on whichever node.
+//! Pod groups that can only be disrupted together: when one member is to be evicted, all are, on whichever node.
 
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::PodType;
-use drydock_client::reason::Reason;
-use drydock_drain::plan::{TargetedFrom, Treatment, after};
+use drydock_drain::plan::{Treatment, after};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::own_pods::is_requested;
-use super::progress::DrainProgress;
-use crate::controllers::nodemaintenance::model::PodFacts;
+use super::cluster::{Cluster, Node, Pod};
+use super::ids::{ByNode, NodeId, PodId};
+use super::remaining::Remaining;
+use super::targets::{Protected, Targets};
+use super::timer::Timer;
 
-/// No event tells that a group has been read.
+/// No event reports that a group has been read.
 const UNREAD_RETRY_SECONDS: i32 = 1;
 
-/// A pod with its index.
-type Member<'a> = (usize, &'a PodFacts);
+/// The groups whose eviction has begun.
+#[derive(Debug)]
+pub(super) struct Groups {
+    /// For the record of each node: the groups that its drain evicts, each with the creation of its youngest member.
+    pub(super) begun: ByNode<BTreeMap<String, Time>>,
+    /// By pod that is evicted only because of its group: the node whose drain is the cause.
+    pub(super) leaving_for: BTreeMap<PodId, NodeId>,
+}
 
-/// Makes targets of the other members of targeted pods, or protects those if a member must stay.
-pub(super) fn spread(progress: &mut DrainProgress<'_>) {
-    let state = progress.state;
-    let mut groups: BTreeMap<&String, Vec<Member<'_>>> = BTreeMap::new();
-    for (index, pod) in state.pods.iter().enumerate().filter(|(_, pod)| !pod.is_terminal) {
+/// Extends the targets by the other members of targeted pods, or protects those pods if a member must stay.
+pub(super) fn spread<'a>(
+    cluster: &Cluster<'a>,
+    remaining: &ByNode<Remaining<'a>>,
+    mut targets: Targets<'a>,
+    timer: &Timer,
+) -> (Targets<'a>, Groups) {
+    let together = &cluster.state.together;
+    let mut groups: BTreeMap<&'a str, Vec<Pod<'a>>> = BTreeMap::new();
+    for pod in cluster.pods.iter().filter(|pod| !pod.is_terminal) {
         if let Some(group) = pod
+            .facts
             .group
-            .as_ref()
-            .filter(|group| state.together.contains_key(*group))
+            .as_deref()
+            .filter(|group| together.contains_key(*group))
         {
-            groups.entry(group).or_default().push((index, pod));
+            groups.entry(group).or_default().push(*pod);
         }
     }
-    for (group, members) in &groups {
-        match state.together.get(*group) {
-            Some(Some(cause)) => wait(progress, cause, members),
-            _ => begin(progress, group, members),
+    let mut begun = cluster.nodes.map(|node| {
+        node.drain_record()
+            .map(|record| record.groups.clone())
+            .unwrap_or_default()
+    });
+    for (&group, members) in &groups {
+        if let Some(Some(cause)) = together.get(group) {
+            timer.plan_again(after(timer.now, Some(UNREAD_RETRY_SECONDS)));
+            for pod in members
+                .iter()
+                .filter(|pod| targets.is_targeted[pod.id] && !pod.is_requested())
+            {
+                targets
+                    .protected
+                    .entry(pod.id)
+                    .or_insert(Protected::GroupUnknown(cause));
+            }
+            continue;
         }
-    }
-    // By group: the node that is behind its eviction, and when its youngest member was created.
-    let mut begun = BTreeMap::new();
-    for (node, one) in progress.nodes.iter().enumerate() {
-        for (group, youngest) in &one.groups {
-            let known = begun.entry(group.clone()).or_insert((youngest.0, node));
-            *known = (*known).max((youngest.0, node));
-        }
-    }
-    for (group, (youngest, node)) in begun {
-        for &(index, pod) in groups.get(&group).into_iter().flatten() {
-            let follows = pod.created <= Some(youngest)
-                && !progress.is_targeted(index, pod)
-                && may_leave(progress, node, (index, pod));
-            if let Some(from) = progress.targeted_from.get_mut(index).filter(|_| follows) {
-                *from = Some(TargetedFrom::Always);
-                progress.leaving_for.insert(index, node);
+        let youngest = Time(
+            members
+                .iter()
+                .filter_map(|pod| pod.created)
+                .max()
+                .unwrap_or_default(),
+        );
+        // Nodes with the same drains have the same answer.
+        let mut staying = BTreeMap::new();
+        for &pod in members {
+            let node = &cluster.nodes[pod.node];
+            if pod.deleted.is_some()
+                || !targets.is_targeted[pod.id]
+                || remaining[node.id].is_in_backoff(node, pod, timer.now)
+            {
+                continue;
+            }
+            let drains: Vec<_> = node.drains.iter().map(|drain| drain.id).collect();
+            let stays = *staying.entry(drains).or_insert_with(|| {
+                members
+                    .iter()
+                    .find(|other| !may_leave(cluster, &targets, node, **other))
+            });
+            if let Some(other) = stays {
+                let member = other.facts.name.as_str();
+                targets
+                    .protected
+                    .entry(pod.id)
+                    .or_insert(Protected::GroupMember { group, member });
+            } else if begun[node.id]
+                .get(group)
+                .is_none_or(|known| pod.created > Some(known.0))
+            {
+                begun[node.id].insert(group.to_owned(), youngest.clone());
             }
         }
     }
+    let leaving_for = followers(cluster, &groups, &begun, &targets);
+    for pod in leaving_for.keys() {
+        targets.is_targeted[*pod] = true;
+    }
+    (targets, Groups { begun, leaving_for })
 }
 
-/// Requests no further member of a group that has not been read.
-fn wait(progress: &mut DrainProgress<'_>, cause: &str, members: &[Member<'_>]) {
-    progress.plan_again(after(progress.now, Some(UNREAD_RETRY_SECONDS)));
-    for &(index, pod) in members {
-        if progress.is_targeted(index, pod) && !is_requested(progress.state, pod) {
-            progress
-                .protected
-                .entry(index)
-                .or_insert((Reason::PodGroup, cause.to_owned()));
+/// The members of begun groups that are no targets by themselves, each with the node whose drain evicts it.
+fn followers(
+    cluster: &Cluster<'_>,
+    groups: &BTreeMap<&str, Vec<Pod<'_>>>,
+    begun: &ByNode<BTreeMap<String, Time>>,
+    targets: &Targets<'_>,
+) -> BTreeMap<PodId, NodeId> {
+    let mut latest = BTreeMap::new();
+    for node in cluster.nodes.iter() {
+        for (group, youngest) in &begun[node.id] {
+            let known = latest.entry(group.as_str()).or_insert((youngest.0, node.id));
+            *known = (*known).max((youngest.0, node.id));
         }
     }
-}
-
-/// Records the group on the nodes where a member is targeted.
-fn begin(progress: &mut DrainProgress<'_>, group: &str, members: &[Member<'_>]) {
-    let youngest = Time(
-        members
-            .iter()
-            .filter_map(|(_, pod)| pod.created)
-            .max()
-            .unwrap_or_default(),
-    );
-    // Nodes with the same drainers have the same answer.
-    let mut staying = BTreeMap::new();
-    for &(index, pod) in members {
-        if pod.deleted.is_some() || !progress.is_targeted(index, pod) || progress.is_paused(pod) {
-            continue;
-        }
-        let stays = *staying
-            .entry(progress.drainers_of(pod.node).to_vec())
-            .or_insert_with(|| {
-                members
-                    .iter()
-                    .find(|member| !may_leave(progress, pod.node, **member))
-            });
-        if let Some((_, other)) = stays {
-            let message = format!(
-                "PodGroup {group} can only be disrupted together, and the options of the drain keep its pod {}.",
-                other.name
-            );
-            progress
-                .protected
-                .entry(index)
-                .or_insert((Reason::PodGroup, message));
-        } else if let Some(node) = progress.nodes.get_mut(pod.node)
-            && node
-                .groups
-                .get(group)
-                .is_none_or(|known| pod.created > Some(known.0))
-        {
-            node.groups.insert(group.to_owned(), youngest.clone());
+    let mut followers = BTreeMap::new();
+    for (group, (youngest, node)) in latest {
+        for &pod in groups.get(group).into_iter().flatten() {
+            if pod.created <= Some(youngest)
+                && !targets.is_targeted[pod.id]
+                && may_leave(cluster, targets, &cluster.nodes[node], pod)
+            {
+                followers.insert(pod.id, node);
+            }
         }
     }
+    followers
 }
 
 /// Whether the maintenances of `node` would evict the member if it were there, and nothing protects it where it is.
-fn may_leave(progress: &DrainProgress<'_>, node: usize, (index, pod): Member<'_>) -> bool {
+fn may_leave(cluster: &Cluster<'_>, targets: &Targets<'_>, node: &Node<'_>, pod: Pod<'_>) -> bool {
     let profile = pod.profile();
-    let mut treatments = progress.plans_of(node).map(|rules| rules.treat(&profile));
+    let mut treatments = node.rules().map(|rules| rules.treat(&profile));
     profile.is(&PodType::Default)
-        && !progress.protected.contains_key(&index)
-        && !progress
-            .state
-            .own_pods
-            .scope
-            .contains(&pod.namespace, &pod.labels)
+        && !targets.protected.contains_key(&pod.id)
+        && !cluster.state.own_pods.scope.contains(&pod.namespace, &pod.labels)
         && treatments.clone().any(|one| matches!(one, Treatment::Evict(_)))
         && !treatments.any(|one| matches!(one, Treatment::Block(..)))
 }

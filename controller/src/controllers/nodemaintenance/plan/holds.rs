@@ -4,12 +4,14 @@
 //! found any more has vanished: its finalizer was taken away, or the store was lost. Nobody knows whether the node may
 //! take pods, so it stays as it is.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use drydock_client::nodemaintenance::MAX_CORDONED_BEFORE;
 
+use super::cluster::{Cluster, Maintenance, Node};
+use super::ids::{ByNode, MaintenanceId, NodeId};
 use crate::cache::node_state::HoldingMaintenance;
-use crate::controllers::nodemaintenance::model::{ClusterState, Maintenance, NodeFacts, RecordSource};
+use crate::controllers::nodemaintenance::model::RecordSource;
 
 /// What holds one node.
 #[derive(Debug, Clone, Default)]
@@ -25,7 +27,7 @@ pub(super) struct Hold {
     /// Whether an active maintenance has still to record whether the node was unschedulable, before the node is touched.
     pub(super) is_unrecorded: bool,
     /// The active maintenances that an uncordon completes now. The node is not touched before that is stored.
-    pub(super) uncordoned: Vec<usize>,
+    pub(super) uncordoned: Vec<MaintenanceId>,
     /// Whether an active maintenance would revert an uncordon.
     pub(super) reverts_uncordon: bool,
 }
@@ -43,70 +45,27 @@ enum HoldState {
     Vanished,
 }
 
-/// What holds each node, by node.
-pub(super) fn find_holds(state: &ClusterState) -> Vec<Hold> {
-    let mut holds: Vec<Hold> = vec![Hold::default(); state.nodes.len()];
-    let cordoned_before: Vec<HashSet<&str>> = state
-        .maintenances
-        .iter()
-        .map(Maintenance::cordoned_before)
-        .collect();
-    let by_name: HashMap<&str, usize> = state
-        .maintenances
-        .iter()
-        .enumerate()
-        .map(|(index, one)| (one.name.as_str(), index))
-        .collect();
-    let knows = |maintenance: usize, node: &NodeFacts| {
-        cordoned_before
-            .get(maintenance)
-            .is_some_and(|nodes| nodes.contains(node.name.as_str()))
+/// What holds each node.
+pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<Hold> {
+    let cordoned_before = cluster.maintenances.map(|one| one.cordoned_before());
+    let lists = |maintenance: &Maintenance<'_>, node: &Node<'_>| {
+        cordoned_before[maintenance.id].contains(node.name.as_str())
     };
-    for (index, (node, hold)) in state.nodes.iter().zip(&mut holds).enumerate() {
-        let Some(record) = &node.record else {
-            hold.was_unschedulable = node.is_unschedulable;
-            continue;
-        };
-        hold.was_unschedulable = record.was_unschedulable;
-        for named in &record.maintenances {
-            let found = by_name.get(named.name.as_str()).copied();
-            let maintenance = found.and_then(|found| state.maintenances.get(found));
-            // A recovered record has taken `cordonedBefore` into account, and whether the node is the same one.
-            if node.record_source != RecordSource::Recovered {
-                hold.was_unschedulable |= found.is_some_and(|found| knows(found, node));
-            }
-            let is_uncordoned = !node.is_unschedulable && node.record_source == RecordSource::Annotation;
-            if let Some(one) = maintenance
-                .filter(|one| is_uncordoned && one.completes_on_uncordon() && named.is(&one.name, &one.uid))
-            {
-                // The uncordon also ends a cordon from before the maintenance.
-                hold.was_unschedulable = false;
-                hold.uncordoned.extend(found.filter(|_| one.is_active()));
-            }
-            match hold_state(maintenance, named, index) {
-                HoldState::Active | HoldState::Ended => {}
-                HoldState::Starting => hold.kept.push(named.clone()),
-                HoldState::Vanished => {
-                    hold.kept.push(named.clone());
-                    hold.vanished.push(named.name.clone());
-                }
-            }
-        }
-    }
-    for index in state.by_age(Maintenance::is_active) {
-        let Some(maintenance) = state.maintenances.get(index) else {
-            continue;
-        };
-        for node_index in &maintenance.nodes {
-            let (Some(node), Some(hold)) = (state.nodes.get(*node_index), holds.get_mut(*node_index)) else {
-                continue;
-            };
+    let by_name: HashMap<_, _> = cluster
+        .maintenances
+        .iter()
+        .map(|one| (one.name.as_str(), one))
+        .collect();
+    let mut holds = cluster.nodes.map(|node| recorded(node, &by_name, lists));
+    for maintenance in cluster.maintenances.iter().filter(|one| one.is_active()) {
+        for id in &maintenance.nodes {
+            let (node, hold) = (&cluster.nodes[*id], &mut holds[*id]);
             let has_room = maintenance.status.cordoned_before.len() < MAX_CORDONED_BEFORE;
             let is_new_and_cordoned = node.record.is_none() && node.is_unschedulable;
-            hold.is_unrecorded |= is_new_and_cordoned && !knows(index, node) && has_room;
+            hold.is_unrecorded |= is_new_and_cordoned && !lists(maintenance, node) && has_room;
             // Another node has the name now. What the status says about its predecessor would count against it later.
             let is_recovered = node.record_source == RecordSource::Recovered;
-            hold.is_unrecorded |= is_recovered && !hold.was_unschedulable && knows(index, node);
+            hold.is_unrecorded |= is_recovered && !hold.was_unschedulable && lists(maintenance, node);
             hold.reverts_uncordon |= !maintenance.completes_on_uncordon();
             hold.active.push(HoldingMaintenance {
                 name: maintenance.name.clone(),
@@ -118,7 +77,44 @@ pub(super) fn find_holds(state: &ClusterState) -> Vec<Hold> {
     holds
 }
 
-fn hold_state(maintenance: Option<&Maintenance>, named: &HoldingMaintenance, node: usize) -> HoldState {
+/// What the record of the node says. `lists` is whether a maintenance has a node in `status.cordonedBefore`.
+fn recorded(
+    node: &Node<'_>,
+    by_name: &HashMap<&str, &Maintenance<'_>>,
+    lists: impl Fn(&Maintenance<'_>, &Node<'_>) -> bool,
+) -> Hold {
+    let record = node.record.as_ref();
+    let mut hold = Hold {
+        was_unschedulable: record.map_or(node.is_unschedulable, |record| record.was_unschedulable),
+        ..Hold::default()
+    };
+    for named in record.into_iter().flat_map(|record| &record.maintenances) {
+        let maintenance = by_name.get(named.name.as_str()).copied();
+        // A recovered record has taken `cordonedBefore` into account, and whether the node is the same one.
+        if node.record_source != RecordSource::Recovered {
+            hold.was_unschedulable |= maintenance.is_some_and(|one| lists(one, node));
+        }
+        let is_uncordoned = !node.is_unschedulable && node.record_source == RecordSource::Annotation;
+        if let Some(one) = maintenance
+            .filter(|one| is_uncordoned && one.completes_on_uncordon() && named.is(&one.name, &one.uid))
+        {
+            // The uncordon also ends a cordon from before the maintenance.
+            hold.was_unschedulable = false;
+            hold.uncordoned.extend(one.is_active().then_some(one.id));
+        }
+        match hold_state(maintenance, named, node.id) {
+            HoldState::Active | HoldState::Ended => {}
+            HoldState::Starting => hold.kept.push(named.clone()),
+            HoldState::Vanished => {
+                hold.kept.push(named.clone());
+                hold.vanished.push(named.name.clone());
+            }
+        }
+    }
+    hold
+}
+
+fn hold_state(maintenance: Option<&Maintenance<'_>>, named: &HoldingMaintenance, node: NodeId) -> HoldState {
     let Some(maintenance) = maintenance else {
         return HoldState::Vanished;
     };

@@ -3,114 +3,116 @@
 use drydock_client::nodemaintenance::PodType;
 use jiff::Timestamp;
 
+use super::cluster::{Node, Pod};
 use super::escalation::terms;
 use super::holds::Hold;
-use super::progress::{DrainProgress, has_passed};
+use super::ids::ByNode;
+use super::progress::Progress;
 use super::taint::Taint;
-use crate::controllers::nodemaintenance::model::{
-    Plan, PodFacts, RequestAction, RequestFacts, RequestState, Terms,
-};
+use super::timer::Timer;
+use crate::controllers::nodemaintenance::model::{RequestAction, RequestFacts, RequestState, Terms};
 use crate::controllers::nodemaintenance::replacement::{LONGEST_DELETION, MAX_REPLACEMENTS, pause};
 
-/// What to do with a request, now or later.
-enum Step {
-    Nothing,
-    Now(RequestAction),
+/// What to do with the request of a targeted pod.
+enum Decision {
+    Write(RequestAction),
     /// Write these terms into another requester's entry.
     Escalate(Terms),
-    At(Option<Timestamp>),
+    /// Nothing before this time, or before a change.
+    Wait(Option<Timestamp>),
 }
 
-/// Adds what to do with all requests to the plan.
-pub(super) fn plan_requests(progress: &DrainProgress<'_>, holds: &[Hold], taints: &[Taint], plan: &mut Plan) {
-    for (index, pod) in progress.state.pods.iter().enumerate() {
-        let is_targeted = progress.is_targeted(index, pod) && !progress.protected.contains_key(&index);
-        let node = progress.leaving_for.get(&index).copied().unwrap_or(pod.node);
-        let is_uncordoned = holds.get(node).is_some_and(|hold| !hold.uncordoned.is_empty());
-        let lacks_taint =
-            pod.profile().is(&PodType::DaemonSet) && taints.get(node).is_some_and(|taint| !taint.is_wanted);
-        let request = progress.state.requests.get(&pod.uid);
-        let is_requested = request.is_some_and(|request| request.is_active_for_maintenance());
-        if is_targeted && !is_requested && (progress.is_paused(pod) || is_uncordoned || lacks_taint) {
-            continue;
+/// The change of the pod's request, with the terms that it writes.
+pub(super) fn plan<'a>(
+    progress: &Progress<'a>,
+    holds: &ByNode<Hold>,
+    taints: &ByNode<Taint>,
+    pod: Pod<'a>,
+) -> Option<(RequestAction, Option<Terms>)> {
+    if !progress.is_targeted(pod) || progress.targets.protected.contains_key(&pod.id) {
+        return plan_untargeted(&holds[pod.node], pod).map(|action| (action, None));
+    }
+    let (node, timer) = (&progress.cluster.nodes[pod.node], progress.timer);
+    let cause = progress
+        .groups
+        .leaving_for
+        .get(&pod.id)
+        .copied()
+        .unwrap_or(pod.node);
+    let has_to_wait = progress.remaining[node.id].is_in_backoff(node, pod, timer.now)
+        || !holds[cause].uncordoned.is_empty()
+        || (pod.profile().is(&PodType::DaemonSet) && !taints[cause].is_wanted);
+    if has_to_wait && !pod.is_requested() {
+        return None;
+    }
+    let decision = match pod.request {
+        None if pod.namespace_deleted.is_some() => return None,
+        None => Decision::Write(RequestAction::Create {
+            origin: origin(node, pod),
+        }),
+        Some(request) => decide(node, pod, request, timer),
+    };
+    match decision {
+        Decision::Write(action) => {
+            let terms = terms(node, pod, timer.now);
+            Some((action, (terms != Terms::default()).then_some(terms)))
         }
-        let step = match (is_targeted, request) {
-            (true, None) if pod.namespace_deleted.is_some() => Step::Nothing,
-            (true, None) => Step::Now(RequestAction::Create {
-                origin: origin(progress, pod),
-            }),
-            (true, Some(request)) => plan_targeted(progress, pod, request),
-            (false, Some(request)) => {
-                // A maintenance that is about to become active wants the pod to leave. One that vanished does not.
-                let is_kept = holds
-                    .get(pod.node)
-                    .is_some_and(|hold| hold.kept.len() > hold.vanished.len());
-                let is_obsolete = request.is_active_for_maintenance() && !pod.is_terminal && !is_kept;
-                if is_obsolete && !request.is_cancellation_forbidden && request.deletion.is_none() {
-                    Step::Now(RequestAction::Withdraw)
-                } else if is_obsolete && request.terms != Terms::default() {
-                    // The requester cannot leave, but its escalation must not outlive the drain.
-                    Step::Now(RequestAction::Amend)
-                } else {
-                    Step::Nothing
-                }
-            }
-            (false, None) => Step::Nothing,
-        };
-        match step {
-            Step::Now(action) => {
-                plan.requests.push((index, action));
-                let terms = terms(progress, pod);
-                if is_targeted && terms != Terms::default() {
-                    plan.terms.insert(index, terms);
-                }
-            }
-            Step::Escalate(terms) => {
-                plan.requests.push((index, RequestAction::Amend));
-                plan.terms.insert(index, terms);
-            }
-            Step::At(at) => plan.next = plan.next.into_iter().chain(at).min(),
-            Step::Nothing => {}
+        Decision::Escalate(terms) => Some((RequestAction::Amend, Some(terms))),
+        Decision::Wait(until) => {
+            timer.plan_again(until);
+            None
         }
     }
+}
+
+/// Withdraws a request that no drain needs any more.
+fn plan_untargeted(hold: &Hold, pod: Pod<'_>) -> Option<RequestAction> {
+    // A maintenance that is about to become active still wants the eviction. One that vanished does not.
+    let is_kept = hold.kept.len() > hold.vanished.len();
+    let request = pod
+        .request
+        .filter(|_| pod.is_requested() && !pod.is_terminal && !is_kept)?;
+    if !request.is_cancellation_forbidden && request.deletion.is_none() {
+        return Some(RequestAction::Withdraw);
+    }
+    // The requester cannot withdraw, but its escalation must not outlive the drain.
+    (request.terms != Terms::default()).then_some(RequestAction::Amend)
 }
 
 /// Set when a successor may follow the pod: whether it was there before the drain began.
-fn origin(progress: &DrainProgress<'_>, pod: &PodFacts) -> Option<bool> {
-    let is_successor = progress.is_successor(pod);
+fn origin(node: &Node<'_>, pod: Pod<'_>) -> Option<bool> {
+    let is_successor = node.is_successor(pod);
     (is_successor || pod.comes_back.is_some()).then_some(!is_successor)
 }
 
-fn plan_targeted(progress: &DrainProgress<'_>, pod: &PodFacts, request: &RequestFacts) -> Step {
+fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Timer) -> Decision {
     if let Some(deletion) = &request.deletion {
-        let reported = deletion.since.checked_add(LONGEST_DELETION).ok();
-        return Step::At(reported.filter(|at| *at > progress.now));
+        return Decision::Wait(deletion.since.checked_add(LONGEST_DELETION).ok());
     }
     match request.state {
-        RequestState::Active => {
-            let joins = !request.has_maintenance_requester
-                && !request.is_cancellation_forbidden
-                && request.other_pod.is_none();
-            if joins {
-                let origin = origin(progress, pod);
-                Step::Now(RequestAction::Join { origin })
-            } else if request.has_maintenance_requester && request.terms != terms(progress, pod) {
-                Step::Now(RequestAction::Amend)
-            } else if !request.has_maintenance_requester && request.other_pod.is_none() {
-                escalate_without_joining(terms(progress, pod), request.terms, progress.now)
+        RequestState::Active if request.has_maintenance_requester => {
+            if request.terms == terms(node, pod, timer.now) {
+                Decision::Wait(None)
             } else {
-                Step::Nothing
+                Decision::Write(RequestAction::Amend)
             }
         }
-        RequestState::Canceled => replace(progress, pod, request),
+        RequestState::Active if request.other_pod.is_some() => Decision::Wait(None),
+        RequestState::Active if request.is_cancellation_forbidden => {
+            escalate_without_joining(terms(node, pod, timer.now), request.terms, timer.now)
+        }
+        RequestState::Active => Decision::Write(RequestAction::Join {
+            origin: origin(node, pod),
+        }),
+        RequestState::Canceled => replace(node, pod, request, timer),
         RequestState::Evicted => {
             // The deletion of the pod may not have been delivered yet.
-            let due = request
+            match request
                 .ended
-                .and_then(|ended| ended.checked_add(LONGEST_DELETION).ok());
-            match due {
-                Some(due) if due > progress.now => Step::At(Some(due)),
-                _ => replace(progress, pod, request),
+                .and_then(|ended| ended.checked_add(LONGEST_DELETION).ok())
+            {
+                Some(due) if due > timer.now => Decision::Wait(Some(due)),
+                _ => replace(node, pod, request, timer),
             }
         }
     }
@@ -118,7 +120,7 @@ fn plan_targeted(progress: &DrainProgress<'_>, pod: &PodFacts, request: &Request
 
 /// `Forbid` keeps a drain from joining a request, but must not defeat its escalation. Each step goes into another requester's
 /// entry, and only once it is due, since it is not taken back from there.
-fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Step {
+fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Decision {
     let earliest =
         |ours: Option<Timestamp>, theirs| ours.filter(|at| *at <= now).into_iter().chain(theirs).min();
     let due = Terms {
@@ -128,34 +130,33 @@ fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Step 
     };
     if due == theirs {
         let steps = ours.deadline.into_iter().chain(ours.ignore_budgets_after);
-        return Step::At(steps.filter(|at| *at > now).min());
+        return Decision::Wait(steps.filter(|at| *at > now).min());
     }
     let grace_period_seconds = ours
         .grace_period_seconds
         .into_iter()
         .chain(theirs.grace_period_seconds)
         .min();
-    Step::Escalate(Terms {
+    Decision::Escalate(Terms {
         grace_period_seconds,
         ..due
     })
 }
 
-/// Replaces a request that ended without its pod, after a pause that grows with each replacement.
-fn replace(progress: &DrainProgress<'_>, pod: &PodFacts, request: &RequestFacts) -> Step {
+/// Replaces a request that ended without its pod, after a backoff that grows with each replacement.
+fn replace(node: &Node<'_>, pod: Pod<'_>, request: &RequestFacts, timer: &Timer) -> Decision {
     let ended = request.ended.unwrap_or(request.created);
-    let start = progress.starts.get(pod.node).copied().flatten();
     // Replacements of earlier drains do not count.
-    let count = match start {
+    let count = match node.drain_start {
         Some(start) if ended < start => 0,
         _ => request.replaced,
     };
     let is_undeletable = request.is_cancellation_forbidden && request.state == RequestState::Canceled;
     if count >= MAX_REPLACEMENTS || is_undeletable || pod.namespace_deleted.is_some() {
-        return Step::Nothing;
+        return Decision::Wait(None);
     }
-    if has_passed(ended, pause(count), progress.now) {
-        return Step::Now(RequestAction::Replace { count: count + 1 });
+    if timer.has_passed(ended, pause(count)) {
+        return Decision::Write(RequestAction::Replace { count: count + 1 });
     }
-    Step::At(ended.checked_add(pause(count)).ok())
+    Decision::Wait(ended.checked_add(pause(count)).ok())
 }

@@ -1,64 +1,41 @@
 //! Controllers whose pods come back to a node that is drained. The terms are defined in
 //! [`successor`](crate::controllers::nodemaintenance::successor).
+//!
+//! After a controller has come back several times, its successors are evicted with a growing backoff, and count as left
+//! meanwhile. A node is not drained for a short time after the end of a successor, as the next one may follow.
 
 use std::collections::{BTreeMap, HashMap};
 
-use drydock_client::nodemaintenance::Stage;
 use jiff::Timestamp;
 
-use crate::controllers::nodemaintenance::model::{ClusterState, Maintenance, PodFacts};
-use crate::controllers::nodemaintenance::successor::{LIVES_UNTIL_PAUSE, Life, Origin, SETTLING, pause};
+use super::cluster::{Cluster, Node, Pod};
+use super::ids::ByNode;
+use crate::controllers::nodemaintenance::successor::{LIVES_UNTIL_PAUSE, Life, SETTLING, pause};
 
 /// The successors of one controller on one node.
 #[derive(Debug, Clone)]
 pub(super) struct Returning<'a> {
-    /// The last life, for the names in it.
-    pub(super) life: &'a Life,
-    /// When a life ended last.
+    /// The last of them, for the names in it.
+    pub(super) last: &'a Life,
+    /// When one ended last.
     ended_at: Option<Timestamp>,
-    /// When a life ended last, or the end of one was requested that has not ended.
+    /// When one ended last, or the eviction of one was requested that has not ended.
     last_at: Timestamp,
-    /// How many successors were requested to leave. Those that have not ended count: a controller creates the next pod
-    /// as soon as one is being deleted, and that may take long.
-    pub(super) lives: u32,
-    /// When the eviction of the first successor was requested.
+    /// For how many an eviction was requested. Those that have not ended count: a controller creates the next pod as soon as
+    /// one is being deleted, and that may take long.
+    pub(super) recreations: u32,
+    /// When the eviction of the first one was requested.
     pub(super) first_requested_at: Timestamp,
-    /// One that is on the node and is to leave.
-    pub(super) present: Option<&'a PodFacts>,
-    /// Whether a life ended only now or is about to end, so that another may follow.
+    /// One that is on the node and is to be evicted.
+    pub(super) present: Option<Pod<'a>>,
+    /// Whether one ended only now or is about to end, so that another may follow.
     pub(super) is_settling: bool,
 }
 
 impl Returning<'_> {
-    /// Whether it holds the drain and is to be reported.
+    /// Whether it blocks the drain and is to be reported.
     pub(super) fn is_blocking(&self) -> bool {
-        self.lives >= LIVES_UNTIL_PAUSE && (self.present.is_some() || self.is_settling)
-    }
-
-    /// What has come back, where and how often, and when it is requested to leave again.
-    pub(super) fn describe(&self, now: Timestamp) -> String {
-        let Origin {
-            node,
-            kind,
-            name,
-            deployment,
-            cause,
-            ..
-        } = &self.life.origin;
-        let (kind, name) = deployment
-            .as_ref()
-            .map_or((kind.as_str(), name), |name| ("Deployment", name));
-        let cause = cause
-            .as_ref()
-            .map(|cause| format!(": {cause}"))
-            .unwrap_or_default();
-        let (namespace, lives) = (&self.life.namespace, self.lives);
-        let again = self.paused_until().filter(|until| *until > now);
-        let again = again.map(|until| format!("; its eviction is requested again at {until}"));
-        format!(
-            "{kind} {namespace}/{name} has come back to node {node} {lives} times (ComesBack){cause}{}",
-            again.unwrap_or_default()
-        )
+        self.recreations >= LIVES_UNTIL_PAUSE && (self.present.is_some() || self.is_settling)
     }
 
     /// From when the node counts as drained if no successor is left.
@@ -66,79 +43,64 @@ impl Returning<'_> {
         self.ended_at?.checked_add(SETTLING).ok()
     }
 
-    /// Until when no successor is requested to leave.
-    pub(super) fn paused_until(&self) -> Option<Timestamp> {
-        self.last_at.checked_add(pause(self.lives)).ok()
+    /// Until when no successor's eviction is requested.
+    pub(super) fn backoff_end(&self) -> Option<Timestamp> {
+        self.last_at.checked_add(pause(self.recreations)).ok()
     }
 }
 
-/// The controllers that come back, by UID.
+/// The controllers that come back to one node, by UID.
 pub(super) type ReturningByController<'a> = BTreeMap<&'a str, Returning<'a>>;
 
-/// When the drain of a node began: the earliest start among the maintenances that drain it.
-pub(super) fn drain_start<'a>(drainers: impl Iterator<Item = &'a Maintenance>) -> Option<Timestamp> {
-    drainers
-        .flat_map(|maintenance| &maintenance.status.stage_statuses)
-        .filter(|stage| stage.name == Stage::Drain)
-        .filter_map(|stage| Some(stage.start_timestamp.as_ref()?.0))
-        .min()
+/// Until when the pod's eviction is not requested, if it is a successor.
+pub(super) fn backoff_end(
+    node: &Node<'_>,
+    returning: &ReturningByController<'_>,
+    pod: Pod<'_>,
+) -> Option<Timestamp> {
+    let controller = pod.controller.as_ref().filter(|_| node.is_successor(pod))?;
+    returning.get(controller.uid.as_str())?.backoff_end()
 }
 
-/// The controllers that have come back since the drain of each node began. `starts` and the result are by node.
-pub(super) fn count_lives<'a>(
-    state: &'a ClusterState,
-    starts: &[Option<Timestamp>],
-    now: Timestamp,
-) -> Vec<ReturningByController<'a>> {
-    let mut returning: Vec<ReturningByController<'a>> = vec![BTreeMap::new(); state.nodes.len()];
-    if state.lives.is_empty() {
+/// The controllers that have come back since the drain of each node began.
+pub(super) fn find<'a>(cluster: &Cluster<'a>, now: Timestamp) -> ByNode<ReturningByController<'a>> {
+    let mut returning = cluster.nodes.map(|_| ReturningByController::new());
+    if cluster.state.lives.is_empty() {
         return returning;
     }
-    let indexes: HashMap<&str, usize> = state
+    let nodes: HashMap<&str, &Node<'_>> = cluster
         .nodes
         .iter()
-        .enumerate()
-        .map(|(index, node)| (node.name.as_str(), index))
+        .map(|node| (node.name.as_str(), node))
         .collect();
-    for life in &state.lives {
-        let Some(index) = indexes.get(life.origin.node.as_str()) else {
-            continue;
-        };
-        let start = starts.get(*index).copied().flatten();
-        let Some(controllers) = returning
-            .get_mut(*index)
-            .filter(|_| start.is_some_and(|start| life.requested_at >= start))
+    for life in &cluster.state.lives {
+        let node = nodes.get(life.origin.node.as_str());
+        let Some(node) = node.filter(|node| node.drain_start.is_some_and(|start| life.requested_at >= start))
         else {
             continue;
         };
-        let entry = controllers.entry(&life.origin.uid).or_insert(Returning {
-            life,
+        let entry = returning[node.id].entry(&life.origin.uid).or_insert(Returning {
+            last: life,
             ended_at: None,
             last_at: life.requested_at,
-            lives: 0,
+            recreations: 0,
             first_requested_at: life.requested_at,
             present: None,
             is_settling: false,
         });
-        if life.requested_at > entry.life.requested_at {
-            entry.life = life;
+        if life.requested_at > entry.last.requested_at {
+            entry.last = life;
         }
         entry.last_at = entry.last_at.max(life.ended_at.unwrap_or(life.requested_at));
-        if let Some(ended_at) = life.ended_at {
-            entry.ended_at = entry.ended_at.max(Some(ended_at));
-        } else {
-            entry.is_settling = true;
-        }
+        entry.ended_at = entry.ended_at.max(life.ended_at);
+        entry.is_settling |= life.ended_at.is_none() || entry.settled_at().is_some_and(|until| until > now);
         if !life.origin.is_first {
-            entry.first_requested_at = match entry.lives {
+            entry.first_requested_at = match entry.recreations {
                 0 => life.requested_at,
                 _ => entry.first_requested_at.min(life.requested_at),
             };
-            entry.lives = entry.lives.saturating_add(1);
+            entry.recreations = entry.recreations.saturating_add(1);
         }
-    }
-    for controller in returning.iter_mut().flat_map(BTreeMap::values_mut) {
-        controller.is_settling |= controller.settled_at().is_some_and(|until| until > now);
     }
     returning
 }

@@ -9,8 +9,9 @@ use drydock_client::nodemaintenance::{PodType, Stage};
 use drydock_drain::plan::{PlanPosition, Rules, after};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::entries::NodeProgress;
 use super::holds::Hold;
-use super::progress::DrainProgress;
+use super::timer::Timer;
 use crate::runtime::conditions::whole_seconds;
 
 /// How long the taint is lifted on a ready node. The DaemonSet may have been deleted.
@@ -19,53 +20,49 @@ const RECREATION_SECONDS: i32 = 60;
 /// The decision for one node.
 #[derive(Debug, Default)]
 pub(super) struct Taint {
-    /// Whether the node is to have it. DaemonSet pods are not requested to leave without it.
+    /// Whether the node is to have it. DaemonSet pods are not evicted without it.
     pub(super) is_wanted: bool,
     /// For the record of the node.
     pub(super) spared: Option<BTreeMap<String, Option<Time>>>,
 }
 
-/// Whether the level is that of the DaemonSet step or a later one.
-pub(super) fn is_reached(level: Option<&PlanPosition>) -> bool {
-    level.map(|level| level.pod_type) >= PodType::DaemonSet.rank()
+/// Whether the entry is that of the DaemonSet step or a later one.
+pub(super) fn is_reached(entry: Option<&PlanPosition>) -> bool {
+    entry.map(|entry| entry.pod_type) >= PodType::DaemonSet.rank()
 }
 
-pub(super) fn decide(progress: &DrainProgress<'_>, index: usize, hold: &Hold) -> Taint {
-    let node = progress
-        .nodes
-        .get(index)
-        .filter(|node| is_reached(node.level.as_ref()));
-    let Some((node, facts)) = node.zip(progress.state.nodes.get(index)) else {
+pub(super) fn decide(one: NodeProgress<'_>, hold: &Hold, timer: &Timer) -> Taint {
+    if !is_reached(one.reached) {
         return Taint::default();
-    };
-    let mut plans = progress
-        .plans_of(index)
-        .filter(|rules| rules.drains_daemon_sets());
-    let is_kept = facts.is_tainted && hold.kept.iter().any(|one| one.stage == Stage::Drain);
+    }
+    let (node, remaining) = (one.node, one.remaining);
+    let mut plans = node.rules().filter(|rules| rules.drains_daemon_sets());
+    let is_kept = node.is_tainted && hold.kept.iter().any(|one| one.stage == Stage::Drain);
     if is_kept || !plans.clone().all(Rules::is_selective) {
         return Taint {
             is_wanted: true,
             spared: None,
         };
     }
-    let recorded = facts
+    let recorded = node
         .record
         .as_ref()
         .and_then(|record| record.spared_daemon_sets.clone());
-    if plans.next().is_none() || (recorded.is_none() && !node.has_daemon_set_pods) {
+    if plans.next().is_none() || (recorded.is_none() && !remaining.has_daemon_set_pods()) {
         return Taint::default();
     }
     let mut spared = recorded.unwrap_or_default();
     spared.retain(|uid, since| {
-        *since = (!facts.is_unready).then(|| since.take().unwrap_or(whole_seconds(progress.now)));
+        *since = (!node.is_unready).then(|| since.take().unwrap_or(whole_seconds(timer.now)));
         let until = since
             .as_ref()
             .and_then(|since| after(since.0, Some(RECREATION_SECONDS)));
-        !node.spared_daemon_sets.contains(&uid.as_str()) && !progress.is_due(until)
+        !remaining.excluded_daemon_sets.contains(&uid.as_str()) && !timer.is_due(until)
     });
     let is_wanted = spared.is_empty();
     spared.extend(
-        node.spared_daemon_sets
+        remaining
+            .excluded_daemon_sets
             .iter()
             .map(|uid| ((*uid).to_owned(), None)),
     );

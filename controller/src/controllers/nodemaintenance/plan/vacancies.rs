@@ -1,45 +1,53 @@
-//! The nodes on which a plan relies on the absence of pods.
+//! The nodes on which a plan relies on the absence of pods. The cache may lack some, so these nodes are read first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::progress::DrainProgress;
-use super::{own_pods, volumes};
+use super::entries::NodeProgress;
+use super::ids::{Id, MaintenanceId};
+use super::progress::Progress;
+use super::volumes;
+use crate::cache::node_state::NodeRecord;
 use crate::controllers::nodemaintenance::model::Vacancy;
 
-pub(super) fn find(progress: &DrainProgress<'_>) -> BTreeMap<usize, Vacancy> {
-    let state = progress.state;
-    let mut advancing = BTreeSet::new();
-    for (index, (node, facts)) in progress.nodes.iter().zip(&state.nodes).enumerate() {
-        let record = facts.record.as_ref().filter(|_| !progress.starts_anew(index));
-        let first = progress.plans_of(index).filter_map(|rules| rules.entries.first());
-        let first = first.map(|entry| &entry.position).min();
-        if node.level.as_ref() > first.max(record.and_then(|record| record.reached.as_ref())) {
-            advancing.extend(progress.drainers_of(index).iter().copied());
+/// The nodes that become drained, and all nodes of a maintenance that advances on any of them. By their position in the
+/// cluster state.
+pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
+    let nodes = || progress.cluster.nodes.iter().map(|node| progress.node(node.id));
+    let advancing: BTreeSet<MaintenanceId> = nodes()
+        .filter(|one| advances(progress, *one))
+        .flat_map(|one| one.node.drains.iter().map(|drain| drain.id))
+        .collect();
+    let is_relied_on = |one: &NodeProgress<'_>| {
+        let drains = &one.node.drains;
+        if one.is_drained() {
+            !drains.is_empty() && !was_confirmed(*one)
+        } else {
+            drains.iter().any(|drain| advancing.contains(&drain.id))
         }
-    }
-    for index in progress.fates.keys() {
-        if let Some(pod) = state.pods.get(*index)
-            && progress.is_targeted(*index, pod)
-            && !own_pods::is_requested(state, pod)
-        {
-            advancing.extend(progress.drainers_of(pod.node).iter().copied());
-        }
-    }
-    let mut vacancies = BTreeMap::new();
-    for (index, (node, facts)) in progress.nodes.iter().zip(&state.nodes).enumerate() {
-        let drainers = progress.drainers_of(index);
-        let was_drained = facts.record.as_ref().is_some_and(|record| {
-            let is_named = |drainer: &usize| record.drainers().any(|one| one.name == progress.name(*drainer));
-            record.is_drained() && facts.is_unschedulable && drainers.iter().all(is_named)
-        });
-        let is_step = node.is_drained() || drainers.iter().any(|drainer| advancing.contains(drainer));
-        if !drainers.is_empty() && is_step && !(was_drained && node.is_drained()) {
-            let includes_volumes = node.had_claims
-                && !node.has_default_pods
-                && node.detach.is_none()
-                && volumes::timeout(progress, index).is_some();
-            vacancies.insert(index, Vacancy { includes_volumes });
-        }
-    }
-    vacancies
+    };
+    let vacancy = |NodeProgress { node, remaining, .. }: NodeProgress<'_>| {
+        let includes_volumes = remaining.had_claims
+            && !remaining.has_default_pods
+            && remaining.detach.is_none()
+            && volumes::timeout(node).is_some();
+        (node.id.position(), Vacancy { includes_volumes })
+    };
+    nodes().filter(is_relied_on).map(vacancy).collect()
+}
+
+/// Whether the node goes beyond its first or its recorded entry, or the eviction of an own pod begins on it.
+fn advances(progress: &Progress<'_>, one: NodeProgress<'_>) -> bool {
+    let first = one
+        .node
+        .rules()
+        .filter_map(|rules| Some(&rules.entries.first()?.position))
+        .min();
+    let mut deferred = one.remaining.deferred.iter();
+    one.reached > first.max(one.node.resumed_entry())
+        || deferred.any(|pod| progress.is_targeted(*pod) && !pod.is_requested())
+}
+
+/// Whether the node was already recorded as drained for these maintenances, and has stayed cordoned.
+fn was_confirmed(NodeProgress { node, .. }: NodeProgress<'_>) -> bool {
+    node.record.as_ref().is_some_and(NodeRecord::is_drained) && node.is_unschedulable && !node.has_new_drain()
 }

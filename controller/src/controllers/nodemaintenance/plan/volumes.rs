@@ -1,53 +1,50 @@
-//! The wait for volumes to detach. It holds the last Default entry, since a volume is unstaged by a DaemonSet pod.
+//! The wait for volumes to detach. It delays the end of the last Default entry, since a DaemonSet pod unstages a volume.
 
 use drydock_drain::plan::after;
 use jiff::Timestamp;
 
-use super::progress::DrainProgress;
-use super::report::first_names;
+use super::cluster::Node;
+use super::timer::Timer;
+use crate::controllers::nodemaintenance::model::ClusterState;
 
-/// The volumes that a node waits for.
+/// A node's wait for its volumes.
 #[derive(Debug, Clone)]
-pub(super) struct Detach {
+pub(super) struct Detach<'a> {
     pub(super) since: Timestamp,
     pub(super) has_timed_out: bool,
-    pub(super) message: String,
+    /// The volumes, or why they are not known.
+    pub(super) attached: Result<&'a [String], &'a str>,
 }
 
 /// The longest timeout among the maintenances that drain the node.
-pub(super) fn timeout(progress: &DrainProgress<'_>, node: usize) -> Option<i32> {
-    let timeouts = progress
-        .plans_of(node)
+pub(super) fn timeout(node: &Node<'_>) -> Option<i32> {
+    let timeouts = node
+        .rules()
         .filter_map(|rules| rules.spec.volume_detach_timeout_seconds);
     timeouts.max().filter(|seconds| *seconds > 0)
 }
 
-/// What is attached to the node without a pod that uses it, once its Default pods are gone.
-pub(super) fn detach(progress: &DrainProgress<'_>, index: usize) -> Option<Detach> {
-    let seconds = timeout(progress, index)?;
-    let node = progress.nodes.get(index).filter(|node| !node.has_default_pods)?;
-    let facts = progress.state.nodes.get(index)?;
-    let name = &facts.name;
-    let message = match &progress.state.volumes_unknown {
-        Some(cause) if node.had_claims => {
-            format!("It is unknown whether volumes are still attached to node {name}: {cause}")
-        }
-        None if !facts.unused_volumes.is_empty() => {
-            format!(
-                "Volumes are still attached to node {name}: {}.",
-                first_names(&facts.unused_volumes)
-            )
-        }
+/// What is attached without a pod that uses it, to a node whose Default pods are gone.
+pub(super) fn detach<'a>(
+    state: &'a ClusterState,
+    node: &Node<'a>,
+    had_claims: bool,
+    timer: &Timer,
+) -> Option<Detach<'a>> {
+    let seconds = timeout(node)?;
+    let attached = match &state.volumes_unknown {
+        Some(cause) if had_claims => Err(cause.as_str()),
+        None if !node.unused_volumes.is_empty() => Ok(node.facts.unused_volumes.as_slice()),
         _ => return None,
     };
-    let recorded = facts
+    let recorded = node
         .record
         .as_ref()
         .and_then(|record| record.detaching_since.as_ref());
-    let since = recorded.map_or(progress.now, |since| since.0);
+    let since = recorded.map_or(timer.now, |since| since.0);
     Some(Detach {
         since,
-        has_timed_out: progress.is_due(after(since, Some(seconds))),
-        message,
+        has_timed_out: timer.is_due(after(since, Some(seconds))),
+        attached,
     })
 }

@@ -14,13 +14,20 @@ mod status;
 mod withheld;
 mod worked_example;
 
-use super::*;
+use super::plan;
+use crate::cache::node_state::{NodeAction, NodeRecord, Untidy};
 use crate::controllers::nodemaintenance::model::{
-    Controller, PodFacts, PodProperties, RecordSource, RequestAction, RequestFacts, RequestState, StaticPods,
+    ClusterState, Controller, Maintenance, MaintenanceAction, MaintenanceEvent, NodeFacts, Plan, PodFacts,
+    PodProperties, RecordSource, RequestAction, RequestFacts, RequestState, StaticPods,
 };
 use crate::controllers::nodemaintenance::recovery::recover_records;
-use drydock_client::nodemaintenance::{DrainPlanEntry, NodeMaintenanceSpec, NodeMaintenanceStatus, PodType};
+use crate::runtime::conditions::whole_seconds;
+use drydock_client::nodemaintenance::{
+    DrainPlanEntry, NodeMaintenanceSpec, NodeMaintenanceStatus, PodType, Stage,
+};
+use drydock_drain::plan::{Rules, after};
 use drydock_drain::pods::ComesBack;
+use jiff::Timestamp;
 
 fn now() -> Timestamp {
     Timestamp::from_second(1_000_000).unwrap()

@@ -59,11 +59,12 @@ impl Cluster {
     /// Settles. Returns the requested pods and, of the first maintenance, the blockers and whether it is drained.
     fn settled(&mut self) -> String {
         self.settle();
-        let requested = self
-            .state
-            .pods
-            .iter()
-            .filter(|pod| super::super::own_pods::is_requested(&self.state, pod));
+        let requested = self.state.pods.iter().filter(|pod| {
+            self.state
+                .requests
+                .get(&pod.uid)
+                .is_some_and(|one| one.is_active_for_maintenance())
+        });
         let mut words: Vec<_> = requested.map(|pod| pod.name.clone()).collect();
         let status = self.status(0);
         words.extend(

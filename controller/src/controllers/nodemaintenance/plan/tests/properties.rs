@@ -1,6 +1,7 @@
 use super::*;
 use crate::controllers::nodemaintenance::model::{Deletion, Obstacle};
-use crate::controllers::nodemaintenance::plan::blockers::oldest;
+use crate::controllers::nodemaintenance::plan::blockers::{find, oldest};
+use crate::controllers::nodemaintenance::plan::{cluster, progress::Progress, timer::Timer};
 use drydock_client::nodemaintenance::MAX_BLOCKERS;
 use proptest::prelude::*;
 use serde_json::json;
@@ -215,12 +216,13 @@ proptest! {
         }
         cluster.settle();
         let (state, now) = (&cluster.state, cluster.now());
-        let progress = DrainProgress::new(state, now);
-        let found = find_blockers(&progress);
-        for (index, pod) in state.pods.iter().enumerate() {
+        let (resolved, timer) = (cluster::Cluster::new(state), Timer::new(now));
+        let progress = Progress::new(&resolved, &timer);
+        let found = find(&progress);
+        for &pod in resolved.pods.iter() {
             let is_static = Some(pod.pod_type) == PodType::Static.rank();
             let counts = !is_static || state.static_pods == StaticPods::Required;
-            if !progress.is_targeted(index, pod) || !counts {
+            if !progress.is_targeted(pod) || !counts {
                 continue;
             }
             let request = state.requests.get(&pod.uid);

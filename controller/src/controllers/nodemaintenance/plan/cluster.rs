@@ -1,0 +1,227 @@
+//! The input of the planner with its references resolved: each maintenance with its nodes, and each node with its pods
+//! and the maintenances that drain it. Only this file reads the positions in [`ClusterState`].
+
+use std::ops::Deref;
+
+use drydock_client::nodemaintenance::Stage;
+use drydock_drain::plan::{Entry, PlanPosition, Rules, TargetedFrom, entries, targeted_from};
+use jiff::Timestamp;
+
+use super::ids::{ByMaintenance, ByNode, ByPod, MaintenanceId, NodeId, PodId, Table};
+use crate::cache::node_state::NodeRecord;
+use crate::controllers::nodemaintenance::model::{self, ClusterState, NodeFacts, PodFacts, RequestFacts};
+
+/// What is planned.
+#[derive(Debug)]
+pub(super) struct Cluster<'a> {
+    pub(super) state: &'a ClusterState,
+    /// The oldest first.
+    pub(super) maintenances: ByMaintenance<Maintenance<'a>>,
+    pub(super) nodes: ByNode<Node<'a>>,
+    pub(super) pods: ByPod<Pod<'a>>,
+}
+
+/// A maintenance at any stage.
+#[derive(Debug)]
+pub(super) struct Maintenance<'a> {
+    pub(super) id: MaintenanceId,
+    /// Its position in the cluster state.
+    pub(super) position: usize,
+    pub(super) facts: &'a model::Maintenance,
+    /// The nodes that it selects, ascending.
+    pub(super) nodes: Vec<NodeId>,
+}
+
+/// A maintenance that drains a node.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Drain<'a> {
+    pub(super) id: MaintenanceId,
+    pub(super) facts: &'a model::Maintenance,
+}
+
+#[derive(Debug)]
+pub(super) struct Node<'a> {
+    pub(super) id: NodeId,
+    pub(super) facts: &'a NodeFacts,
+    pub(super) pods: Vec<Pod<'a>>,
+    /// The oldest first.
+    pub(super) drains: Vec<Drain<'a>>,
+    /// When the first of them began.
+    pub(super) drain_start: Option<Timestamp>,
+    /// Its record, unless the drain plan starts again.
+    pub(super) resumed: Option<&'a NodeRecord>,
+    /// The drain targets in `resumed`.
+    pub(super) recorded_targets: Vec<Entry>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pod<'a> {
+    pub(super) id: PodId,
+    /// Its position in the cluster state.
+    pub(super) position: usize,
+    pub(super) node: NodeId,
+    pub(super) facts: &'a PodFacts,
+    pub(super) request: Option<&'a RequestFacts>,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn new(state: &'a ClusterState) -> Self {
+        let mut nodes: ByNode<Node<'a>> = Table::build(state.nodes.iter(), |id, facts| Node {
+            id,
+            facts,
+            pods: Vec::new(),
+            drains: Vec::new(),
+            drain_start: None,
+            resumed: None,
+            recorded_targets: Vec::new(),
+        });
+        let mut by_age: Vec<_> = state.maintenances.iter().enumerate().collect();
+        by_age.sort_by(|(_, a), (_, b)| (a.created, &a.name).cmp(&(b.created, &b.name)));
+        let maintenances = Table::build(by_age.into_iter(), |id, (position, facts)| Maintenance {
+            id,
+            position,
+            facts,
+            nodes: facts.nodes.iter().filter_map(|node| nodes.id_at(*node)).collect(),
+        });
+        let bound = state.pods.iter().enumerate();
+        let bound = bound.filter_map(|(position, facts)| Some((position, facts, nodes.id_at(facts.node)?)));
+        let pods = Table::build(bound, |id, (position, facts, node)| Pod {
+            id,
+            position,
+            node,
+            facts,
+            request: state.requests.get(&facts.uid).map(|request| &**request),
+        });
+        for pod in pods.iter() {
+            nodes[pod.node].pods.push(*pod);
+        }
+        for maintenance in maintenances.iter().filter(|one| one.is_draining()) {
+            for node in &maintenance.nodes {
+                nodes[*node].drains.push(maintenance.as_drain());
+            }
+        }
+        for id in nodes.map(|node| node.id).iter() {
+            nodes[*id].resume();
+        }
+        Self {
+            state,
+            maintenances,
+            nodes,
+            pods,
+        }
+    }
+}
+
+impl<'a> Maintenance<'a> {
+    pub(super) fn selects(&self, node: NodeId) -> bool {
+        self.nodes.binary_search(&node).is_ok()
+    }
+
+    pub(super) fn as_drain(&self) -> Drain<'a> {
+        Drain {
+            id: self.id,
+            facts: self.facts,
+        }
+    }
+}
+
+impl<'a> Node<'a> {
+    /// Takes over the progress in the record. After drains with a `podSelector` alone, a new drain starts its plan again.
+    /// Otherwise the pods that they left out would go all at once, storage and network agents among them.
+    fn resume(&mut self) {
+        self.drain_start = self
+            .drains
+            .iter()
+            .filter_map(|drain| drain.facts.drain_start())
+            .min();
+        let record = self.facts.record.as_ref();
+        self.resumed = record.filter(|record| !record.is_selective || !self.has_new_drain());
+        self.recorded_targets = self
+            .resumed
+            .map(|record| entries(&record.targets))
+            .unwrap_or_default();
+    }
+
+    /// Whether a maintenance drains the node that its record does not name as doing so.
+    pub(super) fn has_new_drain(&self) -> bool {
+        self.drains.iter().any(|drain| {
+            let mut named = self.facts.record.iter().flat_map(|record| &record.maintenances);
+            !named.any(|one| one.is(&drain.facts.name, &drain.facts.uid) && one.stage == Stage::Drain)
+        })
+    }
+
+    /// The entry that the node had reached before this plan.
+    pub(super) fn resumed_entry(&self) -> Option<&'a PlanPosition> {
+        self.resumed?.reached.as_ref()
+    }
+
+    /// Since when only PDBs have blocked its targeted pods, by its record.
+    pub(super) fn stalled_since(&self) -> Option<Timestamp> {
+        Some(self.resumed?.stalled_since.as_ref()?.0)
+    }
+
+    /// Its record, while it is drained by any maintenance.
+    pub(super) fn drain_record(&self) -> Option<&'a NodeRecord> {
+        self.facts.record.as_ref().filter(|_| !self.drains.is_empty())
+    }
+
+    /// The drain plans and options that apply to it.
+    pub(super) fn rules(&self) -> impl Iterator<Item = &'a Rules> + Clone {
+        self.drains.iter().map(|drain| &*drain.facts.rules)
+    }
+
+    /// The maintenances that evict the pod or block on it.
+    pub(super) fn takers(&self, pod: Pod<'a>) -> impl Iterator<Item = &'a model::Maintenance> {
+        let drains = self.drains.iter().map(|drain| drain.facts);
+        drains.filter(move |one| one.rules.takes(&pod.profile()))
+    }
+
+    /// From which entry the pod is a drain target; `None` if no maintenance drains it.
+    pub(super) fn targeted_from(&self, pod: Pod<'_>) -> Option<TargetedFrom> {
+        targeted_from(&pod.profile(), &self.recorded_targets, self.rules())
+    }
+
+    /// Whether the pod was created after the drain of the node began.
+    pub(super) fn is_successor(&self, pod: Pod<'_>) -> bool {
+        pod.created
+            .zip(self.drain_start)
+            .is_some_and(|(created, start)| created > start)
+    }
+}
+
+impl Pod<'_> {
+    /// Whether it has an unfinished request of maintenances.
+    pub(super) fn is_requested(&self) -> bool {
+        self.request.is_some_and(RequestFacts::is_active_for_maintenance)
+    }
+
+    /// Why that request is blocked.
+    pub(super) fn blocked_reason(&self) -> Option<&str> {
+        let request = self.request.filter(|one| one.is_active_for_maintenance())?;
+        Some(&request.obstacle.as_ref()?.reason)
+    }
+}
+
+impl Deref for Maintenance<'_> {
+    type Target = model::Maintenance;
+
+    fn deref(&self) -> &Self::Target {
+        self.facts
+    }
+}
+
+impl Deref for Node<'_> {
+    type Target = NodeFacts;
+
+    fn deref(&self) -> &NodeFacts {
+        self.facts
+    }
+}
+
+impl Deref for Pod<'_> {
+    type Target = PodFacts;
+
+    fn deref(&self) -> &PodFacts {
+        self.facts
+    }
+}

@@ -1,0 +1,210 @@
+//! Which entry of the drain plans each node has reached.
+//!
+//! The entries of all plans have a common order ([`PlanPosition`]). Pods that match the entry that their node has
+//! *reached*, or an earlier one, are evicted. That entry is recorded on the node and never moves back. A node has *passed*
+//! an entry when it has reached a later one, or that one with no targeted pod left. The *current* entry of a maintenance is
+//! the first one that not all of its nodes have passed.
+//!
+//! A node advances to the lowest current entry among the maintenances that drain it, so the slowest plan sets the pace
+//! of a shared node. The maintenances whose current entry a node has reached *limit* the others there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::nodemaintenance::{DrainPlanEntry, PodType};
+use drydock_drain::plan::{PlanPosition, Rules, after};
+
+use super::cluster::{Cluster, Drain, Maintenance, Node};
+use super::ids::{ByMaintenance, ByNode, MaintenanceId, NodeId};
+use super::remaining::Remaining;
+use super::timer::Timer;
+
+/// A node at the entry that it has reached.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NodeProgress<'a> {
+    pub(super) node: &'a Node<'a>,
+    pub(super) remaining: &'a Remaining<'a>,
+    pub(super) reached: Option<&'a PlanPosition>,
+}
+
+impl NodeProgress<'_> {
+    /// Whether a targeted pod is left.
+    pub(super) fn has_targets(&self) -> bool {
+        self.remaining.has_targets_at(self.reached)
+    }
+
+    /// Whether targeted pods are left, and PDBs or backoffs block all of them.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.remaining.is_stalled_at(self.reached)
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.remaining.is_empty() && self.node.unconfirmed.is_none()
+    }
+
+    /// Whether the node is drained and its cordon has been observed. The write of a planned cordon may fail.
+    pub(super) fn is_out_of_service(&self) -> bool {
+        self.is_drained() && self.node.is_unschedulable
+    }
+
+    pub(super) fn has_passed(&self, entry: &PlanPosition) -> bool {
+        let is_done = !self.has_targets() && self.node.unconfirmed.is_none();
+        self.reached > Some(entry) || (self.reached == Some(entry) && is_done)
+    }
+
+    /// Whether only PDBs have blocked the node at this entry for so long that the plan starts its next Default entry.
+    fn has_timed_out(&self, rules: &Rules, entry: &PlanPosition, timer: &Timer) -> bool {
+        let Some(since) = self.node.stalled_since().filter(|_| self.is_stalled()) else {
+            return false;
+        };
+        let mut entries = rules.entries.iter();
+        self.reached == Some(entry)
+            && self.node.unconfirmed.is_none()
+            && entries.any(|later| later.position > *entry && later.wire.pod_type == PodType::Default)
+            && timer.is_due(after(since, rules.spec.entry_timeout_seconds))
+    }
+
+    /// The drain targets: per pod type the entry without a selector, then one entry per selector.
+    pub(super) fn drain_targets(&self) -> Vec<DrainPlanEntry> {
+        let planned = self.node.rules().flat_map(|rules| &rules.entries);
+        let planned = planned.map(|entry| (entry, Some(&entry.position) <= self.reached));
+        let recorded = self.node.recorded_targets.iter().map(|entry| (entry, true));
+        // By pod type and selector: the highest priority reached, and the entry.
+        let mut priorities: BTreeMap<(usize, &str), i32> = BTreeMap::new();
+        let mut wires: BTreeMap<(usize, &str), &DrainPlanEntry> = BTreeMap::new();
+        for (entry, is_reached) in planned.chain(recorded) {
+            let selection = (entry.position.pod_type, entry.position.selector.as_str());
+            wires.entry(selection).or_insert(&entry.wire);
+            if is_reached {
+                let priority = priorities.entry(selection).or_insert(entry.position.priority);
+                *priority = (*priority).max(entry.position.priority);
+            }
+        }
+        wires
+            .into_iter()
+            .filter_map(|(selection, wire)| {
+                let unselective = priorities.get(&(selection.0, ""));
+                let pod_priority = *priorities.get(&selection).max(unselective)?;
+                Some(DrainPlanEntry {
+                    pod_priority,
+                    ..wire.clone()
+                })
+            })
+            .collect()
+    }
+}
+
+/// How far all nodes and maintenances are.
+#[derive(Debug)]
+pub(super) struct Entries<'a> {
+    cluster: &'a Cluster<'a>,
+    reached: ByNode<Option<&'a PlanPosition>>,
+    /// How many entries all nodes of a maintenance have passed.
+    passed: ByMaintenance<usize>,
+}
+
+impl<'a> Entries<'a> {
+    /// Advances the nodes from their recorded entries until none can go further.
+    pub(super) fn advance(
+        cluster: &'a Cluster<'a>,
+        remaining: &ByNode<Remaining<'a>>,
+        timer: &Timer,
+    ) -> Self {
+        let mut entries = Self {
+            cluster,
+            reached: cluster.nodes.map(Node::resumed_entry),
+            passed: cluster.maintenances.map(|_| 0),
+        };
+        loop {
+            entries.passed = cluster
+                .maintenances
+                .map(|one| entries.count_passed(one, remaining, timer));
+            let mut has_advanced = false;
+            for node in cluster.nodes.iter() {
+                let allowed = entries.allowed(node);
+                if allowed > entries.reached[node.id] {
+                    entries.reached[node.id] = allowed;
+                    has_advanced = true;
+                }
+            }
+            if !has_advanced {
+                return entries;
+            }
+        }
+    }
+
+    fn count_passed(
+        &self,
+        maintenance: &Maintenance<'_>,
+        remaining: &ByNode<Remaining<'a>>,
+        timer: &Timer,
+    ) -> usize {
+        if !maintenance.is_draining() || maintenance.nodes.is_empty() {
+            return 0;
+        }
+        let rules = &*maintenance.rules;
+        let passed = rules.entries.iter().take_while(|entry| {
+            maintenance.nodes.iter().all(|node| {
+                let node = self.node(*node, remaining);
+                node.has_passed(&entry.position) || node.has_timed_out(rules, &entry.position, timer)
+            })
+        });
+        passed.count()
+    }
+
+    /// The lowest current entry among the node's drains. When all have passed all their entries, it is the last of those.
+    fn allowed(&self, node: &Node<'a>) -> Option<&'a PlanPosition> {
+        let lowest = node.drains.iter().filter_map(|drain| self.current(*drain)).min();
+        lowest.or_else(|| {
+            node.rules()
+                .filter_map(|rules| Some(&rules.entries.last()?.position))
+                .max()
+        })
+    }
+
+    pub(super) fn node<'b>(&'b self, id: NodeId, remaining: &'b ByNode<Remaining<'a>>) -> NodeProgress<'b> {
+        NodeProgress {
+            node: &self.cluster.nodes[id],
+            remaining: &remaining[id],
+            reached: self.reached[id],
+        }
+    }
+
+    pub(super) fn reached(&self, node: NodeId) -> Option<&'a PlanPosition> {
+        self.reached[node]
+    }
+
+    /// The current entry of a maintenance; `None` when it has passed all.
+    pub(super) fn current<'b>(&self, drain: Drain<'b>) -> Option<&'b PlanPosition> {
+        Some(&drain.facts.rules.entries.get(self.passed[drain.id])?.position)
+    }
+
+    /// Whether a maintenance has passed an entry.
+    pub(super) fn has_passed_any(&self, maintenance: MaintenanceId) -> bool {
+        self.passed[maintenance] > 0
+    }
+
+    /// The maintenances whose current entry the node has reached.
+    pub(super) fn limiting(&self, node: NodeId) -> BTreeSet<MaintenanceId> {
+        let is_reached = |entry| Some(entry) <= self.reached[node];
+        let drains = self.cluster.nodes[node].drains.iter();
+        let limiting = drains.filter(|drain| self.current(**drain).is_some_and(is_reached));
+        limiting.map(|drain| drain.id).collect()
+    }
+
+    /// The maintenances that limit the nodes that this one waits for.
+    pub(super) fn awaited(
+        &self,
+        maintenance: &Maintenance<'_>,
+        remaining: &ByNode<Remaining<'a>>,
+    ) -> BTreeSet<MaintenanceId> {
+        let Some(current) = self
+            .current(maintenance.as_drain())
+            .filter(|_| maintenance.is_draining())
+        else {
+            return BTreeSet::new();
+        };
+        let nodes = maintenance.nodes.iter();
+        let behind = nodes.filter(|node| !self.node(**node, remaining).has_passed(current));
+        behind.flat_map(|node| self.limiting(*node)).collect()
+    }
+}

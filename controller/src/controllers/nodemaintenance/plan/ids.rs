@@ -1,0 +1,96 @@
+//! Typed indexes, and tables that only their own index opens.
+
+use std::marker::PhantomData;
+use std::ops::{Index, IndexMut};
+
+/// The index of a row.
+pub(super) trait Id: Copy {
+    /// Only [`Table`] calls this, so that every index has its row.
+    fn at(position: usize) -> Self;
+    fn position(self) -> usize;
+}
+
+macro_rules! id {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub(super) struct $name(usize);
+
+        impl Id for $name {
+            fn at(position: usize) -> Self {
+                Self(position)
+            }
+
+            fn position(self) -> usize {
+                self.0
+            }
+        }
+    };
+}
+
+id! {
+    /// A node. Its position is the one in the cluster state.
+    NodeId
+}
+id! {
+    /// A pod.
+    PodId
+}
+id! {
+    /// A maintenance. Older ones compare as less.
+    MaintenanceId
+}
+
+pub(super) type ByNode<T> = Table<NodeId, T>;
+pub(super) type ByPod<T> = Table<PodId, T>;
+pub(super) type ByMaintenance<T> = Table<MaintenanceId, T>;
+
+/// One value for each index. A plan builds one table for each type of index, and derives the others by [`Table::map`].
+#[derive(Debug)]
+pub(super) struct Table<I, T>(Vec<T>, PhantomData<I>);
+
+impl<I: Id, T> Table<I, T> {
+    /// Numbers the items.
+    pub(super) fn build<S>(items: impl Iterator<Item = S>, mut row: impl FnMut(I, S) -> T) -> Self {
+        let rows = items
+            .enumerate()
+            .map(|(position, item)| row(I::at(position), item));
+        Self(rows.collect(), PhantomData)
+    }
+
+    /// A table with the same indexes.
+    pub(super) fn map<'a, U>(&'a self, row: impl FnMut(&'a T) -> U) -> Table<I, U> {
+        Table(self.0.iter().map(row).collect(), PhantomData)
+    }
+
+    /// The index at this position, if there is such a row.
+    pub(super) fn id_at(&self, position: usize) -> Option<I> {
+        (position < self.0.len()).then(|| I::at(position))
+    }
+
+    pub(super) fn iter(&self) -> std::slice::Iter<'_, T> {
+        self.0.iter()
+    }
+}
+
+impl<I: Id, T> Index<I> for Table<I, T> {
+    type Output = T;
+
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "all tables of an index have the same rows"
+    )]
+    fn index(&self, id: I) -> &T {
+        &self.0[id.position()]
+    }
+}
+
+impl<I: Id, T> IndexMut<I> for Table<I, T> {
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "all tables of an index have the same rows"
+    )]
+    fn index_mut(&mut self, id: I) -> &mut T {
+        &mut self.0[id.position()]
+    }
+}

@@ -1,0 +1,100 @@
+//! Plans the change of a maintenance: its finalizer, its stage, its status and its deletion.
+
+use drydock_client::nodemaintenance::{Stage, StageStatus};
+use drydock_drain::plan::after;
+use jiff::Timestamp;
+
+use super::blockers::Blockers;
+use super::cluster::{Cluster, Maintenance, Pod};
+use super::holds::Hold;
+use super::ids::ByNode;
+use super::progress::Progress;
+use super::{events, status};
+use crate::controllers::nodemaintenance::model::{MaintenanceAction, MaintenanceEvent};
+use crate::runtime::conditions::whole_seconds;
+
+pub(super) fn plan(
+    progress: &Progress<'_>,
+    holds: &ByNode<Hold>,
+    blockers: &Blockers<'_>,
+    maintenance: &Maintenance<'_>,
+) -> (Option<MaintenanceAction>, Vec<MaintenanceEvent>) {
+    let only = |action| (action, Vec::new());
+    let first_node = maintenance.nodes.first();
+    let is_uncordoned = first_node.is_some_and(|node| holds[*node].uncordoned.contains(&maintenance.id));
+    let (mut status, mut events) = match maintenance.stage {
+        Stage::Cordon | Stage::Drain if maintenance.is_deleting => {
+            return only(
+                maintenance
+                    .has_finalizer
+                    .then_some(MaintenanceAction::SetStageComplete),
+            );
+        }
+        Stage::Cordon | Stage::Drain if !maintenance.has_finalizer => {
+            let is_restored = maintenance.has_started();
+            return only(Some(MaintenanceAction::AddFinalizer { is_restored }));
+        }
+        Stage::Cordon | Stage::Drain if is_uncordoned => {
+            return only(Some(MaintenanceAction::SetStageComplete));
+        }
+        Stage::Cordon => {
+            let status = status::of_cordon(progress, holds, maintenance);
+            let events = events::of_new_blockers(maintenance, &status);
+            (status, events)
+        }
+        Stage::Drain => {
+            let status = status::of_drain(progress, holds, blockers, maintenance);
+            let events = events::of_drain(progress, maintenance, &status);
+            (status, events)
+        }
+        Stage::Complete => (status::of_completion(progress, blockers, maintenance), Vec::new()),
+        // It has touched nothing.
+        Stage::Idle if maintenance.is_deleting && maintenance.has_finalizer => {
+            return only(Some(MaintenanceAction::RemoveFinalizer));
+        }
+        Stage::Idle | Stage::Other(_) => return only(None),
+    };
+    if !maintenance.has_started_stage() {
+        status.stage_statuses.push(StageStatus {
+            name: maintenance.stage.clone(),
+            start_timestamp: Some(whole_seconds(progress.timer.now)),
+        });
+        events.push(MaintenanceEvent::StageStarted {
+            maintenance: maintenance.name.clone(),
+            stage: maintenance.stage.clone(),
+        });
+    }
+    let is_completed = || is_completed(progress.cluster, holds, maintenance);
+    let action = if status != maintenance.status {
+        Some(MaintenanceAction::WriteStatus(Box::new(status)))
+    } else if maintenance.stage == Stage::Complete && maintenance.has_finalizer && is_completed() {
+        events.push(MaintenanceEvent::Completed {
+            maintenance: maintenance.name.clone(),
+        });
+        Some(MaintenanceAction::RemoveFinalizer)
+    } else {
+        (progress.timer.is_due(expiry(maintenance)) && is_completed()).then_some(MaintenanceAction::Delete)
+    };
+    (action, events)
+}
+
+/// When a completed maintenance is deleted.
+fn expiry(maintenance: &Maintenance<'_>) -> Option<Timestamp> {
+    let mut stages = maintenance.status.stage_statuses.iter();
+    let complete = stages.find(|stage| stage.name == Stage::Complete)?;
+    after(
+        complete.start_timestamp.as_ref()?.0,
+        maintenance.rules.spec.ttl_seconds_after_complete,
+    )
+    .filter(|_| maintenance.stage == Stage::Complete && !maintenance.is_deleting)
+}
+
+/// Whether the maintenance holds no node any more, and no request made for it is left on its nodes.
+fn is_completed(cluster: &Cluster<'_>, holds: &ByNode<Hold>, maintenance: &Maintenance<'_>) -> bool {
+    let records = cluster.nodes.iter().filter_map(|node| node.record.as_ref());
+    let mut holders = records.flat_map(|record| &record.maintenances);
+    let nodes = maintenance.nodes.iter().map(|node| &cluster.nodes[*node]);
+    let free = nodes.filter(|node| node.drains.is_empty() && holds[node.id].kept.is_empty());
+    !holders.any(|one| one.is(&maintenance.name, &maintenance.uid))
+        && !free.flat_map(|node| &node.pods).any(Pod::is_requested)
+}

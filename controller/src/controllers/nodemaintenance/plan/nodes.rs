@@ -1,0 +1,141 @@
+//! Plans the change of a node: its cordon, its taint and its record.
+
+use drydock_client::nodemaintenance::Stage;
+use drydock_drain::plan::Rules;
+use jiff::Timestamp;
+
+use super::cluster::Node;
+use super::entries::NodeProgress;
+use super::holds::Hold;
+use super::progress::Progress;
+use super::taint::{self, Taint};
+use super::{own_pods, report, volumes};
+use crate::cache::node_state::{NodeAction, NodeRecord, Untidy, vanished_message};
+use crate::controllers::nodemaintenance::model::{MaintenanceEvent, RecordSource};
+use crate::runtime::conditions::whole_seconds;
+
+pub(super) fn plan(
+    progress: &Progress<'_>,
+    node: &Node<'_>,
+    hold: &Hold,
+    taint: &Taint,
+) -> (Option<NodeAction>, Vec<MaintenanceEvent>) {
+    let tidy = (node.untidy != Untidy::default()).then_some(NodeAction::Tidy(node.untidy));
+    if hold.active.is_empty() {
+        return (plan_unheld(node, hold).or(tidy), Vec::new());
+    }
+    if hold.is_unrecorded || !hold.uncordoned.is_empty() {
+        return (None, Vec::new());
+    }
+    let mut events = fast_forwards(progress, node);
+    if node.record.is_some() && !node.is_unschedulable {
+        events.push(MaintenanceEvent::CordonConflict {
+            node: node.name.clone(),
+            maintenances: hold.active.iter().map(|one| one.name.clone()).collect(),
+        });
+    }
+    let mut recorded = node.record.iter();
+    let was_tainted =
+        recorded.any(|record| taint::is_reached(record.reached.as_ref()) && !record.omits_taint);
+    // The rescue of an own pod removes the taint, to let the DaemonSet pods that it needs start.
+    let is_lifted =
+        was_tainted && !node.is_tainted && !own_pods::running(progress.cluster.state, node).is_empty();
+    let is_tainted = taint.is_wanted && !is_lifted;
+    let record = record(progress, node, hold, taint);
+    let is_restored = node.record_source == RecordSource::Recovered;
+    if node.record.as_ref() == Some(&record)
+        && !is_restored
+        && node.is_unschedulable
+        && node.is_tainted == is_tainted
+    {
+        return (tidy, events);
+    }
+    let action = NodeAction::Hold {
+        record,
+        is_tainted,
+        is_restored,
+    };
+    (Some(action), events)
+}
+
+/// The record of a node that an active maintenance selects.
+fn record(progress: &Progress<'_>, node: &Node<'_>, hold: &Hold, taint: &Taint) -> NodeRecord {
+    let one = progress.node(node.id);
+    let remaining = one.remaining;
+    let own = own_pods::running(progress.cluster.state, node).into_iter();
+    NodeRecord {
+        maintenances: hold.active.iter().chain(&hold.kept).cloned().collect(),
+        targets: progress.drain_targets[node.id].clone(),
+        message: report::node_message(progress, one),
+        was_unschedulable: hold.was_unschedulable,
+        vanished: hold.vanished.clone(),
+        reached: one.reached.cloned(),
+        complete_on_uncordon: !hold.reverts_uncordon,
+        is_selective: if node.drains.is_empty() {
+            node.record.iter().any(|record| record.is_selective)
+        } else {
+            node.rules().all(Rules::is_selective)
+        },
+        omits_taint: taint::is_reached(one.reached) && !taint.is_wanted,
+        spared_daemon_sets: taint.spared.clone(),
+        stalled_since: stalled_since(one, progress.timer.now).map(whole_seconds),
+        had_claims: remaining.had_claims && volumes::timeout(node).is_some(),
+        detaching_since: remaining
+            .detach
+            .as_ref()
+            .map(|detach| whole_seconds(detach.since)),
+        groups: progress.groups.begun[node.id].clone(),
+        has_own_pods: remaining.own.any(),
+        own_pods_before: own
+            .filter(|pod| pod.comes_back.is_some() && own_pods::precedes_cordon(node, *pod))
+            .map(|pod| pod.uid.clone())
+            .collect(),
+    }
+}
+
+/// Since when only PDBs block the node; `None` unless a maintenance has a timeout for that.
+fn stalled_since(one: NodeProgress<'_>, now: Timestamp) -> Option<Timestamp> {
+    let has_timeout = one
+        .node
+        .rules()
+        .any(|rules| rules.spec.entry_timeout_seconds.is_some());
+    (one.is_stalled() && has_timeout).then(|| one.node.stalled_since().unwrap_or(now))
+}
+
+/// What to do with a node that no active maintenance selects.
+fn plan_unheld(node: &Node<'_>, hold: &Hold) -> Option<NodeAction> {
+    if hold.kept.is_empty() {
+        let was_unschedulable = hold.was_unschedulable;
+        let has_traces =
+            node.record.is_some() || (node.is_tainted && node.record_source != RecordSource::Damaged);
+        return has_traces.then_some(NodeAction::Release { was_unschedulable });
+    }
+    let record = node.record.as_ref().filter(|_| !hold.vanished.is_empty())?;
+    let noted = NodeRecord {
+        maintenances: hold.kept.clone(),
+        message: vanished_message(&hold.vanished),
+        was_unschedulable: hold.was_unschedulable,
+        vanished: hold.vanished.clone(),
+        ..record.clone()
+    };
+    (noted != *record).then_some(NodeAction::Note { record: noted })
+}
+
+/// An Event for every maintenance that begins to drain the node when that is already beyond its current entry.
+fn fast_forwards(progress: &Progress<'_>, node: &Node<'_>) -> Vec<MaintenanceEvent> {
+    let Some(record) = node.resumed else {
+        return Vec::new();
+    };
+    let skipping = node.drains.iter().filter(|drain| {
+        let mut named = record.maintenances.iter();
+        let current = progress.entries.current(**drain);
+        !named.any(|one| one.name == drain.facts.name && one.stage == Stage::Drain)
+            && current.is_some_and(|current| Some(current) < record.reached.as_ref())
+    });
+    skipping
+        .map(|drain| MaintenanceEvent::FastForwarded {
+            maintenance: drain.facts.name.clone(),
+            node: node.name.clone(),
+        })
+        .collect()
+}

@@ -1,0 +1,136 @@
+//! The pods that are to be evicted now, and those that block the drain instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::nodemaintenance::PodType;
+use drydock_client::reason::Reason;
+use drydock_drain::plan::{Protection, Treatment};
+
+use super::cluster::{Cluster, Node, Pod};
+use super::entries::Entries;
+use super::ids::{ByNode, ByPod, NodeId, PodId};
+use super::remaining::Remaining;
+use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+
+/// Why a pod blocks the drain instead of being evicted.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Protected<'a> {
+    /// An option of the maintenance of this name says so.
+    ByOption(Protection, &'a str),
+    /// Its pod group has not been read, for this reason.
+    GroupUnknown(&'a str),
+    /// Its pod group can only be disrupted together, and this member has to stay.
+    GroupMember { group: &'a str, member: &'a str },
+}
+
+#[derive(Debug)]
+pub(super) struct Targets<'a> {
+    /// Whether the drain has reached each pod.
+    pub(super) is_targeted: ByPod<bool>,
+    pub(super) protected: BTreeMap<PodId, Protected<'a>>,
+}
+
+impl<'a> Targets<'a> {
+    pub(super) fn find(
+        cluster: &Cluster<'a>,
+        remaining: &ByNode<Remaining<'a>>,
+        entries: &Entries<'_>,
+    ) -> Self {
+        let mut is_targeted = cluster.pods.map(|_| false);
+        let mut protected = BTreeMap::new();
+        for node in cluster.nodes.iter() {
+            let Remaining {
+                planned, deferred, ..
+            } = &remaining[node.id];
+            for (pod, from) in planned {
+                is_targeted[pod.id] = from.is_reached(entries.reached(node.id));
+            }
+            let taken = planned.iter().map(|(pod, _)| pod).chain(deferred);
+            protected.extend(taken.filter_map(|pod| Some((pod.id, protection(node, *pod)?))));
+        }
+        for pod in due_own_pods(cluster, remaining, &is_targeted) {
+            is_targeted[pod] = true;
+        }
+        Self {
+            is_targeted,
+            protected,
+        }
+    }
+}
+
+/// One maintenance that blocks on a pod protects it, even if another would evict it.
+fn protection<'a>(node: &Node<'a>, pod: Pod<'_>) -> Option<Protected<'a>> {
+    node.drains
+        .iter()
+        .find_map(|drain| match drain.facts.rules.treat(&pod.profile()) {
+            Treatment::Block(_, protection) => Some(Protected::ByOption(protection, &drain.facts.name)),
+            _ => None,
+        })
+}
+
+/// What the other Default pods of a node are doing.
+#[derive(Debug, Clone, Copy, Default)]
+struct Others {
+    are_leaving: bool,
+    are_blocked_by_budget: bool,
+    await_later_entry: bool,
+}
+
+impl Others {
+    fn of(node: &Node<'_>, remaining: &Remaining<'_>, is_targeted: &ByPod<bool>) -> Self {
+        let mut others = Self {
+            are_leaving: node.unconfirmed.is_some(),
+            ..Self::default()
+        };
+        let ignored: BTreeSet<PodId> = remaining.ignored.iter().map(|(pod, _)| pod.id).collect();
+        let pods = remaining.planned.iter().map(|(pod, _)| pod);
+        for pod in pods.filter(|pod| pod.profile().is(&PodType::Default) && !ignored.contains(&pod.id)) {
+            let obstacle = pod.request.and_then(|request| request.obstacle.as_ref());
+            if !is_targeted[pod.id] {
+                others.await_later_entry = true;
+            } else if obstacle.is_some_and(|one| Reason::is_by_budget(&one.reason)) {
+                others.are_blocked_by_budget = true;
+            } else {
+                others.are_leaving = true;
+            }
+        }
+        others
+    }
+}
+
+/// The own pods to evict now: after the other Default pods of their maintenances, and one replica at a time.
+fn due_own_pods(
+    cluster: &Cluster<'_>,
+    remaining: &ByNode<Remaining<'_>>,
+    is_targeted: &ByPod<bool>,
+) -> Vec<PodId> {
+    let fates: BTreeMap<&PodId, &Fate> = remaining.iter().flat_map(|node| &node.own.fates).collect();
+    if fates.is_empty() {
+        return Vec::new();
+    }
+    let others = cluster
+        .nodes
+        .map(|node| Others::of(node, &remaining[node.id], is_targeted));
+    // The PDB of a storage pod may wait for the server's volume, and later entries wait for that pod.
+    let may_go = |node: NodeId| {
+        let drains = cluster.nodes[node].drains.iter();
+        let nodes = drains.flat_map(|drain| &cluster.maintenances[drain.id].nodes);
+        let mut all = nodes.map(|node| others[*node]);
+        !all.clone().any(|one| one.are_leaving)
+            && (!others[node].await_later_entry || all.any(|one| one.are_blocked_by_budget))
+    };
+    let mut due = Vec::new();
+    let mut waiting_replicas = BTreeSet::new();
+    for (id, fate) in fates {
+        let (Fate::Go(replicas), pod) = (fate, cluster.pods[*id]) else {
+            continue;
+        };
+        if pod.is_requested() {
+            due.push(pod.id);
+        } else if may_go(pod.node) && !waiting_replicas.contains(&pod.facts.uid) {
+            due.push(pod.id);
+            waiting_replicas.extend(replicas);
+        }
+    }
+    due
+}

@@ -1,0 +1,44 @@
+//! The time of a plan, and when the next plan is due.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+/// Remembers the earliest future time that a step has asked about.
+#[derive(Debug)]
+pub(super) struct Timer {
+    pub(super) now: Timestamp,
+    next: Cell<Option<Timestamp>>,
+}
+
+impl Timer {
+    pub(super) fn new(now: Timestamp) -> Self {
+        Self {
+            now,
+            next: Cell::default(),
+        }
+    }
+
+    /// Asks for another plan at this time, if it is still to come.
+    pub(super) fn plan_again(&self, at: Option<Timestamp>) {
+        let later = at.filter(|at| *at > self.now);
+        self.next.set(self.next.get().into_iter().chain(later).min());
+    }
+
+    /// Whether the time has come. If it is still to come, there is another plan then.
+    pub(super) fn is_due(&self, at: Option<Timestamp>) -> bool {
+        self.plan_again(at);
+        at.is_some_and(|at| at <= self.now)
+    }
+
+    /// Whether this much time has passed. It does not ask for another plan.
+    pub(super) fn has_passed(&self, since: Timestamp, span: Duration) -> bool {
+        since.checked_add(span).is_ok_and(|until| until <= self.now)
+    }
+
+    /// When to plan again without a change.
+    pub(super) fn next(&self) -> Option<Timestamp> {
+        self.next.get()
+    }
+}
