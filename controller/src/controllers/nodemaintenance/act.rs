@@ -406,7 +406,7 @@ impl PlanExecutor {
                 };
                 return delete(&maintenances, name, preconditions).await;
             }
-            MaintenanceAction::SetStageComplete => json!({
+            MaintenanceAction::SetStageComplete | MaintenanceAction::CompleteWithoutNode => json!({
                 "metadata": {"resourceVersion": resource_version},
                 "spec": {"stage": Stage::Complete},
             }),
@@ -429,6 +429,14 @@ impl PlanExecutor {
         {
             let note = "The node was uncordoned, which completes the maintenance.";
             let content = EventContent::normal("Uncordoned", "Complete", note);
+            self.context
+                .events
+                .publish(&object_reference(maintenance), content);
+        }
+        if *action == MaintenanceAction::CompleteWithoutNode {
+            let note =
+                "The node that the maintenance is bound to was deleted, which completes the maintenance.";
+            let content = EventContent::normal("NodeDeleted", "Complete", note);
             self.context
                 .events
                 .publish(&object_reference(maintenance), content);

@@ -6,6 +6,7 @@
 //! | a node is drained, or goes on to a later entry | its pods, after its cordon was observed; its volumes, if it had any |
 //! | either of these, or a pod's eviction is requested | the maintenance |
 //! | the condition `Drained` becomes true | the selected nodes |
+//! | a maintenance is completed because its node is gone | that node |
 //!
 //! A step that is not confirmed waits. Nothing is read while a drain only waits for its pods.
 
@@ -14,12 +15,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use kube::Api;
 
 use super::model::{
-    ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy, is_drained,
+    Binding, ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy, is_drained,
 };
 use super::observe::ObservedCluster;
 use super::reads::{self, Extent};
@@ -288,7 +289,7 @@ impl Confirmer {
         Ok(())
     }
 
-    /// The maintenances that the plan reports as drained, and whose nodes are not confirmed.
+    /// The maintenances that the plan reports as drained or completes without a node, and whose nodes are not confirmed.
     async fn check_selections(
         &self,
         observed: &ObservedCluster,
@@ -301,18 +302,40 @@ impl Confirmer {
             let Some((one, object)) = found.zip(observed.maintenances.get(*index)) else {
                 continue;
             };
-            if matches!(action, MaintenanceAction::WriteStatus(status) if is_drained(status))
+            let subject = Subject::Selection(one.name.clone());
+            if *action == MaintenanceAction::CompleteWithoutNode {
+                reads.push((*index, subject, None, self.read_absence(object).left_future()));
+            } else if matches!(action, MaintenanceAction::WriteStatus(status) if is_drained(status))
                 && !is_drained(&one.status)
                 && !one.nodes.iter().any(|node| doubts.nodes.contains_key(node))
             {
                 let nodes = one.nodes.iter().filter_map(|node| observed.nodes.get(*node));
                 let uids = nodes.map(|node| node.metadata.uid.clone()).collect();
-                let subject = Subject::Selection(one.name.clone());
-                reads.push((*index, subject, None, self.read_selection(object, uids)));
+                reads.push((
+                    *index,
+                    subject,
+                    None,
+                    self.read_selection(object, uids).right_future(),
+                ));
             }
         }
         let doubted = self.read_all(reads).await;
         doubted.into_iter().map(|(index, _)| index).collect()
+    }
+
+    /// Confirms that the node that the maintenance is bound to does not exist.
+    async fn read_absence(&self, maintenance: &NodeMaintenance) -> Result<(), String> {
+        let (binding, mut exists) = (Binding::of(maintenance), false);
+        let host = &self.context.clients.host;
+        reads::visit_nodes(host, maintenance, Extent::EverSelected, |node, _| {
+            exists |= binding.allows(node.metadata.uid.as_deref().unwrap_or_default());
+        })
+        .await
+        .map_err(|error| format!("cannot list its nodes: {error}"))?;
+        if exists {
+            return Err("the controller's watch of nodes has not delivered its node".to_owned());
+        }
+        Ok(())
     }
 
     /// Confirms that the maintenance selects exactly the nodes with these UIDs, and that they are cordoned.

@@ -3,6 +3,7 @@
 //! [`Controller::reconcile`]; the rules are in [`plan`].
 
 pub mod act;
+mod binding;
 mod components;
 mod confirm;
 pub mod debounce;

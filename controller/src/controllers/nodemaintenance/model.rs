@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use drydock_client::nodemaintenance::{DRAINED, NodeMaintenanceStatus, PodType, Stage};
-use drydock_drain::agent::Agent;
+use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus, PodType, Stage};
+use drydock_drain::agent::{Agent, NODE_UID_ANNOTATION};
 use drydock_drain::plan::Rules;
 use drydock_drain::pods::{ComesBack, Profile};
 use jiff::Timestamp;
@@ -55,6 +55,39 @@ pub struct Maintenance {
     pub is_restored: bool,
     /// The nodes that its selector matches and that it leaves alone, by name. They are not in `nodes`.
     pub withheld: BTreeMap<String, Withheld>,
+    /// The only node that it may select.
+    pub binding: Binding,
+}
+
+/// Whether a maintenance is bound to one Node object.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub enum Binding {
+    /// Its selector alone decides.
+    #[default]
+    Unbound,
+    /// It is bound to the node with this UID.
+    Node(String),
+    /// It is bound to a node that the cache does not have.
+    Missing,
+}
+
+impl Binding {
+    pub(super) fn of(maintenance: &NodeMaintenance) -> Self {
+        let annotations = maintenance.metadata.annotations.as_ref();
+        match annotations.and_then(|all| all.get(NODE_UID_ANNOTATION)) {
+            Some(uid) if !uid.is_empty() => Self::Node(uid.clone()),
+            _ => Self::Unbound,
+        }
+    }
+
+    /// Whether the maintenance may touch the node with this UID.
+    pub(super) fn allows(&self, node_uid: &str) -> bool {
+        match self {
+            Self::Unbound => true,
+            Self::Node(uid) => uid == node_uid,
+            Self::Missing => false,
+        }
+    }
 }
 
 /// Why a maintenance leaves a selected node alone.
@@ -137,6 +170,8 @@ pub(super) fn is_drained(status: &NodeMaintenanceStatus) -> bool {
 pub struct NodeFacts {
     /// Its name.
     pub name: String,
+    /// Its UID.
+    pub uid: String,
     /// `spec.unschedulable`.
     pub is_unschedulable: bool,
     /// Whether it has the drain taint.
@@ -431,6 +466,8 @@ pub enum MaintenanceAction {
     },
     /// Set the stage to Complete, because it is being deleted or its node was uncordoned.
     SetStageComplete,
+    /// Set the stage to Complete, because the node that it is bound to is gone.
+    CompleteWithoutNode,
     /// Remove the completion finalizer.
     RemoveFinalizer,
     /// Delete it, because its TTL has passed.

@@ -120,6 +120,7 @@ fn facts_of(object: &Node) -> NodeFacts {
             RecordSource::Annotation
         },
         name: object.metadata.name.clone().unwrap_or_default(),
+        uid: object.metadata.uid.clone().unwrap_or_default(),
         is_unschedulable: node_state::is_unschedulable(object),
         is_tainted: node_state::is_tainted(object),
         is_unready: !is_ready(object),

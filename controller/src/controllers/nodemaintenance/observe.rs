@@ -15,11 +15,12 @@ use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
+use super::binding::bind;
 use super::components::{Component, components, group_nodes};
 use super::index::{ClusterIndex, group_of};
 use super::model::{
-    ClusterState, Controller, Maintenance, Plan, PodFacts, PodProperties, RecordSource, RequestFacts,
-    StaticPods,
+    Binding, ClusterState, Controller, Maintenance, Plan, PodFacts, PodProperties, RecordSource,
+    RequestFacts, StaticPods,
 };
 use super::nodes::Nodes;
 use super::own_pods::fates::Fates;
@@ -149,6 +150,7 @@ impl Observer {
         let mut cache = lock(&self.cache);
         let relabeled = cache.nodes.update(self.stores.nodes.all());
         let mut maintenances = cache.update_maintenances(&objects, relabeled.as_deref());
+        bind(&mut maintenances, &cache.nodes.facts);
         withhold(&mut maintenances, &mut cache.nodes.facts);
         let nodes = &cache.nodes.facts;
         let fates = self.fates(own, &maintenances, &cache.nodes);
@@ -182,7 +184,8 @@ impl Observer {
             let withheld: Vec<_> = group
                 .maintenances
                 .iter()
-                .filter_map(|index| Some(&maintenances.get(*index)?.withheld))
+                .filter_map(|index| maintenances.get(*index))
+                .map(|one| (&one.withheld, &one.binding))
                 .collect();
             let untidy: Vec<_> = group
                 .nodes
@@ -473,6 +476,7 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
             .iter()
             .any(|all| all.contains_key(RESTORED_ANNOTATION)),
         withheld: BTreeMap::new(),
+        binding: Binding::of(object),
     }
 }
 

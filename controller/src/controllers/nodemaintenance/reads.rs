@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
+use super::model::Binding;
 use super::nodes::is_selected;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call, for_each_listed};
@@ -25,7 +26,7 @@ pub(super) enum Extent {
     EverSelected,
 }
 
-/// Calls `visit` for at least the nodes of `extent`, each with whether the selector of the maintenance matches it.
+/// Calls `visit` for at least the nodes of `extent`, each with whether the maintenance selects it.
 pub(super) async fn visit_nodes(
     host: &Client,
     maintenance: &NodeMaintenance,
@@ -50,14 +51,14 @@ pub(super) async fn visit_nodes(
         }],
     };
     let nodes: Api<Node> = Api::all(host.clone());
+    let binding = Binding::of(maintenance);
     for list in lists {
         for_each_listed(&nodes, list, |node| {
-            visit(
-                &node,
-                matcher
-                    .as_ref()
-                    .is_some_and(|matcher| is_selected(matcher, &node)),
-            );
+            let is_allowed = binding.allows(node.metadata.uid.as_deref().unwrap_or_default());
+            let is_match = matcher
+                .as_ref()
+                .is_some_and(|matcher| is_selected(matcher, &node));
+            visit(&node, is_allowed && is_match);
         })
         .await?;
     }

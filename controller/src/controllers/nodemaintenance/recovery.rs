@@ -67,7 +67,8 @@ fn has_touched(
     cordoned_before: &HashSet<&str>,
     index: usize,
 ) -> bool {
-    let Some(node) = state.nodes.get(index) else {
+    let node = state.nodes.get(index);
+    let Some(node) = node.filter(|node| maintenance.binding.allows(&node.uid)) else {
         return false;
     };
     if maintenance.is_active() {

@@ -10,7 +10,7 @@ use super::holds::Hold;
 use super::ids::ByNode;
 use super::progress::Progress;
 use super::{events, status};
-use crate::controllers::nodemaintenance::model::{MaintenanceAction, MaintenanceEvent};
+use crate::controllers::nodemaintenance::model::{Binding, MaintenanceAction, MaintenanceEvent};
 use crate::runtime::conditions::whole_seconds;
 
 pub(super) fn plan(
@@ -29,6 +29,9 @@ pub(super) fn plan(
                     .has_finalizer
                     .then_some(MaintenanceAction::SetStageComplete),
             );
+        }
+        Stage::Cordon | Stage::Drain if maintenance.binding == Binding::Missing => {
+            return only(Some(MaintenanceAction::CompleteWithoutNode));
         }
         Stage::Cordon | Stage::Drain if !maintenance.has_finalizer => {
             let is_restored = maintenance.has_started();

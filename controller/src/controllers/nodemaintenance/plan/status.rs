@@ -102,7 +102,9 @@ fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> Ha
     cluster
         .nodes
         .iter()
-        .filter(|node| !maintenance.withheld.contains_key(&node.name))
+        .filter(|node| {
+            !maintenance.withheld.contains_key(&node.name) && maintenance.binding.allows(&node.uid)
+        })
         .filter(|node| node.record.is_none() || node.record_source == RecordSource::Recovered)
         .filter(|node| node.is_tainted || (node.is_unschedulable && !before.contains(node.name.as_str())))
         .map(|node| node.name.as_str())

@@ -1,5 +1,6 @@
 //! The whole controller against a mock of both APIs. A test decides which watches deliver.
 
+mod bound_nodes;
 mod lagging_watches;
 
 use std::collections::BTreeMap;

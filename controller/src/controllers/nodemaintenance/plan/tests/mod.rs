@@ -172,7 +172,9 @@ impl Cluster {
                 MaintenanceAction::AddFinalizer { .. } => maintenance.has_finalizer = true,
                 MaintenanceAction::RemoveFinalizer => maintenance.has_finalizer = false,
                 MaintenanceAction::Delete => maintenance.is_deleting = true,
-                MaintenanceAction::SetStageComplete => maintenance.stage = Stage::Complete,
+                MaintenanceAction::SetStageComplete | MaintenanceAction::CompleteWithoutNode => {
+                    maintenance.stage = Stage::Complete;
+                }
                 MaintenanceAction::WriteStatus(status) => maintenance.status = *status,
             }
         }

@@ -1,0 +1,20 @@
+//! A maintenance that is bound to one Node object by its UID. The names of nodes are reused, so without that the
+//! maintenance of a machine that was shut down for good would cordon the next machine of its name. A pure function.
+
+use super::model::{Binding, Maintenance, NodeFacts};
+
+/// Removes all other nodes from the selection of each bound maintenance, and notes when its node is missing.
+pub(super) fn bind(maintenances: &mut [Maintenance], nodes: &[NodeFacts]) {
+    for maintenance in maintenances {
+        let Binding::Node(uid) = &maintenance.binding else {
+            continue;
+        };
+        let is_bound = |node: &NodeFacts| node.uid == *uid;
+        maintenance
+            .nodes
+            .retain(|index| nodes.get(*index).is_some_and(is_bound));
+        if maintenance.nodes.is_empty() && !nodes.iter().any(is_bound) {
+            maintenance.binding = Binding::Missing;
+        }
+    }
+}
