@@ -1,5 +1,6 @@
 //! The controller as a process: its Lease, its connections, its metrics, and faults around it.
 
+mod delayed_calls;
 mod direct;
 mod faults;
 mod leases;
