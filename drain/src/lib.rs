@@ -6,6 +6,7 @@ pub mod explain;
 pub mod groups;
 pub mod hints;
 pub mod interceptors;
+pub mod nodes;
 pub mod plan;
 pub mod pod_fields;
 pub mod pods;

@@ -1,14 +1,15 @@
 //! What maintenances write on a node: an annotation with the state of its drain and its original schedulability, the
-//! taint that keeps pods of DaemonSets away, and `spec.unschedulable`.
+//! taint that keeps pods of DaemonSets away, labels, and `spec.unschedulable`.
 
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{
-    DRAIN_TAINT, DRAIN_TAINT_EFFECT, DrainPlanEntry, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
-    Stage,
+    DRAIN_TAINT, DRAIN_TAINT_EFFECT, DrainPlanEntry, EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL,
+    RELEASED_ANNOTATION, STATUS_ANNOTATION, Stage,
 };
 pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
 use drydock_drain::plan::PlanPosition;
+use drydock_machinery::node_release::{EXCLUSION_VALUE, is_excluded};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,12 @@ pub struct NodeRecord {
     /// The pod groups that leave together, each with the creation of its youngest member. Younger pods are replacements.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, Time>,
+    /// When its pods were gone, if a maintenance excludes it from load balancers. Their delay counts from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excluded_since: Option<Time>,
+    /// Whether it has Drydock's label for that. The last eligible node has none, nor has one that others have labeled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_excluded: bool,
 }
 
 impl NodeRecord {
@@ -146,7 +153,7 @@ pub enum NodeAction {
     },
     /// Correct this and change nothing else.
     Tidy(Untidy),
-    /// Remove record and taint, and restore its schedulability.
+    /// Remove record, taint and labels, and restore its schedulability.
     Release {
         /// Whether it was unschedulable before its first maintenance.
         was_unschedulable: bool,
@@ -243,11 +250,19 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
     if is_tainted != self::is_tainted(node) {
         spec.insert("taints".to_owned(), patched_taints(node, is_tainted));
     }
+    let mut labels = BTreeMap::from([(HELD_LABEL, annotation.is_string().then_some("true"))]);
+    let excludes = matches!(action, NodeAction::Hold { record, .. } if record.is_excluded);
+    if excludes != is_excluded(node) {
+        labels.insert(
+            EXCLUDE_FROM_LOAD_BALANCERS_LABEL,
+            excludes.then_some(EXCLUSION_VALUE),
+        );
+    }
     json!({
         "metadata": {
             "resourceVersion": node.metadata.resource_version,
             "annotations": { STATUS_ANNOTATION: annotation },
-            "labels": { HELD_LABEL: annotation.is_string().then_some("true") },
+            "labels": labels,
         },
         "spec": spec,
     })

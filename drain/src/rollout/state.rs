@@ -1,6 +1,6 @@
 //! What a stored rollout says, without looking at other objects.
 
-use drydock_client::nodemaintenance::{HELD_LABEL, NodeSelector, RESTORED_ANNOTATION};
+use drydock_client::nodemaintenance::{NodeSelector, RESTORED_ANNOTATION};
 use drydock_client::noderollout::{
     CLEANING_UP, COMPLETE, NodeReason, NodeRollout, Phase, RolloutNode, Until,
 };
@@ -20,13 +20,11 @@ impl Selection {
         Self(matcher.unwrap_or_default())
     }
 
-    /// Whether it selects the node. The label that maintenances set is ignored, as by a maintenance.
+    /// Whether it selects the node. The labels that maintenances set are ignored, as by a maintenance.
     #[must_use]
     pub fn contains(&self, node: &Node) -> bool {
-        let labels = node.metadata.labels.as_ref();
-        self.0.matches(name_of(node), |key| {
-            labels?.get(key).map(String::as_str).filter(|_| key != HELD_LABEL)
-        })
+        self.0
+            .matches(name_of(node), |key| crate::nodes::selectable_label(node, key))
     }
 }
 

@@ -36,6 +36,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_drain::plan::{Rules, entries, targeted_from};
+use drydock_machinery::node_release::is_excluded;
 use drydock_machinery::own_pods::PART_OF;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
@@ -207,7 +208,9 @@ pub fn add_handlers(
     informers.nodes.add_handler({
         let (queue, maintenances) = (Arc::clone(queue), stores.maintenances.clone());
         move |change: &Change<Node>| {
-            let is_under_maintenance = change.states().any(|node| node_state::is_under_maintenance(node));
+            let is_under_maintenance = change
+                .states()
+                .any(|node| node_state::is_under_maintenance(node) || is_excluded(node));
             if !is_unchanged(change) && (is_under_maintenance || !maintenances.is_empty()) {
                 queue.add(());
             }

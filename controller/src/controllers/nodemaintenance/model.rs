@@ -192,6 +192,22 @@ pub struct NodeFacts {
     pub agent: Option<Agent>,
     /// Why it may have pods or volumes that the state lacks. It then passes no entry, and is not drained.
     pub unconfirmed: Option<String>,
+    /// Whether external load balancers send traffic to it.
+    pub load_balancing: LoadBalancing,
+}
+
+/// What a node is to external load balancers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LoadBalancing {
+    /// It can serve them.
+    #[default]
+    Target,
+    /// It has no exclusion label, but is not ready or is being deleted.
+    Ineligible,
+    /// It has the exclusion label of a maintenance.
+    Excluded,
+    /// It has that label with another value, which maintenances leave alone.
+    LabeledByOthers,
 }
 
 /// Where the record of a node comes from.
@@ -404,6 +420,8 @@ pub struct ClusterState {
     pub together: BTreeMap<String, Option<String>>,
     /// Why it is not known which volumes are attached.
     pub volumes_unknown: Option<String>,
+    /// How many nodes of the whole cluster are a [`LoadBalancing::Target`].
+    pub load_balancer_targets: usize,
 }
 
 impl ClusterState {

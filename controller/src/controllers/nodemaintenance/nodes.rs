@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drydock_client::nodemaintenance::HELD_LABEL;
-use drydock_machinery::node_release::released_from;
+use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
+use drydock_drain::nodes::{AUTOSCALER_TAINT, selectable_label};
+use drydock_machinery::node_release::{is_excluded, released_from};
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
 
-use super::model::{NodeFacts, RecordSource};
+use super::model::{LoadBalancing, NodeFacts, RecordSource};
 use crate::cache::node_state::{self, Untidy};
 use crate::cache::stores::is_ready;
 use crate::runtime::informer::Change;
@@ -83,12 +85,8 @@ impl Nodes {
 
 /// Whether the selector matches the node.
 pub(super) fn is_selected(matcher: &NodeMatcher, node: &Node) -> bool {
-    // A selector on the label that maintenances set would take and release its nodes for ever.
-    let label = |key: &str| {
-        let value = node.metadata.labels.as_ref()?.get(key);
-        value.map(String::as_str).filter(|_| key != HELD_LABEL)
-    };
-    matcher.matches(node.metadata.name.as_deref().unwrap_or_default(), label)
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    matcher.matches(name, |key| selectable_label(node, key))
 }
 
 /// Whether nothing that plans read differs. The kubelet updates the node status every few minutes.
@@ -97,8 +95,26 @@ pub(super) fn is_unchanged(change: &Change<Node>) -> bool {
         if old.spec == new.spec
             && old.status == new.status
             && old.metadata.uid == new.metadata.uid
+            && old.metadata.deletion_timestamp == new.metadata.deletion_timestamp
             && old.metadata.labels == new.metadata.labels
             && old.metadata.annotations == new.metadata.annotations)
+}
+
+/// Judged as by the service controller of cloud providers, which does not mind a cordon.
+fn load_balancing(node: &Node) -> LoadBalancing {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    if is_excluded(node) {
+        LoadBalancing::Excluded
+    } else if node.labels().contains_key(EXCLUDE_FROM_LOAD_BALANCERS_LABEL) {
+        LoadBalancing::LabeledByOthers
+    } else if !is_ready(node)
+        || node.metadata.deletion_timestamp.is_some()
+        || taints.any(|taint| taint.key == AUTOSCALER_TAINT)
+    {
+        LoadBalancing::Ineligible
+    } else {
+        LoadBalancing::Target
+    }
 }
 
 fn facts_of(object: &Node) -> NodeFacts {
@@ -127,6 +143,7 @@ fn facts_of(object: &Node) -> NodeFacts {
         unused_volumes: Vec::new(),
         agent: None,
         unconfirmed: None,
+        load_balancing: load_balancing(object),
         record,
     }
 }

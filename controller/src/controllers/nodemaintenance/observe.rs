@@ -19,8 +19,8 @@ use super::binding::bind;
 use super::components::{Component, components, group_nodes};
 use super::index::{ClusterIndex, group_of};
 use super::model::{
-    Binding, ClusterState, Controller, Maintenance, Plan, PodFacts, PodProperties, RecordSource,
-    RequestFacts, StaticPods,
+    Binding, ClusterState, Controller, LoadBalancing, Maintenance, NodeFacts, Plan, PodFacts, PodProperties,
+    RecordSource, RequestFacts, StaticPods,
 };
 use super::nodes::Nodes;
 use super::own_pods::fates::Fates;
@@ -162,17 +162,18 @@ impl Observer {
             .map(|group| (group.name, group.unread))
             .collect();
         let volumes_unknown = self.volumes.as_ref().and_then(|volumes| volumes.unavailable());
-        let shared = (&fates, &pod_groups, &volumes_unknown);
+        let targets = nodes
+            .iter()
+            .filter(|node| node.load_balancing == LoadBalancing::Target)
+            .count();
+        // A settled group changes only when the last targets come or go.
+        let shared = (&fates, &pod_groups, &volumes_unknown, targets.min(2));
         let shared = BuildHasherDefault::<DefaultHasher>::default().hash_one(shared);
         let requested = self.index.nodes_with_requested_pods();
         let is_relevant = |index: usize| {
-            nodes.get(index).is_some_and(|node| {
-                node.record.is_some()
-                    || node.is_tainted
-                    || node.untidy != Untidy::default()
-                    || node.record_source == RecordSource::Damaged
-                    || requested.contains(&node.name)
-            })
+            nodes
+                .get(index)
+                .is_some_and(|node| has_traces(node) || requested.contains(&node.name))
         };
         let groups = components(&maintenances, nodes, &links, is_relevant);
         cache.retain_contents(&groups);
@@ -206,6 +207,7 @@ impl Observer {
         observation.cluster.state.own_pods = fates;
         observation.cluster.state.together = pod_groups;
         observation.cluster.state.volumes_unknown = volumes_unknown;
+        observation.cluster.state.load_balancer_targets = targets;
         observation
     }
 
@@ -478,6 +480,15 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
         withheld: BTreeMap::new(),
         binding: Binding::of(object),
     }
+}
+
+/// Whether a maintenance has left anything on the node.
+fn has_traces(node: &NodeFacts) -> bool {
+    node.record.is_some()
+        || node.is_tainted
+        || node.untidy != Untidy::default()
+        || node.record_source == RecordSource::Damaged
+        || node.load_balancing == LoadBalancing::Excluded
 }
 
 /// Since when the namespace of the pod is being deleted.

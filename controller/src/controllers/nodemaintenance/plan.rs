@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `cluster` | Which maintenances drain each node, and which pods are on it? |
 //! | `progress` | What is left on each node, which entry has it reached, and which pods are to be evicted now? |
-//! | `holds`, `taint` | Who keeps each node cordoned, and does it need the drain taint? |
+//! | `holds`, `taint`, `load_balancers` | Who keeps each node cordoned, and which taint and label does it need? |
 //! | `nodes`, `requests`, `maintenances` | What is written? |
 //! | `vacancies` | Which nodes have to be read first? |
 
@@ -19,6 +19,7 @@ mod events;
 mod groups;
 mod holds;
 mod ids;
+mod load_balancers;
 mod maintenances;
 mod nodes;
 mod own_pods;
@@ -53,11 +54,18 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
     let taints = cluster
         .nodes
         .map(|node| taint::decide(progress.node(node.id), &holds[node.id], &timer));
+    let excluded = load_balancers::labels(&cluster, |node| progress.remaining[node.id].exclusion.is_some());
     let blockers = blockers::find(&progress);
 
     let mut plan = Plan::default();
     for node in cluster.nodes.iter() {
-        let (action, events) = nodes::plan(&progress, node, &holds[node.id], &taints[node.id]);
+        let (action, events) = nodes::plan(
+            &progress,
+            node,
+            &holds[node.id],
+            &taints[node.id],
+            excluded[node.id],
+        );
         plan.nodes
             .extend(action.map(|action| (node.id.position(), action)));
         plan.events.extend(events);

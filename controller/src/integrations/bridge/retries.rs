@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use drydock_client::evictionrequest::{EVICTED, EvictionRequest};
+use drydock_drain::nodes::AUTOSCALER_TAINT;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 
@@ -22,8 +23,6 @@ const WINDOW: SignedDuration = SignedDuration::from_secs(60);
 /// How many users a request records. A full list stands for everybody.
 const MAX_USERS: usize = 8;
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
-/// The cluster autoscaler's cordon. Its value is the time, in seconds.
-pub(super) const AUTOSCALER_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// Whether the user is among those that a request records.
 #[must_use]

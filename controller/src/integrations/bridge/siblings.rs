@@ -6,13 +6,13 @@
 use std::collections::HashSet;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::nodes::AUTOSCALER_TAINT;
 use drydock_drain::surge::controller_of;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::PARTY;
-use super::retries::AUTOSCALER_TAINT;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call};

@@ -2,6 +2,7 @@
 
 mod daemonsets;
 mod drain;
+mod node_lifecycle;
 mod options;
 mod own_pods;
 mod servers;

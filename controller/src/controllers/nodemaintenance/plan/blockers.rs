@@ -88,6 +88,13 @@ fn of_node<'a>(progress: &Progress<'a>, one: NodeProgress<'a>) -> Vec<NodeBlocke
         let cause = (detach.since, Reason::VolumeAttached.as_str(), message.into());
         blockers.push(NodeBlocker::new(name, None, cause));
     }
+    if let Some((exclusion, until)) = one.remaining.exclusion.zip(one.awaits_load_balancers()) {
+        let message = format!(
+            "The pods of node {name} are gone. Load balancers have until {until} to stop sending traffic to it."
+        );
+        let cause = (exclusion.since, Reason::LoadBalancer.as_str(), message.into());
+        blockers.push(NodeBlocker::new(name, None, cause));
+    }
     for controller in one.remaining.returning.values().filter(|one| one.is_blocking()) {
         let message = report::describe_returning(controller, progress.timer.now);
         let cause = (

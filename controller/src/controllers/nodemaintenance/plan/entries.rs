@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{DrainPlanEntry, PodType};
 use drydock_drain::plan::{PlanPosition, Rules, after};
+use jiff::Timestamp;
 
 use super::cluster::{Cluster, Drain, Maintenance, Node};
 use super::ids::{ByMaintenance, ByNode, MaintenanceId, NodeId};
@@ -37,8 +38,21 @@ impl NodeProgress<'_> {
         self.remaining.is_stalled_at(self.reached)
     }
 
-    pub(super) fn is_drained(&self) -> bool {
+    /// Whether its pods are gone and its volumes detached.
+    pub(super) fn is_vacated(&self) -> bool {
         self.remaining.is_empty() && self.node.unconfirmed.is_none()
+    }
+
+    /// Until when the vacated node waits for load balancers.
+    pub(super) fn awaits_load_balancers(&self) -> Option<Timestamp> {
+        self.remaining
+            .exclusion?
+            .waits_until
+            .filter(|_| self.is_vacated())
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.is_vacated() && self.awaits_load_balancers().is_none()
     }
 
     /// Whether the node is drained and its cordon has been observed. The write of a planned cordon may fail.

@@ -1,4 +1,4 @@
-//! Plans the change of a node: its cordon, its taint and its record.
+//! Plans the change of a node: its cordon, its taint, its labels and its record.
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::plan::Rules;
@@ -11,7 +11,7 @@ use super::progress::Progress;
 use super::taint::{self, Taint};
 use super::{own_pods, report, volumes};
 use crate::cache::node_state::{NodeAction, NodeRecord, Untidy, vanished_message};
-use crate::controllers::nodemaintenance::model::{MaintenanceEvent, RecordSource};
+use crate::controllers::nodemaintenance::model::{LoadBalancing, MaintenanceEvent, RecordSource};
 use crate::runtime::conditions::whole_seconds;
 
 pub(super) fn plan(
@@ -19,6 +19,7 @@ pub(super) fn plan(
     node: &Node<'_>,
     hold: &Hold,
     taint: &Taint,
+    is_excluded: bool,
 ) -> (Option<NodeAction>, Vec<MaintenanceEvent>) {
     let tidy = (node.untidy != Untidy::default()).then_some(NodeAction::Tidy(node.untidy));
     if hold.active.is_empty() {
@@ -41,12 +42,13 @@ pub(super) fn plan(
     let is_lifted =
         was_tainted && !node.is_tainted && !own_pods::running(progress.cluster.state, node).is_empty();
     let is_tainted = taint.is_wanted && !is_lifted;
-    let record = record(progress, node, hold, taint);
+    let record = record(progress, node, hold, taint, is_excluded);
     let is_restored = node.record_source == RecordSource::Recovered;
     if node.record.as_ref() == Some(&record)
         && !is_restored
         && node.is_unschedulable
         && node.is_tainted == is_tainted
+        && is_excluded == (node.load_balancing == LoadBalancing::Excluded)
     {
         return (tidy, events);
     }
@@ -59,7 +61,13 @@ pub(super) fn plan(
 }
 
 /// The record of a node that an active maintenance selects.
-fn record(progress: &Progress<'_>, node: &Node<'_>, hold: &Hold, taint: &Taint) -> NodeRecord {
+fn record(
+    progress: &Progress<'_>,
+    node: &Node<'_>,
+    hold: &Hold,
+    taint: &Taint,
+    is_excluded: bool,
+) -> NodeRecord {
     let one = progress.node(node.id);
     let remaining = one.remaining;
     let own = own_pods::running(progress.cluster.state, node).into_iter();
@@ -85,6 +93,10 @@ fn record(progress: &Progress<'_>, node: &Node<'_>, hold: &Hold, taint: &Taint) 
             .as_ref()
             .map(|detach| whole_seconds(detach.since)),
         groups: progress.groups.begun[node.id].clone(),
+        excluded_since: remaining
+            .exclusion
+            .map(|exclusion| whole_seconds(exclusion.since)),
+        is_excluded,
         has_own_pods: remaining.own.any(),
         own_pods_before: own
             .filter(|pod| pod.comes_back.is_some() && own_pods::precedes_cordon(node, *pod))
@@ -106,8 +118,8 @@ fn stalled_since(one: NodeProgress<'_>, now: Timestamp) -> Option<Timestamp> {
 fn plan_unheld(node: &Node<'_>, hold: &Hold) -> Option<NodeAction> {
     if hold.kept.is_empty() {
         let was_unschedulable = hold.was_unschedulable;
-        let has_traces =
-            node.record.is_some() || (node.is_tainted && node.record_source != RecordSource::Damaged);
+        let is_marked = node.is_tainted || node.load_balancing == LoadBalancing::Excluded;
+        let has_traces = node.record.is_some() || (is_marked && node.record_source != RecordSource::Damaged);
         return has_traces.then_some(NodeAction::Release { was_unschedulable });
     }
     let record = node.record.as_ref().filter(|_| !hold.vanished.is_empty())?;

@@ -1,5 +1,5 @@
-//! What is left on one node: its pods, sorted into those that count against `Drained` and those that do not, and its
-//! volumes. It does not depend on the entry that the node has reached.
+//! What is left on one node: its pods, sorted into those that count against `Drained` and those that do not, its
+//! volumes, and the traffic of load balancers. It does not depend on the entry that the node has reached.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use jiff::Timestamp;
 
 use super::cluster::{Node, Pod};
 use super::escalation::{self, Ignored};
+use super::load_balancers::{self, Exclusion};
 use super::own_pods::{OwnPods, last_default_entry};
 use super::returning::{self, ReturningByController};
 use super::timer::Timer;
@@ -34,6 +35,7 @@ pub(super) struct Remaining<'a> {
     /// Whether a pod with a persistent volume had to be evicted.
     pub(super) had_claims: bool,
     pub(super) detach: Option<Detach<'a>>,
+    pub(super) exclusion: Option<Exclusion>,
     /// How many pods that count have no active request of maintenances.
     pub(super) pending: i32,
     /// How many have one.
@@ -81,6 +83,8 @@ impl<'a> Remaining<'a> {
         {
             remaining.delay(&last_default_entry(), false);
         }
+        let is_vacated = remaining.is_empty() && node.unconfirmed.is_none();
+        remaining.exclusion = load_balancers::exclusion(node, is_vacated, timer);
         remaining
     }
 

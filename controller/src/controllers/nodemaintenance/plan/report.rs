@@ -26,6 +26,9 @@ const MAX_CONTROLLERS_NAMED: usize = 5;
 /// How many nodes, pods or volumes a message names.
 const MAX_NAMED: usize = 10;
 
+/// The message of nodes whose pods are gone, during `loadBalancers.delaySeconds`.
+const LOAD_BALANCER_MESSAGE: &str = "Waiting for load balancers.";
+
 /// The first names, and how many more there are.
 pub(crate) fn first_names(names: impl IntoIterator<Item: ToString, IntoIter: ExactSizeIterator>) -> String {
     first(MAX_NAMED, names.into_iter())
@@ -47,6 +50,9 @@ pub(super) fn node_message(progress: &Progress<'_>, one: NodeProgress<'_>) -> St
     }
     if one.is_drained() {
         return DRAINED_MESSAGE.to_owned();
+    }
+    if one.awaits_load_balancers().is_some() {
+        return LOAD_BALANCER_MESSAGE.to_owned();
     }
     let limiting = progress.entries.limiting(one.node.id);
     if !one.has_targets() && one.node.unconfirmed.is_none() {
@@ -75,6 +81,9 @@ pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Mainten
     if nodes.iter().all(NodeProgress::is_out_of_service) {
         return DRAINED_MESSAGE.to_owned();
     }
+    if only_load_balancers_remain(&nodes) {
+        return LOAD_BALANCER_MESSAGE.to_owned();
+    }
     if !nodes.iter().any(NodeProgress::has_targets) {
         let mut awaited = progress.awaited[id].clone();
         awaited.remove(&id);
@@ -87,6 +96,10 @@ pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Mainten
         .flat_map(|one| progress.entries.limiting(one.node.id))
         .filter(|other| *other != id && (!progress.entries.has_passed_any(id) || *other < id));
     limited_by(progress.cluster, &limiting.collect())
+}
+
+fn only_load_balancers_remain(nodes: &[NodeProgress<'_>]) -> bool {
+    nodes.iter().all(NodeProgress::is_vacated) && !nodes.iter().all(NodeProgress::is_drained)
 }
 
 fn names(cluster: &Cluster<'_>, maintenances: &BTreeSet<MaintenanceId>) -> String {
@@ -159,7 +172,9 @@ fn summarize(
     if !nodes.iter().all(NodeProgress::is_out_of_service) {
         let is_detaching =
             |one: &NodeProgress<'_>| one.remaining.detach.iter().any(|detach| !detach.has_timed_out);
-        let message = if nodes.iter().all(|one| one.remaining.is_empty()) {
+        let message = if only_load_balancers_remain(nodes) {
+            LOAD_BALANCER_MESSAGE
+        } else if nodes.iter().all(|one| one.remaining.is_empty()) {
             "Selected nodes are not confirmed to be cordoned and empty."
         } else if nodes
             .iter()

@@ -9,7 +9,7 @@ use super::volumes;
 use crate::cache::node_state::NodeRecord;
 use crate::controllers::nodemaintenance::model::Vacancy;
 
-/// The nodes that become drained, and all nodes of a maintenance that advances on any of them. By their position in the
+/// The nodes that become drained or excluded from load balancers, and all nodes of a maintenance that advances on any of them. By their position in the
 /// cluster state.
 pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
     let nodes = || progress.cluster.nodes.iter().map(|node| progress.node(node.id));
@@ -22,7 +22,11 @@ pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
         if one.is_drained() {
             !drains.is_empty() && !was_confirmed(*one)
         } else {
-            drains.iter().any(|drain| advancing.contains(&drain.id))
+            let is_excluded_now = one
+                .remaining
+                .exclusion
+                .is_some_and(|exclusion| !exclusion.is_recorded);
+            is_excluded_now || drains.iter().any(|drain| advancing.contains(&drain.id))
         }
     };
     let vacancy = |NodeProgress { node, remaining, .. }: NodeProgress<'_>| {

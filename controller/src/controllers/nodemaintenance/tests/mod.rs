@@ -2,6 +2,7 @@
 
 mod bound_nodes;
 mod lagging_watches;
+mod load_balancers;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,0 +1,66 @@
+//! The exclusion of a node from external load balancers, from when its pods are gone until it returns to service. An earlier
+//! exclusion would cut off pods that still serve under `externalTrafficPolicy: Local`.
+
+use drydock_client::nodemaintenance::LoadBalancers;
+use drydock_drain::plan::after;
+use jiff::Timestamp;
+
+use super::cluster::{Cluster, Node};
+use super::ids::ByNode;
+use super::timer::Timer;
+use crate::controllers::nodemaintenance::model::LoadBalancing;
+use crate::runtime::conditions::whole_seconds;
+
+/// The exclusion of one node.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Exclusion {
+    pub(super) since: Timestamp,
+    /// Whether the record of the node has it. The label is set by the same write.
+    pub(super) is_recorded: bool,
+    /// Until when the node does not count as drained; `None` once that has passed.
+    pub(super) waits_until: Option<Timestamp>,
+}
+
+/// The exclusion that the node has or gets now. `is_vacated` is whether its pods are confirmed to be gone.
+pub(super) fn exclusion(node: &Node<'_>, is_vacated: bool, timer: &Timer) -> Option<Exclusion> {
+    let options = node
+        .rules()
+        .filter_map(|rules| rules.spec.load_balancers.as_ref());
+    let delay = options.filter(|one| one.exclude).map(LoadBalancers::delay).max();
+    let recorded = node
+        .record
+        .as_ref()
+        .and_then(|record| record.excluded_since.as_ref());
+    let since = match recorded {
+        Some(since) => since.0,
+        None if is_vacated && delay.is_some() => whole_seconds(timer.now).0,
+        None => return None,
+    };
+    // The recorded time is rounded down, by up to a second.
+    let until = after(since, delay.map(|delay| delay.saturating_add(delay.signum())));
+    Some(Exclusion {
+        since,
+        is_recorded: recorded.is_some(),
+        waits_until: until.filter(|_| !timer.is_due(until) || recorded.is_none()),
+    })
+}
+
+/// Which nodes are to have Drydock's label while they are held. One eligible node always stays without it: load balancers
+/// without a target serve nobody.
+pub(super) fn labels(cluster: &Cluster<'_>, has_exclusion: impl Fn(&Node<'_>) -> bool) -> ByNode<bool> {
+    let mut targets = cluster.state.load_balancer_targets;
+    cluster.nodes.map(|node| match node.load_balancing {
+        LoadBalancing::Target if targets > 1 && has_exclusion(node) => {
+            targets -= 1;
+            true
+        }
+        LoadBalancing::Ineligible => targets > 0 && has_exclusion(node),
+        // The other nodes have failed or gone since it was labeled.
+        LoadBalancing::Excluded if targets == 0 && !node.is_unready => {
+            targets += 1;
+            false
+        }
+        LoadBalancing::Excluded => true,
+        LoadBalancing::Target | LoadBalancing::LabeledByOthers => false,
+    })
+}
