@@ -175,7 +175,11 @@ fn summarize(
         let message = if only_load_balancers_remain(nodes) {
             LOAD_BALANCER_MESSAGE
         } else if nodes.iter().all(|one| one.remaining.is_empty()) {
-            "Selected nodes are not confirmed to be cordoned and empty."
+            if nodes.iter().all(|one| one.node.is_unschedulable) {
+                "No targeted pods are known on the selected nodes."
+            } else {
+                "Selected nodes are not cordoned."
+            }
         } else if nodes
             .iter()
             .all(|one| one.remaining.is_empty() || is_detaching(one))
