@@ -202,7 +202,11 @@ impl<'a> Drydock<'a> {
             .await
     }
 
-    async fn start_command(&self, part: Part, command: Command) -> Result<()> {
+    /// Starts a part with a command from [`command_of`](Self::command_of) that has more flags.
+    ///
+    /// # Errors
+    /// As for [`start_part`](Self::start_part).
+    pub async fn start_command(&self, part: Part, command: Command) -> Result<()> {
         let (folder, lifetime) = (
             self.control_plane().folder().path(),
             self.control_plane().options().lifetime,

@@ -34,7 +34,10 @@ fn is_skipped() -> Result<bool> {
     if rustix::process::geteuid().is_root() {
         return Ok(false);
     }
-    ensure!(std::env::var_os("CI").is_none(), "real nodes need root, and CI skips no suite");
+    ensure!(
+        std::env::var_os("CI").is_none(),
+        "real nodes need root, and CI skips no suite"
+    );
     // Unlike `eprintln!`, this is not captured.
     writeln!(std::io::stderr(), "skipped: real nodes need root")?;
     Ok(true)

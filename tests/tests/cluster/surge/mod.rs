@@ -3,6 +3,7 @@
 mod controller;
 mod crashes;
 mod deployments;
+mod differential;
 mod others;
 mod restarts;
 mod workload;

@@ -1,0 +1,188 @@
+//! A Deployment `web` on a few nodes, some of which are drained.
+
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+use crate::fixture::{Build as _, SURGE, deployment, object};
+
+/// Node `n` is in zone `n % ZONES`.
+pub(super) const ZONES: usize = 3;
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// The scheduling rule of the pods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rule {
+    None,
+    NodeAntiAffinity,
+    ZoneAntiAffinity,
+    HostPort,
+    ZoneSpread,
+    NodeSpread,
+}
+
+impl Rule {
+    pub(super) const fn spread_key(self) -> Option<&'static str> {
+        match self {
+            Self::ZoneSpread => Some("zone"),
+            Self::NodeSpread => Some(HOSTNAME),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rollout {
+    Complete,
+    /// The pods of a new template match no node.
+    Broken,
+    /// The same, and then paused.
+    Paused,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Scene {
+    pub(super) rule: Rule,
+    pub(super) nodes: usize,
+    /// The node of each replica.
+    pub(super) placement: Vec<usize>,
+    pub(super) drained: Vec<usize>,
+    /// For how many more pods each node has CPU.
+    pub(super) spare_cpu: usize,
+    /// For how many more pods there is quota.
+    pub(super) spare_quota: Option<usize>,
+    /// Whether a `LimitRange` that is newer than the pods rejects their replacements.
+    pub(super) has_limit_range: bool,
+    /// The specs of the PDBs, without their selector.
+    pub(super) pdbs: Vec<Value>,
+    pub(super) rollout: Rollout,
+    /// Whether the last replica is in `CrashLoopBackOff`.
+    pub(super) has_failing_replica: bool,
+    pub(super) opts_in: bool,
+    pub(super) max_surge: Option<&'static str>,
+}
+
+impl Scene {
+    pub(super) fn new(rule: Rule, nodes: usize, placement: &[usize], drained: &[usize]) -> Self {
+        Self {
+            rule,
+            nodes,
+            placement: placement.to_vec(),
+            drained: drained.to_vec(),
+            spare_cpu: 20,
+            spare_quota: None,
+            has_limit_range: false,
+            pdbs: Vec::new(),
+            rollout: Rollout::Complete,
+            has_failing_replica: false,
+            opts_in: false,
+            max_surge: None,
+        }
+    }
+
+    pub(super) fn with_pdb(mut self, field: &str, value: impl Into<Value>) -> Self {
+        self.pdbs.push(Value::from_iter([(field, value)]));
+        self
+    }
+
+    pub(super) fn generate(seed: u64) -> Self {
+        let random = &mut Rng::with_seed(seed);
+        let rule = match random.u8(..9) {
+            0 => Rule::NodeAntiAffinity,
+            1 => Rule::ZoneAntiAffinity,
+            2 => Rule::HostPort,
+            3 | 4 => Rule::ZoneSpread,
+            5 => Rule::NodeSpread,
+            _ => Rule::None,
+        };
+        let nodes = random.usize(2..=6);
+        let most = match rule {
+            Rule::NodeAntiAffinity | Rule::HostPort => nodes,
+            Rule::ZoneAntiAffinity => nodes.min(ZONES),
+            _ if random.bool() => 4,
+            _ => 10,
+        };
+        let replicas = random.usize(1..=most);
+        let used = random.usize(1..=nodes);
+        let place = |replica: usize| match rule {
+            Rule::None => replica % used,
+            Rule::ZoneSpread => replica % nodes.min(ZONES),
+            _ => replica % nodes,
+        };
+        let placement: Vec<_> = (0..replicas).map(place).collect();
+        // The first node has a replica, and the last one stays.
+        let drained: Vec<_> = (0..nodes - 1)
+            .filter(|node| *node == 0 || random.u8(..4) == 0)
+            .collect();
+        let scene = Self {
+            spare_cpu: match random.u8(..8) {
+                spare @ (0 | 1) => spare.into(),
+                _ => 20,
+            },
+            spare_quota: Some(random.usize(..8)).filter(|spare| *spare < 2),
+            has_limit_range: random.u8(..12) == 0,
+            rollout: match random.u8(..8) {
+                0 => Rollout::Broken,
+                1 => Rollout::Paused,
+                _ => Rollout::Complete,
+            },
+            has_failing_replica: replicas > 1 && random.u8(..8) == 0,
+            opts_in: random.u8(..4) == 0,
+            max_surge: (random.u8(..4) == 0).then_some("100%"),
+            ..Self::new(rule, nodes, &placement, &drained)
+        };
+        match random.u8(..16) {
+            0 => scene.with_pdb("minAvailable", 1),
+            1 => scene.with_pdb("minAvailable", replicas - 1),
+            2 | 3 => scene.with_pdb("minAvailable", replicas),
+            4 => scene.with_pdb("minAvailable", if random.bool() { "50%" } else { "100%" }),
+            5 | 6 => scene.with_pdb("maxUnavailable", 1),
+            7 => scene.with_pdb("maxUnavailable", if random.bool() { "50%" } else { "0%" }),
+            8 if random.bool() => scene.with_pdb("minAvailable", 0).with_pdb("maxUnavailable", 1),
+            _ => scene,
+        }
+    }
+
+    pub(super) fn pods_to_evict(&self) -> usize {
+        self.placement
+            .iter()
+            .filter(|node| self.drained.contains(node))
+            .count()
+    }
+
+    pub(super) fn deployment(&self) -> Value {
+        let selector = json!({"matchLabels": {"app": "web"}});
+        let apart = |key: &str| {
+            let terms = json!([{"topologyKey": key, "labelSelector": selector}]);
+            json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}})
+        };
+        let spread = |key| json!([{"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": selector}]);
+        let ports = (self.rule == Rule::HostPort).then(|| json!([{"containerPort": 80, "hostPort": 80}]));
+        let pod = json!({
+            "containers": [{"name": "main", "image": "main", "ports": ports, "resources": {"requests": {"cpu": "1"}}}],
+            "topologySpreadConstraints": self.rule.spread_key().map(spread),
+            "affinity": match self.rule {
+                Rule::NodeAntiAffinity => apart(HOSTNAME),
+                Rule::ZoneAntiAffinity => apart("zone"),
+                _ => Value::Null,
+            },
+        });
+        let annotations = json!({
+            SURGE: self.opts_in.then_some("true"),
+            "evictionrequest.coordination.k8s.io/max-surge": self.max_surge,
+        });
+        // Otherwise the rollout would delete pods, and other ones in each twin.
+        let strategy =
+            (self.rollout != Rollout::Complete).then(|| json!({"rollingUpdate": {"maxUnavailable": 0}}));
+        deployment("web", self.placement.len())
+            .with(json!({"metadata": {"annotations": annotations}, "spec": {"strategy": strategy}}))
+            .pod_spec(pod)
+    }
+
+    pub(super) fn budgets(&self) -> impl Iterator<Item = Value> {
+        self.pdbs.iter().enumerate().map(|(index, spec)| {
+            object("PodDisruptionBudget", &format!("web-{index}"))
+                .spec(spec.clone())
+                .spec(json!({"selector": {"matchLabels": {"app": "web"}}}))
+        })
+    }
+}
