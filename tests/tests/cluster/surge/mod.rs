@@ -1,5 +1,6 @@
 //! The workload interceptors against the real controller manager, with the shipped roles.
 
+mod aborts;
 mod controller;
 mod crashes;
 mod deployments;

@@ -81,7 +81,7 @@ impl<'a> Twin<'a> {
         let pods = self.scene.placement.iter().filter(|node| **node == index).count();
         let cpu = json!({"cpu": (pods + self.scene.spare_cpu).to_string()});
         let drain = if self.scene.drained.contains(&index) {
-            &self.scope.name
+            self.scope.name.as_str()
         } else {
             "no"
         };
