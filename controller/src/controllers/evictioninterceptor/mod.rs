@@ -86,7 +86,7 @@ impl Controller {
         error: Option<String>,
     ) {
         let (state, reason, message) = match error {
-            None => ("True", "Accepted", "The rule is in force.".to_owned()),
+            None => ("True", "Accepted", "The rule is active.".to_owned()),
             Some(error) => ("False", "Invalid", error),
         };
         let condition = Condition {

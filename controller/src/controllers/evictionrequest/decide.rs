@@ -389,7 +389,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
     }
     if active.name == DAEMON_SET_INTERCEPTOR {
         return activate_next(ActivationReason::PreviousPassedOver {
-            message: "Passed over: no DaemonSet controls the pod.".to_owned(),
+            message: "Skipped: no DaemonSet controls the pod.".to_owned(),
             complete: true,
         });
     }
@@ -435,8 +435,8 @@ fn daemon_set_exemption(pod: &TargetPod, active: &InterceptorState) -> Option<Ev
 fn timeout_message(interceptor: &InterceptorState, window: Duration) -> String {
     let seconds = window.as_secs();
     match interceptor.heartbeat_at {
-        None => format!("Passed over: no heartbeat within {seconds} s after its activation."),
-        Some(heartbeat) => format!("Passed over: no heartbeat within {seconds} s after {heartbeat}."),
+        None => format!("Skipped: no heartbeat within {seconds} s after its activation."),
+        Some(heartbeat) => format!("Skipped: no heartbeat within {seconds} s after {heartbeat}."),
     }
 }
 

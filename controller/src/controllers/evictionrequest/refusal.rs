@@ -91,7 +91,7 @@ impl Refusal {
     fn by_budgets(known: Known<'_>, has_several: bool, text: &str, retry_after: Option<Duration>) -> Self {
         if let Some(cause) = known.unwatched {
             let message = format!(
-                "{text}. PodDisruptionBudgets cannot be watched, so it is not known when the pod may leave: {cause}."
+                "{text}. PodDisruptionBudgets cannot be watched, so it is not known when the pod can be evicted: {cause}."
             );
             return Self {
                 message: cut(&message).to_owned(),

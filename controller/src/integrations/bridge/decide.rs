@@ -144,13 +144,13 @@ impl Wait {
                     1 => ", and 1 more follows".to_owned(),
                     more => format!(", and {more} more follow"),
                 };
-                format!("it is the turn of {active}{since}{after}")
+                format!("the active one is {active}{since}{after}")
             }
             (None, []) => "it is not known yet which they are".to_owned(),
             (None, pending) => format!("they are {}", pending.join(", ")),
         };
         format!(
-            "{IN_PROGRESS}: pod {pod} can leave when its interceptors are done; {turn}. See: kubectl drydock explain -n \
+            "{IN_PROGRESS}: pod {pod} will be evicted when its interceptors are done; {turn}. See: kubectl drydock explain -n \
              {namespace} {name}"
         )
     }
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(first.pending, ["a.example.com", "b.example.com"]);
         assert_eq!(
             first.message("shop/web"),
-            "Eviction triggered evacuation: pod shop/web can leave when its interceptors are done; it is the turn of \
+            "Eviction triggered evacuation: pod shop/web will be evicted when its interceptors are done; the active one is \
              a.example.com since 2026-01-01T00:01:00Z, and 1 more follows. See: kubectl drydock explain -n shop web"
         );
         let second = by_request(&request(&status(DAEMON_SET_INTERCEPTOR, &["a.example.com"])));

@@ -137,7 +137,7 @@ enum Failure {
     Invalid(#[from] review::InvalidReview),
     #[error("the initial lists are not complete")]
     NotReady,
-    #[error("no answer within {} ms", DEADLINE.as_millis())]
+    #[error("timed out after {} ms", DEADLINE.as_millis())]
     Late,
     #[error("the host could not be asked: {0}")]
     Host(#[source] Error),
@@ -213,7 +213,7 @@ impl Bridge {
             Err(failure) => {
                 metrics.count_review("failed", began.elapsed());
                 if failure.is_by_client() {
-                    tracing::debug!(error = %failure, "a review was refused");
+                    tracing::debug!(error = %failure, "rejected an invalid admission review");
                 } else {
                     tracing::warn!(error = %failure, "an eviction could not be reviewed");
                 }

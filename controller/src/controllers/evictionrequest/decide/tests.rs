@@ -347,7 +347,7 @@ fn daemon_set_interceptor_is_passed_over_for_other_pods() {
     let (message, complete) = passed_over(&request, 2, true);
     assert_eq!(
         (message.as_str(), complete),
-        ("Passed over: no DaemonSet controls the pod.", true)
+        ("Skipped: no DaemonSet controls the pod.", true)
     );
 }
 
