@@ -65,23 +65,13 @@ impl Handover {
 }
 
 fn missing_pre_stop(facts: &Facts, pod: &Pod) -> Option<Finding> {
-    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    if containers.any(|one| {
-        one.lifecycle
-            .as_ref()
-            .is_some_and(|hooks| hooks.pre_stop.is_some())
-    }) {
-        return None;
-    }
+    let labels = pod
+        .metadata
+        .labels
+        .as_ref()
+        .filter(|_| surge::lacks_pre_stop(pod))?;
     let service = facts.services.iter().find(|service| {
-        let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        service.metadata.namespace == pod.metadata.namespace
-            && selector.is_some_and(|labels| {
-                !labels.is_empty()
-                    && labels
-                        .iter()
-                        .all(|(key, value)| pod_fields::label(pod, key) == Some(value))
-            })
+        service.metadata.namespace == pod.metadata.namespace && surge::is_backend(service, labels)
     })?;
     let message = format!(
         "{} is behind the Service {} and has no preStop hook: requests on open connections can fail when a pod stops.",

@@ -6,6 +6,7 @@ pub mod deletion_cost;
 mod deployment;
 mod raise;
 mod release;
+mod serving;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use self::deployment::{
 };
 pub use self::raise::{RAISE_ANNOTATION, Raise};
 pub use self::release::{RELEASE_MARK, Release, controller_of, is_marked, undo_release};
+pub use self::serving::{is_backend, lacks_pre_stop};
 pub use self::settings::{
     DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION, MaxSurge,
     Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION, UnknownMode, max_surge, opt_in, timeout,

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_drain::budgets::{self, Verdict};
-use drydock_drain::surge::Release;
+use drydock_drain::surge::{Release, is_backend, lacks_pre_stop};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, Service, ServiceSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -154,7 +154,7 @@ impl Marker {
         }
         let pods: Api<core::Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
         let live = call(pods.get_opt(pod.name())).await?;
-        let Some(live) = live.filter(|live| live.metadata.uid == pod.metadata.uid && !has_pre_stop(live))
+        let Some(live) = live.filter(|live| live.metadata.uid == pod.metadata.uid && lacks_pre_stop(live))
         else {
             return Ok(Clearance::Now);
         };
@@ -260,22 +260,12 @@ fn readiness(pod: &core::Pod) -> Readiness {
     }
 }
 
-/// Whether every container has a preStop hook. That of a sidecar alone does not keep the application listening.
-fn has_pre_stop(pod: &core::Pod) -> bool {
-    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    containers.all(|container| (container.lifecycle.as_ref()).is_some_and(|hooks| hooks.pre_stop.is_some()))
-}
-
 fn drops_when_unready(service: &Service, pod: &Pod) -> bool {
-    service.spec.as_ref().is_some_and(|spec| {
-        let selects = |selector: &BTreeMap<String, String>| {
-            !selector.is_empty()
-                && selector
-                    .iter()
-                    .all(|(key, value)| pod.labels().get(key) == Some(value))
-        };
-        spec.publish_not_ready_addresses != Some(true) && spec.selector.as_ref().is_some_and(selects)
-    })
+    let keeps_unready = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.publish_not_ready_addresses);
+    keeps_unready != Some(true) && is_backend(service, pod.labels())
 }
 
 /// The PDB's numbers, if it cannot be met by the selected pods that are not `leaving`.
