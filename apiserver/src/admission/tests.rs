@@ -622,7 +622,7 @@ async fn a_new_or_changed_gate_requires_permission_to_list_its_objects() {
         };
         let registration = &crate::registry::noderollout::REGISTRATION;
         let write = Write::of(registration, operation, Some(rollout("object.a")), old);
-        let (outcome, _) = write.outcome(nodes(&["patch nodes//", allowed])).await;
+        let (outcome, _) = write.outcome(nodes(&["maintain nodes//", allowed])).await;
         assert_eq!(outcome.is_ok(), is_allowed, "{allowed}: {outcome:?}");
         if let Err((code, message)) = outcome {
             assert!(

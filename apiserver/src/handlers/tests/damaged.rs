@@ -31,7 +31,7 @@ async fn check_set_apart<S: Store>(served: &Served<S>) {
     let patch = [("content-type", "application/merge-patch+json")];
     let body = REQUESTS.object(1).to_string();
     let json = [("content-type", "application/json")];
-    let named = format!("the stored data of {} is damaged", key(1));
+    let named = format!("the stored data of {} is corrupted", key(1));
     let damaged = (500, "StorageReadError", named.as_str());
     for line in [
         format!("GET {item}"),

@@ -36,6 +36,31 @@ type Blocker struct {
 	Since metav1.Time `json:"since"`
 }
 
+type Breaker struct {
+	// How many different nodes may start within perSeconds. At most 500.
+	MaxStarts *int32 `json:"maxStarts,omitempty"`
+	// How many nodes may be triggered at a time: a number, or a percentage of the pool that is rounded down and is at
+	// least 1.
+	MaxTriggered *intstr.IntOrString `json:"maxTriggered,omitempty"`
+	// The period of maxStarts. Defaults to 3600.
+	PerSeconds *int32 `json:"perSeconds,omitempty"`
+	// Triggers and starts up to this time no longer count. A time that is not before status.breaker.tripTime resumes
+	// the rollout, once it has passed.
+	ResetTime *metav1.Time `json:"resetTime,omitempty"`
+}
+
+type BreakerStatus struct {
+	// Why it tripped.
+	Message string `json:"message,omitempty"`
+	// The latest spec.breaker.resetTime that took effect.
+	ResetTime *metav1.Time `json:"resetTime,omitempty"`
+	// The last start of each node that counts against maxStarts.
+	// +listType=atomic
+	Starts []NodeStart `json:"starts,omitempty"`
+	// When the breaker tripped. While it is set, no node starts.
+	TripTime *metav1.Time `json:"tripTime,omitempty"`
+}
+
 type Counts struct {
 	// Members that are draining, acting or verifying.
 	Active int32 `json:"active"`
@@ -202,18 +227,44 @@ type EvictionTarget struct {
 }
 
 type ExternalAction struct {
-	// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, or it is
-	// Drained and stays out of service.
+	// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, it is
+	// Drained and stays out of service, or it has Recovered, which means that the trigger is false again.
 	Until string `json:"until,omitempty"`
 }
 
 type Gate struct {
-	// A CEL expression over the variable node that yields a boolean. An error counts as false.
-	Expression string `json:"expression"`
+	// A CEL expression that yields a boolean: over the variable node, or with objects over the variable object. An error
+	// counts as false. Required, except with prometheus.
+	Expression string `json:"expression,omitempty"`
 	// A name for messages.
 	Name string `json:"name"`
+	// The objects for each of which the expression must be true. If there is none, the gate fails. Requires permission
+	// to list them.
+	Objects *GateObjects `json:"objects,omitempty"`
+	// A query that must return nothing.
+	Prometheus *GatePrometheus `json:"prometheus,omitempty"`
 	// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
 	When string `json:"when,omitempty"`
+}
+
+type GateObjects struct {
+	// Their group and version, such as v1 or ceph.rook.io/v1.
+	APIVersion string `json:"apiVersion"`
+	// Only objects with these labels.
+	LabelSelector *metav1.LabelSelector `json:"labelSelector,omitempty"`
+	// Only objects with this name.
+	Name string `json:"name,omitempty"`
+	// Their namespace. If empty, all namespaces, or the resource is cluster-scoped.
+	Namespace string `json:"namespace,omitempty"`
+	// Their resource in the plural, such as configmaps. Secrets are not allowed.
+	Resource string `json:"resource"`
+}
+
+type GatePrometheus struct {
+	// The gate passes while this query returns no series.
+	Query string `json:"query"`
+	// The name of a Prometheus source in the controller's configuration.
+	Source string `json:"source"`
 }
 
 type InterceptorStatus struct {
@@ -241,6 +292,14 @@ type JobAction struct {
 	FromCronJob string `json:"fromCronJob"`
 	// The namespace of the CronJob and of the Jobs.
 	Namespace string `json:"namespace"`
+}
+
+type LoadBalancers struct {
+	// How many seconds after that label the node counts as drained. Defaults to 30.
+	DelaySeconds *int32 `json:"delaySeconds,omitempty"`
+	// Once its pods are gone and until it returns, the node has the label
+	// node.kubernetes.io/exclude-from-external-load-balancers. The last eligible node is never labeled.
+	Exclude *bool `json:"exclude,omitempty"`
 }
 
 type MaintenanceTemplate struct {
@@ -315,6 +374,8 @@ type NodeMaintenanceSpec struct {
 	// Overrides the termination grace period of the pods, in seconds. Requires permission to delete pods in all
 	// namespaces.
 	GracePeriodSeconds *int64 `json:"gracePeriodSeconds,omitempty"`
+	// Takes drained nodes out of external load balancers. May change only before the stage Drain.
+	LoadBalancers *LoadBalancers `json:"loadBalancers,omitempty"`
 	// The nodes to take out of service. May change only while the stage is Idle.
 	NodeSelector *corev1.NodeSelector `json:"nodeSelector,omitempty"`
 	// Only pods that match are drained; the others stay. May change only before the stage Drain.
@@ -387,12 +448,16 @@ type NodeRolloutList struct {
 type NodeRolloutSpec struct {
 	// What happens to a drained node. Defaults to external, until Completed. Immutable.
 	Action *Action `json:"action,omitempty"`
+	// Stops the rollout when too many nodes are triggered. Requires a trigger.
+	Breaker *Breaker `json:"breaker,omitempty"`
 	// The rollout never completes, and takes a node each time it comes to match the selector. Immutable.
 	Continuous *bool `json:"continuous,omitempty"`
-	// Conditions that a node must meet before it starts, or before it is done.
+	// Conditions that must be met before a node starts, or before it is done.
 	// +listType=map
 	// +listMapKey=name
 	Gates []Gate `json:"gates,omitempty"`
+	// As in a NodeMaintenance. A change applies to the nodes that start later.
+	LoadBalancers *LoadBalancers `json:"loadBalancers,omitempty"`
 	// While more nodes than this have failed, no node starts. Defaults to 0.
 	MaxFailed *int32 `json:"maxFailed,omitempty"`
 	// How many selected nodes may be unavailable, for whatever reason: a number, or a percentage that is rounded down
@@ -417,12 +482,17 @@ type NodeRolloutSpec struct {
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 	// A node label. All nodes with one value of it are finished before the next value starts.
 	TopologyKey string `json:"topologyKey,omitempty"`
+	// Which nodes of the pool need the action. The others still count against maxUnavailable. Requires continuous.
+	// Cannot be removed.
+	Trigger *Trigger `json:"trigger,omitempty"`
 	// When a node may start. If empty, at any time. A node that has started finishes outside the windows too.
 	// +listType=atomic
 	Windows []Window `json:"windows,omitempty"`
 }
 
 type NodeRolloutStatus struct {
+	// The state of the breaker.
+	Breaker *BreakerStatus `json:"breaker,omitempty"`
 	// Complete, Failed and Blocked.
 	// +listType=map
 	// +listMapKey=type
@@ -438,6 +508,13 @@ type NodeRolloutStatus struct {
 	Nodes []RolloutNode `json:"nodes,omitempty"`
 	// The generation of the spec that this status describes.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
+}
+
+type NodeStart struct {
+	// The name of the node.
+	Name string `json:"name"`
+	// When it started.
+	Time *metav1.Time `json:"time,omitempty"`
 }
 
 type NodeStatus struct {
@@ -469,6 +546,17 @@ type PodReference struct {
 	Name string `json:"name"`
 	// The UID of the pod.
 	UID types.UID `json:"uid"`
+}
+
+type ReadyAtStart struct {
+	// Whether the node was part of the control plane.
+	ControlPlane *bool `json:"controlPlane,omitempty"`
+	// The DaemonSets, as NAMESPACE/NAME.
+	// +listType=atomic
+	DaemonSets []string `json:"daemonSets,omitempty"`
+	// The static pods, as NAMESPACE/NAME.
+	// +listType=atomic
+	StaticPods []string `json:"staticPods,omitempty"`
 }
 
 type RebootAction struct {
@@ -513,6 +601,9 @@ type RolloutNode struct {
 	Phase string `json:"phase"`
 	// When the phase started.
 	PhaseTime *metav1.Time `json:"phaseTime,omitempty"`
+	// The DaemonSets and static pods that had a ready pod on the node when it started. Only these must be ready before
+	// it is done.
+	ReadyAtStart *ReadyAtStart `json:"readyAtStart,omitempty"`
 	// Since when the returned node has been good, for spec.minReadySeconds.
 	ReadyTime *metav1.Time `json:"readyTime,omitempty"`
 	// Why the node failed, or what it waits for, in one word.
@@ -549,6 +640,14 @@ type Timeouts struct {
 	// For the node, or its replacement, and the evicted workloads to be ready. A node that misses it is cordoned again.
 	// Defaults to 900.
 	ReturnSeconds *int32 `json:"returnSeconds,omitempty"`
+}
+
+type Trigger struct {
+	// A CEL expression over the variable node that yields a boolean. A node is taken when it is true, and again only
+	// after it has been false. A node on which it cannot be evaluated does not start.
+	Expression string `json:"expression"`
+	// How many seconds the expression must be true before the node starts. Defaults to 0.
+	ForSeconds *int32 `json:"forSeconds,omitempty"`
 }
 
 type Window struct {

@@ -12,6 +12,7 @@ fn the_page_lists_every_reason() {
     for reason in Reason::ALL {
         let (before, _) = source
             .split_once(&format!(" {reason},\n"))
+            .or_else(|| source.split_once(&format!(" {reason} if ")))
             .expect("the reason is declared");
         let lines = before.trim_end().lines().rev();
         let comment: Vec<&str> = lines.map_while(|line| line.trim().strip_prefix("/// ")).collect();

@@ -23,7 +23,7 @@ fn states() -> [(&'static str, String, &'static str); 4] {
         (
             "/registry/drydock/pods/a",
             "of somebody else".to_owned(),
-            "holds keys of another product, such as /registry/drydock/pods/a",
+            "contains keys of another product, such as /registry/drydock/pods/a",
         ),
         ("/registry", marker("\"format\":1"), "is below /registry"),
     ]
