@@ -118,21 +118,28 @@ groups:
       summary: '{{ $value }} nodes stay cordoned for maintenances that vanished'
       description: Create the maintenance again, or release the node with `kubectl drydock release NODE`.
   - alert: DrydockRolloutFailed
-    expr: max(noderollout_controller_rollouts{job="drydock-controller", state="Failed"}) > 0
+    expr: max by (rollout) (noderollout_controller_rollout_state{job="drydock-controller", state="Failed"})
     for: 5m
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockrolloutfailed
-      summary: '{{ $value }} rollouts have stopped because nodes failed'
-      description: '`kubectl drydock rollout status` names the nodes and the cause. Repair them, then retry or skip them.'
+      summary: Rollout {{ $labels.rollout }} has stopped because nodes failed
+      description: '`kubectl drydock rollout status {{ $labels.rollout }}` names the nodes and the cause. Repair them, then retry or skip them.'
   - alert: DrydockRolloutBlocked
-    expr: max by (reason) (noderollout_controller_blocked_rollouts{job="drydock-controller", reason!~"Paused|Window"}) > 0
+    expr: max by (rollout, reason) (noderollout_controller_rollout_state{job="drydock-controller", reason!~"|Paused|Window|Breaker"})
     for: 30m
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockrolloutblocked
-      summary: '{{ $value }} rollouts have been blocked for 30 minutes by {{ $labels.reason }}'
-      description: '`kubectl drydock rollout status` says what they wait for.'
+      summary: Rollout {{ $labels.rollout }} has been blocked for 30 minutes by {{ $labels.reason }}
+      description: '`kubectl drydock rollout status {{ $labels.rollout }}` says what it waits for.'
+  - alert: DrydockRolloutBreakerTripped
+    expr: max by (rollout) (noderollout_controller_rollout_state{job="drydock-controller", reason="Breaker"})
+    labels: {severity: warning}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydockrolloutbreakertripped
+      summary: The breaker of rollout {{ $labels.rollout }} has tripped
+      description: Too many nodes are triggered. None starts before `kubectl drydock rollout resume {{ $labels.rollout }}`.
   - alert: DrydockEvictionsFail
     expr: >-
       sum by (result) (increase(evictionrequest_controller_imperative_evictions{job="drydock-controller",
@@ -151,3 +158,31 @@ groups:
       runbook_url: docs/operations/alerts.md#drydockclockskew
       summary: The clocks of {{ $labels.instance }} and of drydock-apiserver differ by {{ $value | humanizeDuration }}
       description: Deadlines follow the server's clock. Set the clocks by NTP.
+# These announce progress. Route the severity info to a chat, not to a pager.
+- name: drydock-notifications
+  rules:
+  - alert: DrydockRolloutStarted
+    expr: >-
+      max by (rollout) (max_over_time(noderollout_controller_rollout_node{job="drydock-controller", phase!="Failed"}[10m]))
+      unless on (rollout) noderollout_controller_rollout_state{job="drydock-controller", state="Complete"}
+    labels: {severity: info}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydockrolloutstarted
+      summary: Rollout {{ $labels.rollout }} has started to take nodes out of service
+      description: '`kubectl drydock rollout status {{ $labels.rollout }}` shows its progress.'
+  - alert: DrydockRolloutNodeActive
+    expr: max by (rollout, node) (max_over_time(noderollout_controller_rollout_node{job="drydock-controller", phase!="Failed"}[2m]))
+    labels: {severity: info}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydockrolloutnodeactive
+      summary: Rollout {{ $labels.rollout }} has taken node {{ $labels.node }} out of service
+      description: This alert resolves when the node is done or has failed.
+  - alert: DrydockRolloutComplete
+    expr: >-
+      max by (rollout) (noderollout_controller_rollout_state{job="drydock-controller", state="Complete"})
+      and on (rollout) max_over_time(noderollout_controller_rollout_state{job="drydock-controller", state!="Complete"}[10m])
+    labels: {severity: info}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydockrolloutcomplete
+      summary: Rollout {{ $labels.rollout }} is complete
+      description: Every node is done, skipped or gone.

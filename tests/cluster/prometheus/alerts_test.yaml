@@ -12,8 +12,8 @@ tests:
   - {series: 'leader_election_master_status{job="drydock-controller", instance="b"}', values: '0x30'}
   - {series: 'leader_election_master_status{job="drydock-controller", instance="c"}', values: '1x30'}
   - {series: 'nodemaintenance_controller_held_nodes{job="drydock-controller", cause="vanished"}', values: '0x30'}
-  - {series: 'noderollout_controller_rollouts{job="drydock-controller", state="Failed"}', values: '0x60'}
-  - {series: 'noderollout_controller_blocked_rollouts{job="drydock-controller", reason="Window"}', values: '1x60'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", rollout="a", state="Progressing"}', values: '1x60'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", rollout="b", state="Blocked", reason="Window"}', values: '1x60'}
   alert_rule_test:
   - {eval_time: 50m, alertname: DrydockRolloutFailed, exp_alerts: []}
   - {eval_time: 50m, alertname: DrydockRolloutBlocked, exp_alerts: []}
@@ -42,8 +42,8 @@ tests:
   - {series: 'workqueue_queue_duration_seconds_bucket{job="drydock-controller", instance="b", name="nodes", le="10"}', values: '0+60x60'}
   - {series: 'workqueue_queue_duration_seconds_bucket{job="drydock-controller", instance="b", name="nodes", le="+Inf"}', values: '0+60x60'}
   - {series: 'nodemaintenance_controller_held_nodes{job="drydock-controller", cause="vanished"}', values: '2x60'}
-  - {series: 'noderollout_controller_rollouts{job="drydock-controller", state="Failed"}', values: '1x60'}
-  - {series: 'noderollout_controller_blocked_rollouts{job="drydock-controller", reason="Limit"}', values: '1x60'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", rollout="a", state="Failed"}', values: '1x60'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", rollout="b", state="Blocked", reason="Limit"}', values: '1x60'}
   - {series: 'evictionrequest_controller_imperative_evictions{job="drydock-controller", result="failed"}', values: '0+2x60'}
   - {series: 'evictionrequest_controller_imperative_evictions{job="drydock-controller", result="budget"}', values: '0+9x60'}
   - {series: 'drydock_controller_clock_skew_seconds{job="drydock-controller", instance="b"}', values: '-30x60'}
@@ -69,3 +69,41 @@ tests:
     - {labels: '{alertname="DrydockRolloutBlocked"}', value: 1}
     - {labels: '{alertname="DrydockEvictionsFail"}', value: 1}
     - {labels: '{alertname="DrydockClockSkew"}', value: 1}
+- name: a rollout is announced once, although two controllers report it, and an old one is not
+  interval: 1m
+  input_series:
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", instance="b", rollout="old", state="Complete"}', values: '1x60'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", instance="b", rollout="kernel", state="Progressing"}', values: '1x19 stale'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", instance="b", rollout="kernel", state="Complete"}', values: '_x20 1x40'}
+  - {series: 'noderollout_controller_rollout_node{job="drydock-controller", instance="b", rollout="kernel", node="n1", phase="Draining"}', values: '_x2 1x3 stale'}
+  - {series: 'noderollout_controller_rollout_node{job="drydock-controller", instance="c", rollout="kernel", node="n1", phase="Draining"}', values: '_x2 1x3 stale'}
+  - {series: 'noderollout_controller_rollout_node{job="drydock-controller", instance="b", rollout="kernel", node="n1", phase="Acting"}', values: '_x6 1x3 stale'}
+  - {series: 'noderollout_controller_rollout_node{job="drydock-controller", instance="b", rollout="kernel", node="n2", phase="Acting"}', values: '_x15 1x4 stale'}
+  - {series: 'noderollout_controller_rollout_state{job="drydock-controller", instance="b", rollout="repairs", state="Blocked", reason="Breaker"}', values: '_x25 1x40'}
+  - {series: 'noderollout_controller_rollout_node{job="drydock-controller", instance="b", rollout="repairs", node="n3", phase="Failed"}', values: '1x60'}
+  promql_expr_test:
+  - expr: sum without (alertstate, severity) (ALERTS{alertname=~"DrydockRollout.*", alertstate="firing"})
+    eval_time: 1m
+    exp_samples: []
+  - expr: sum without (alertstate, severity) (ALERTS{alertname=~"DrydockRollout.*", alertstate="firing"})
+    eval_time: 4m
+    exp_samples:
+    - {labels: '{alertname="DrydockRolloutStarted", rollout="kernel"}', value: 1}
+    - {labels: '{alertname="DrydockRolloutNodeActive", rollout="kernel", node="n1"}', value: 1}
+  - expr: sum without (alertstate, severity) (ALERTS{alertname=~"DrydockRollout.*", alertstate="firing"})
+    eval_time: 13m
+    exp_samples:
+    - {labels: '{alertname="DrydockRolloutStarted", rollout="kernel"}', value: 1}
+  - expr: sum without (alertstate, severity) (ALERTS{alertname=~"DrydockRollout.*", alertstate="firing"})
+    eval_time: 17m
+    exp_samples:
+    - {labels: '{alertname="DrydockRolloutStarted", rollout="kernel"}', value: 1}
+    - {labels: '{alertname="DrydockRolloutNodeActive", rollout="kernel", node="n2"}', value: 1}
+  - expr: sum without (alertstate, severity) (ALERTS{alertname=~"DrydockRollout.*", alertstate="firing"})
+    eval_time: 23m
+    exp_samples:
+    - {labels: '{alertname="DrydockRolloutComplete", rollout="kernel"}', value: 1}
+  - expr: sum without (alertstate, severity) (ALERTS{alertname=~"DrydockRollout.*", alertstate="firing"})
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="DrydockRolloutBreakerTripped", rollout="repairs"}', value: 1}

@@ -1,11 +1,17 @@
 //! The metrics of rollouts.
 
+use std::fmt;
+
 use drydock_client::noderollout::{BLOCKED, FAILED, NodeRollout, Phase};
 use drydock_drain::rollout::{condition, entries, is_complete};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
+use super::children::name_of;
 use crate::runtime::informer::Store;
 use crate::runtime::metrics::{Counts, Label, MetricSet, registered};
 
@@ -69,15 +75,9 @@ pub(super) fn counts(store: &Store<NodeRollout>) -> Vec<Counts> {
         &["Pending", "Draining", "Acting", "Verifying", "Failed"],
     );
     for rollout in store.all() {
-        let true_condition = |type_| condition(&rollout, type_).filter(|one| one.status == "True");
-        rollouts.count(match (true_condition(FAILED), true_condition(BLOCKED)) {
-            _ if is_complete(&rollout) => "Complete",
-            (Some(_), _) => "Failed",
-            (None, Some(_)) => "Blocked",
-            (None, None) => "Progressing",
-        });
-        if let Some(condition) = true_condition(BLOCKED) {
-            blocked.count(&condition.reason);
+        rollouts.count(state(&rollout));
+        if let Some(reason) = true_reason(&rollout, BLOCKED) {
+            blocked.count(reason);
         }
         let pending = rollout.status.as_ref().map_or(0, |status| status.counts.pending);
         *nodes.samples.entry(Phase::Pending.to_string()).or_default() += i64::from(pending);
@@ -86,4 +86,89 @@ pub(super) fn counts(store: &Store<NodeRollout>) -> Vec<Counts> {
         }
     }
     vec![rollouts, blocked, nodes]
+}
+
+/// The reason of the condition, if it is True.
+fn true_reason<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a str> {
+    let found = condition(rollout, type_).filter(|one| one.status == "True");
+    found.map(|one| one.reason.as_str())
+}
+
+fn state(rollout: &NodeRollout) -> &'static str {
+    match (true_reason(rollout, FAILED), true_reason(rollout, BLOCKED)) {
+        _ if is_complete(rollout) => "Complete",
+        (Some(_), _) => "Failed",
+        (None, Some(_)) => "Blocked",
+        (None, None) => "Progressing",
+    }
+}
+
+/// The gauges that name each rollout and its started nodes, for notifications. The server validates every label value.
+#[derive(Debug)]
+pub(super) struct Named(pub(super) Store<NodeRollout>);
+
+impl Collector for Named {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let rollouts = self.0.all();
+        if rollouts.is_empty() {
+            return Ok(());
+        }
+        let (name, help) = (
+            "noderollout_controller_rollout_state",
+            "1 for each rollout, with its state and the reason why it is blocked",
+        );
+        let mut states = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for rollout in &rollouts {
+            let reason = true_reason(rollout, BLOCKED).unwrap_or_default();
+            let labels = [
+                ("rollout", name_of(&**rollout)),
+                ("state", state(rollout)),
+                ("reason", reason),
+            ];
+            states.encode_family(&labels)?.encode_gauge(&1_i64)?;
+        }
+        if rollouts.iter().all(|rollout| entries(rollout).is_empty()) {
+            return Ok(());
+        }
+        let (name, help) = (
+            "noderollout_controller_rollout_node",
+            "1 for each active or failed node of a rollout, with its phase",
+        );
+        let mut nodes = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for rollout in &rollouts {
+            for entry in entries(rollout) {
+                let (name, phase) = (name_of(&**rollout), entry.phase.as_str());
+                let labels = [("rollout", name), ("node", entry.name.as_str()), ("phase", phase)];
+                nodes.encode_family(&labels)?.encode_gauge(&1_i64)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::typed;
+
+    #[test]
+    fn gauges_name_the_rollout_and_its_nodes() {
+        let blocked = json!({"type": "Blocked", "status": "True", "reason": "Budget", "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        let rollout = typed(json!({"metadata": {"name": "kernel"},
+            "status": {"nodes": [{"name": "n1", "phase": "Draining"}], "conditions": [blocked]}}));
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register_collector(Box::new(Named(Store::synced_with(vec![rollout]))));
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        assert_eq!(
+            samples,
+            [
+                r#"noderollout_controller_rollout_state{rollout="kernel",state="Blocked",reason="Budget"} 1"#,
+                r#"noderollout_controller_rollout_node{rollout="kernel",node="n1",phase="Draining"} 1"#,
+            ]
+        );
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Controller;
-use super::metrics::{RolloutMetrics, counts};
+use super::metrics::{Named, RolloutMetrics, counts};
 use super::triggers::add_handlers;
 use crate::controllers::nodemaintenance::own_pods::inventory::Lookup;
 use crate::registry::{Register, Registry};
@@ -20,6 +20,7 @@ impl Register for Flags {
         let workloads = Arc::default();
         let rollouts = add_handlers(registry, &queue, &workloads);
         context.metrics.of::<RolloutMetrics>();
+        context.metrics.register_collector(Named(rollouts.clone()));
         context.metrics.add_counts(move || counts(&rollouts));
         let controller = Controller {
             own_pods: Lookup::new(

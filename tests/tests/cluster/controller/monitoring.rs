@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::bridge::{bridged_scope, evict, guarded, nominate};
-use crate::fixture::{Cluster, TIMEOUT, node, pdb, pod};
+use crate::fixture::{Cluster, TIMEOUT, node, path_of, pdb, pod, rollout, text};
 
 const NODE: &str = "monitored";
 const ACCOUNT: &str = "monitoring";
@@ -221,6 +221,18 @@ async fn dashboards_and_alerts_show_what_both_programs_measure() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
+    let scope = cluster.scope("monitored-rollout").await?;
+    scope.add_node(node(&scope.name)).await?;
+    let active = scope.create(rollout(&scope.name, &scope.name)).await?;
+    let named = "noderollout_controller_rollout_node{rollout=\"monitored-rollout\", phase=\"Acting\"}";
+    eventually("the node is in the metrics", TIMEOUT, async || {
+        Ok(prometheus.has_values(named).await?.then_some(()))
+    })
+    .await?;
+    let acting = scope.get(&path_of(&active)).await?;
+    let child = text(&acting["status"]["nodes"][0]["maintenance"])?;
+    scope.delete(&scope.path("NodeMaintenance", &child)).await?;
+    scope.remove().await?;
     let names = alerting_metrics()?;
     ensure!(names.len() > 10, "{names:?}");
     for name in names {
