@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
-use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout};
+use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, TRIGGER_ANNOTATION_PREFIX};
 use drydock_drain::explain::Blocked;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
@@ -121,7 +121,11 @@ impl Cached for Node {
     /// What the grid and the advice of `explain` read. A heartbeat changes none of it.
     fn keep(self) -> Option<Self> {
         let mut annotations = self.metadata.annotations.unwrap_or_default();
-        annotations.retain(|key, _| key == STATUS_ANNOTATION || key.starts_with(FINISHED_ANNOTATION_PREFIX));
+        annotations.retain(|key, _| {
+            key == STATUS_ANNOTATION
+                || key.starts_with(FINISHED_ANNOTATION_PREFIX)
+                || key.starts_with(TRIGGER_ANNOTATION_PREFIX)
+        });
         let status = self.status.map(|status| {
             let ready = status
                 .conditions

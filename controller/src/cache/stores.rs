@@ -9,7 +9,7 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::metadata::Lean;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION};
 use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STATUS_ANNOTATION};
-use drydock_client::noderollout::FINISHED_ANNOTATION_PREFIX;
+use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, TRIGGER_ANNOTATION_PREFIX};
 use drydock_drain::agent::Agent;
 use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
 use drydock_machinery::node_conditions;
@@ -239,7 +239,9 @@ fn trim_node(node: &mut Node) {
     drop_bookkeeping(node);
     if let Some(annotations) = &mut node.metadata.annotations {
         annotations.retain(|key, _| {
-            NODE_ANNOTATIONS.contains(&key.as_str()) || key.starts_with(FINISHED_ANNOTATION_PREFIX)
+            NODE_ANNOTATIONS.contains(&key.as_str())
+                || key.starts_with(FINISHED_ANNOTATION_PREFIX)
+                || key.starts_with(TRIGGER_ANNOTATION_PREFIX)
         });
     }
     if let Some(spec) = node.spec.take() {

@@ -292,15 +292,28 @@ pub fn status_patch<S: Serialize>(
     let mut before = members(&before);
     let mut changes = BTreeMap::new();
     for (name, value) in members(&after) {
-        if before
-            .remove(&name)
-            .is_none_or(|before| before.get() != value.get())
-        {
-            changes.insert(name, Some(value.to_owned()));
+        match before.remove(&name) {
+            Some(old) if old.get() == value.get() => {}
+            Some(old) => drop(changes.insert(name, Some(replacing(old, value)))),
+            None => drop(changes.insert(name, Some(value.to_owned()))),
         }
     }
     changes.extend(before.into_keys().map(|name| (name, None)));
     (!changes.is_empty()).then(|| StatusPatch::new(resource_version, changes))
+}
+
+/// A merge patch merges objects, so it must name the fields that the new object no longer has.
+fn replacing(old: &RawValue, new: &RawValue) -> Box<RawValue> {
+    if !new.get().starts_with('{') {
+        return new.to_owned();
+    }
+    let mut fields: BTreeMap<_, _> = members(old.get()).into_keys().map(|name| (name, None)).collect();
+    fields.extend(
+        members(new.get())
+            .into_iter()
+            .map(|(name, value)| (name, Some(value))),
+    );
+    to_raw_value(&fields).unwrap_or_else(|_| new.to_owned())
 }
 
 /// The text of a status. Equal members have equal texts: structs and maps are written in a fixed order.
@@ -340,6 +353,11 @@ mod tests {
         assert_eq!(
             patch(None, None, &after),
             json!({"metadata": {"resourceVersion": null}, "status": after})
+        );
+        let (nested, smaller) = (json!({"a": {"b": 1, "c": 2}}), json!({"a": {"b": 1}}));
+        assert_eq!(
+            patch(None, Some(&nested), &smaller)["status"],
+            json!({"a": {"b": 1, "c": null}})
         );
         assert_eq!(patch(Some("7"), Some(&after), &after), Value::Null);
         assert_eq!(patch(None, None, &json!({})), Value::Null);

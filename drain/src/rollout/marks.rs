@@ -1,10 +1,16 @@
-//! What rollouts write on a node: a taint while it is pending, and an annotation for each rollout that is done with it.
+//! What rollouts write on a node: a taint while it is pending, an annotation for each rollout that is done with it, and one for
+//! each rollout whose trigger has been true.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, PENDING_TAINT, PENDING_TAINT_EFFECT, Phase};
+use drydock_client::noderollout::{
+    FINISHED_ANNOTATION_PREFIX, PENDING_TAINT, PENDING_TAINT_EFFECT, Phase, TRIGGER_ANNOTATION_PREFIX,
+};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
+
+use super::trigger;
 
 /// The marks of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,6 +19,8 @@ pub struct Marks<'a> {
     pub is_pending: bool,
     /// The UIDs of the rollouts that are done with it.
     pub finished: BTreeSet<&'a str>,
+    /// Each `TriggerRecord` as JSON, by the UID of its rollout.
+    pub triggers: BTreeMap<&'a str, Cow<'a, str>>,
 }
 
 impl<'a> Marks<'a> {
@@ -22,6 +30,9 @@ impl<'a> Marks<'a> {
         Self {
             is_pending: taints(node).any(|taint| taint.key == PENDING_TAINT),
             finished: finished(node).collect(),
+            triggers: trigger::annotations(node)
+                .map(|(uid, text)| (uid, text.into()))
+                .collect(),
         }
     }
 
@@ -39,12 +50,18 @@ impl<'a> Marks<'a> {
             return None;
         }
         let changed = self.finished.symmetric_difference(&current.finished);
-        let annotations: Map<String, Value> = changed
+        let mut annotations: Map<String, Value> = changed
             .map(|uid| {
                 let value = self.finished.contains(uid).then_some(Phase::Done);
                 (format!("{FINISHED_ANNOTATION_PREFIX}{uid}"), json!(value))
             })
             .collect();
+        for uid in self.triggers.keys().chain(current.triggers.keys()) {
+            let value = self.triggers.get(uid);
+            if value != current.triggers.get(uid) {
+                annotations.insert(format!("{TRIGGER_ANNOTATION_PREFIX}{uid}"), json!(value));
+            }
+        }
         let mut spec = Map::new();
         if self.is_pending != current.is_pending {
             let others = taints(node).filter(|taint| taint.key != PENDING_TAINT).cloned();

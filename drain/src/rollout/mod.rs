@@ -7,6 +7,7 @@ mod pool;
 mod state;
 #[cfg(test)]
 mod tests;
+mod trigger;
 
 pub use activity::{Activity, Unavailable};
 pub use marks::Marks;
@@ -16,3 +17,4 @@ pub use state::{
     Selection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,
     is_retried, subject, until,
 };
+pub use trigger::TriggerRecord;

@@ -10,6 +10,7 @@ use super::activity::{Activity, Unavailable};
 use super::marks::Marks;
 use super::own_nodes::OwnNodes;
 use super::state::{Selection, entries, holds_slot, is_finished, is_retried, name_of, subject, until};
+use super::trigger::TriggerRecord;
 
 const CONTROL_PLANE_LABELS: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
@@ -23,7 +24,7 @@ pub struct Pool<'a> {
     pub rollout: &'a NodeRollout,
     /// Its members, unordered. A deleted node is among them only while it is in `status.nodes`.
     pub members: Vec<Member<'a>>,
-    /// The nodes that the limit is about: the members, and the matching nodes that are too young to be members.
+    /// The nodes that the limit is about: the members, and the matching nodes that are too young or not triggered.
     pub selected: Vec<&'a Node>,
     /// The compiled selector.
     pub selection: Selection,
@@ -73,6 +74,7 @@ impl<'a> Pool<'a> {
         let selection = Selection::of(rollout.spec.node_selector.as_ref());
         let uid = rollout.metadata.uid.as_deref().unwrap_or_default();
         let is_continuous = rollout.spec.continuous == Some(true);
+        let has_trigger = rollout.spec.trigger.is_some();
         let is_finished = is_finished(rollout);
         let skipped: HashSet<&str> = rollout.spec.skipped_nodes.iter().map(String::as_str).collect();
         let mut listed: HashMap<&str, &RolloutNode> = entries(rollout)
@@ -100,6 +102,7 @@ impl<'a> Pool<'a> {
                 Some(entry) => entry.phase.clone(),
                 None if is_taken || (is_younger && !is_continuous) => continue,
                 None if is_done => Phase::Done,
+                None if has_trigger && !TriggerRecord::is_triggered(node, uid) => continue,
                 None if skipped.contains(name) => Phase::Skipped,
                 None if is_finished => Phase::Done,
                 None => Phase::Pending,

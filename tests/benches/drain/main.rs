@@ -27,6 +27,7 @@
 //! DRYDOCK_DRAIN_WAITING=1000       the pods that wait for one budget
 //! DRYDOCK_DRAIN_PLACES=10          how many of them it lets go
 //! DRYDOCK_DRAIN_ROLLOUTS=100/10,1000/100,1000/10   for each rollout, its nodes and how many go at a time
+//! DRYDOCK_DRAIN_TRIGGER=0          1 gives those rollouts a trigger, a breaker and two gates
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(

@@ -41,6 +41,26 @@ fn deployment(number: u64) -> Value {
     })
 }
 
+/// The spec of a rollout of the pool. With a trigger, it takes every node that lacks the label `repaired`.
+fn spec(pool: &str, limit: u64, has_trigger: bool) -> Value {
+    let term = json!({ "matchExpressions": [{ "key": "pool", "operator": "In", "values": [pool] }] });
+    let selector = json!({ "nodeSelectorTerms": [term] });
+    if !has_trigger {
+        return json!({ "nodeSelector": selector, "maxUnavailable": limit });
+    }
+    // The controller may list Nodes without a further role.
+    let objects = json!({ "apiVersion": "v1", "resource": "nodes", "name": name_in(pool, 0) });
+    json!({
+        "nodeSelector": selector, "maxUnavailable": limit, "continuous": true,
+        "trigger": { "expression": "!has(node.metadata.labels.repaired)" },
+        "breaker": { "maxTriggered": "100%" },
+        "gates": [
+            { "name": "node", "expression": "node.status.conditions.exists(one, one.type == 'Ready')" },
+            { "name": "freeze", "objects": objects, "expression": "!has(object.metadata.labels.frozen)" },
+        ],
+    })
+}
+
 impl Bench<'_> {
     pub(crate) async fn measure_rollouts(&self, report: &mut Report) -> Result<()> {
         let mut first: Option<(String, [f64; 2])> = None;
@@ -67,14 +87,24 @@ impl Bench<'_> {
         send(&self.host, Call::delete(nodes)).await.map(drop)
     }
 
-    /// Runs a rollout, completing each maintenance as soon as its node is drained. Returns the time to `Complete`.
+    /// A continuous rollout removes its marks from the nodes only when it is deleted.
+    async fn delete_rollout(&self, name: &str) -> Result<()> {
+        send(&self.ours, Call::delete(format!("{ROOT}/noderollouts/{name}"))).await?;
+        let left = format!("{ROOT}/noderollouts?fieldSelector=metadata.name%3D{name}");
+        eventually("the rollout to be deleted", PATIENCE, async || {
+            Ok((count(&self.ours, &left).await? == 0).then_some(()))
+        })
+        .await
+    }
+
+    /// Runs a rollout, completing each maintenance as soon as its node is drained. Returns the time until all are done.
     async fn roll_out(&self, pool: &str, nodes: u64, limit: u64) -> Result<Duration> {
-        let term = json!({ "matchExpressions": [{ "key": "pool", "operator": "In", "values": [pool] }] });
+        let has_trigger = self.settings.has_trigger && pool != MOVES;
         let rollout = json!({
             "apiVersion": GROUP_VERSION,
             "kind": "NodeRollout",
             "metadata": { "name": format!("{pool}-{limit}") },
-            "spec": { "nodeSelector": { "nodeSelectorTerms": [term] }, "maxUnavailable": limit },
+            "spec": spec(pool, limit, has_trigger),
         });
         let (rollouts, started) = (format!("{ROOT}/noderollouts"), Instant::now());
         send(
@@ -85,8 +115,12 @@ impl Bench<'_> {
         let mut completed = BTreeSet::new();
         loop {
             let rollout = get(&self.ours, &format!("{rollouts}/{pool}-{limit}")).await?;
-            if is_true(&rollout, "Complete") {
+            let is_idle = has_trigger && rollout.pointer("/status/counts/done") == Some(&json!(nodes));
+            if is_idle || is_true(&rollout, "Complete") {
                 ensure!(completed.len() as u64 == nodes, "{rollout}");
+                if is_idle {
+                    self.delete_rollout(&format!("{pool}-{limit}")).await?;
+                }
                 return Ok(started.elapsed());
             }
             ensure!(
@@ -95,7 +129,13 @@ impl Bench<'_> {
             );
             let status = serde_json::from_value::<NodeRollout>(rollout)?.status;
             for node in status.unwrap_or_default().nodes {
-                if node.phase == Phase::Acting && completed.insert(node.name) {
+                if node.phase == Phase::Acting && completed.insert(node.name.clone()) {
+                    if has_trigger {
+                        let repaired =
+                            json!({ "metadata": { "labels": { "repaired": "true" } } }).to_string();
+                        let path = format!("/api/v1/nodes/{}", node.name);
+                        send(&self.host, Call::merge_patch(path, repaired.into())).await?;
+                    }
                     let path = format!("{ROOT}/nodemaintenances/{}", node.maintenance);
                     let complete = json!({ "spec": { "stage": "Complete" } }).to_string();
                     send(&self.ours, Call::merge_patch(path, complete.into())).await?;

@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) places: u64,
     /// For each rollout, its nodes and how many go at a time.
     pub(crate) rollouts: Vec<(u64, u64)>,
+    /// Whether those rollouts have a trigger, a breaker and two gates.
+    pub(crate) has_trigger: bool,
 }
 
 impl Settings {
@@ -60,6 +62,7 @@ impl Settings {
             waiting: number("DRYDOCK_DRAIN_WAITING", 1000)?,
             places: number("DRYDOCK_DRAIN_PLACES", 10)?,
             rollouts: rollouts("DRYDOCK_DRAIN_ROLLOUTS")?,
+            has_trigger: number("DRYDOCK_DRAIN_TRIGGER", 0)? > 0,
         })
     }
 

@@ -3,6 +3,7 @@
 
 mod act;
 pub mod children;
+pub mod evaluator;
 pub mod metrics;
 pub mod model;
 pub mod plan;
@@ -23,6 +24,7 @@ use kube::Api;
 use kube::api::ListParams;
 
 use self::children::uid_of;
+use self::evaluator::Evaluator;
 use self::model::{Cluster, Details, Live};
 use self::plan::Planner;
 use self::read::{CompiledGates, Reader};
@@ -36,6 +38,9 @@ use crate::runtime::work_queue::Outcome;
 
 /// Collects a burst of changes into one round, and lets the caches see the writes of the last one.
 const DEBOUNCE: Duration = Duration::from_millis(100);
+/// A round visits every node, so in a large cluster it waits this long per node if that is longer. This bounds the CPU that node
+/// heartbeats cost a rollout with a trigger or gates.
+const DEBOUNCE_PER_NODE: Duration = Duration::from_micros(200);
 /// When a round follows one whose write lost against another.
 const CONFLICT_RETRY: Duration = Duration::from_millis(250);
 /// When a round follows one with a failed call.
@@ -58,14 +63,18 @@ pub struct Controller {
 #[derive(Debug, Default)]
 struct Memory {
     gates: Arc<CompiledGates>,
+    evaluator: Arc<Evaluator>,
     details: HashMap<String, Details>,
     last: act::Executed,
+    /// How many nodes the last round visited.
+    nodes: usize,
 }
 
 impl Controller {
     /// Reconciles all rollouts.
     pub async fn reconcile(&self) -> Outcome {
-        tokio::time::sleep(DEBOUNCE).await;
+        let size = u32::try_from(lock(&self.memory).nodes).unwrap_or(u32::MAX);
+        tokio::time::sleep(DEBOUNCE.max(DEBOUNCE_PER_NODE.saturating_mul(size))).await;
         let Context {
             clients,
             stores,
@@ -84,6 +93,7 @@ impl Controller {
         };
         let mut memory = std::mem::take(&mut *lock(&self.memory));
         memory.compile(&rollouts).await;
+        memory.compile_triggers(&rollouts).await;
         let (nodes, maintenances) = (stores.nodes.all(), stores.maintenances.all());
         let cluster = Cluster {
             rollouts: rollouts.iter().collect(),
@@ -99,6 +109,7 @@ impl Controller {
             clients,
             rollouts: &rollouts,
             gates: Arc::clone(&memory.gates),
+            evaluator: Arc::clone(&memory.evaluator),
         };
         let mut live = Live {
             details: memory.details,
@@ -132,8 +143,12 @@ impl Controller {
             let cached = stores.nodes.get("", name);
             is_running && cached.is_some_and(|node| node.metadata.resource_version == details.version)
         });
-        let gates = memory.gates;
-        *lock(&self.memory) = Memory { gates, details, last };
+        *lock(&self.memory) = Memory {
+            details,
+            last,
+            nodes: nodes.len(),
+            ..memory
+        };
         let retry = retry.and_then(|delay| clock.now().checked_add(delay).ok());
         Outcome::Wait(next.into_iter().chain(retry).min())
     }
@@ -154,6 +169,16 @@ impl Controller {
 }
 
 impl Memory {
+    /// Compiles the triggers if one has changed, and then forgets what they said of nodes.
+    async fn compile_triggers(&mut self, rollouts: &[NodeRollout]) {
+        let sources = evaluator::sources(rollouts);
+        if sources != self.evaluator.sources {
+            let compiled = tokio::task::spawn_blocking(move || Evaluator::compile(sources));
+            self.evaluator = Arc::new(compiled.await.unwrap_or_default());
+            self.details.clear();
+        }
+    }
+
     /// Compiles the gates if a rollout with gates has changed, and then forgets what they said of nodes.
     async fn compile(&mut self, rollouts: &[NodeRollout]) {
         let with_gates = rollouts
@@ -169,10 +194,9 @@ impl Memory {
         }
         let mut compiled = CompiledGates::new();
         for rollout in with_gates {
-            let gates = rollout.spec.gates.clone();
-            let gates = tokio::task::spawn_blocking(move || {
-                Gates::compile(&gates).map_err(|errors| errors.to_string())
-            });
+            let spec = rollout.spec.clone();
+            let gates =
+                tokio::task::spawn_blocking(move || Gates::of(&spec).map_err(|errors| errors.to_string()));
             let gates = gates.await.unwrap_or_else(|error| Err(error.to_string()));
             compiled.insert(uid_of(rollout).to_owned(), (rollout.metadata.generation, gates));
         }

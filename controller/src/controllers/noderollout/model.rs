@@ -11,6 +11,7 @@ use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
+use super::evaluator::Evaluation;
 use super::workloads::{Tally, WorkloadKey};
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
@@ -92,6 +93,8 @@ pub struct Details {
     pub ready_since: Option<Timestamp>,
     /// The gates that it fails, by the UID of the rollout.
     pub closed: HashMap<(String, GateTime), String>,
+    /// What the trigger of each rollout says about it.
+    pub triggers: Vec<Evaluation>,
 }
 
 impl Details {
@@ -120,6 +123,7 @@ impl Details {
             heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
             ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
             closed,
+            triggers: Vec::new(),
         }
     }
 }

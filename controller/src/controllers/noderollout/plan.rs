@@ -1,7 +1,7 @@
 //! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
 //!
-//! For each rollout, `advance` moves the started nodes on, `admit` starts waiting ones, `effects` derives the writes from the
-//! new status, and `report` sets the conditions. Then `marks` computes the taints and annotations of all nodes.
+//! For each rollout, `advance` moves the started nodes on, `admit` starts the waiting ones that `trigger` and `breaker` allow,
+//! `effects` derives the writes from the new status, and `report` sets the conditions. Then `marks` computes the taints and annotations of all nodes.
 //!
 //! # Invariants
 //!
@@ -13,6 +13,7 @@
 mod admit;
 mod advance;
 mod attempt;
+mod breaker;
 mod effects;
 mod index;
 mod limits;
@@ -21,6 +22,7 @@ mod pass;
 mod report;
 #[cfg(test)]
 mod tests;
+mod trigger;
 mod verify;
 
 use std::collections::{HashMap, HashSet};
@@ -33,13 +35,16 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
+use self::admit::Admission;
+use self::breaker::BreakerState;
 use self::index::Index;
 use self::limits::Limits;
-use self::pass::Pass;
+use self::pass::{NeedsRead, Pass};
 use self::report::Report;
 use super::children::{template_hash, uid_of};
 use super::model::{Cluster, Live, Plan, RolloutPlan, Write};
 use crate::runtime::conditions::whole_seconds;
+use crate::runtime::events::EventContent;
 
 /// The longest time without a plan while a rollout runs, in seconds. It notices that a window has closed.
 const RESYNC: i32 = 60;
@@ -69,7 +74,7 @@ impl<'a> Planner<'a> {
             plan.rollouts.push(run(&pass, &mut limits, pool, &mut verified));
         }
         if pass.requested.borrow().is_empty() {
-            plan.nodes = marks::patches(index, &verified);
+            plan.nodes = marks::patches(&pass, &verified);
             let over = index.pools.iter().filter(|pool| marks::is_over(pool));
             plan.rollouts
                 .extend(over.map(|pool| clean_up(&pass, pool, &plan.nodes)));
@@ -152,7 +157,7 @@ fn run<'a>(
         status.job_template_hash = template.map(template_hash).unwrap_or_default();
     }
     let admission = is_running
-        .then(|| admit::admit(pass, limits, pool, &status.nodes).ok())
+        .then(|| start_nodes(pass, limits, pool, &mut status, &mut plan.events).ok())
         .flatten();
     let starts = admission.as_ref().map_or(&[][..], |one| &one.starts);
     status
@@ -185,12 +190,44 @@ fn run<'a>(
     plan
 }
 
+/// Admits nodes as far as the breaker allows, and updates its state.
+fn start_nodes<'a>(
+    pass: &Pass<'a>,
+    limits: &mut Option<Limits<'a>>,
+    pool: &'a Pool<'a>,
+    status: &mut NodeRolloutStatus,
+    events: &mut Vec<EventContent>,
+) -> Result<Admission, NeedsRead> {
+    let survey = trigger::survey(pass, pool)?;
+    let mut breaker = BreakerState::of(pass, pool.rollout);
+    if let Some(breaker) = &mut breaker {
+        breaker.count_triggered(pool, &survey);
+    }
+    let mut admission = if breaker.as_ref().is_some_and(BreakerState::is_tripped) {
+        Admission::default()
+    } else {
+        admit::admit(pass, limits, pool, &status.nodes)?
+    };
+    if let Some(breaker) = &mut breaker {
+        breaker.count_starts(&mut admission.starts);
+        events.extend(breaker.event());
+    }
+    status.breaker = breaker.and_then(BreakerState::into_status);
+    if admission.obstacle.is_none() && status.nodes.is_empty() && admission.starts.is_empty() {
+        admission.obstacle = trigger::obstacle(pass, pool, &survey);
+    }
+    Ok(admission)
+}
+
 /// Completes a rollout, or lets it be deleted, once nothing of it is left.
 fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
     let rollout = pool.rollout;
     let mut plan = unchanged(rollout);
     let is_marked = |node: &Node| {
-        Marks::is_done(node, uid_of(rollout)) || (Marks::of(node).is_pending && pool.selection.contains(node))
+        let marks = Marks::of(node);
+        marks.finished.contains(uid_of(rollout))
+            || marks.triggers.contains_key(uid_of(rollout))
+            || (marks.is_pending && pool.selection.contains(node))
     };
     let is_swept = effects::sweep(pass, rollout, &[], &mut plan.writes);
     if !is_swept || patches.iter().any(|(node, _)| is_marked(node)) {

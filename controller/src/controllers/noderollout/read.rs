@@ -17,6 +17,7 @@ use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 
 use super::children::{self, uid_of};
+use super::evaluator::Evaluator;
 use super::model::{Details, Live, Read};
 use super::workloads::WorkloadKey;
 use crate::runtime::api::{Clients, Error, call};
@@ -34,6 +35,7 @@ pub(super) struct Reader<'a> {
     pub(super) clients: &'a Clients,
     pub(super) rollouts: &'a [NodeRollout],
     pub(super) gates: Arc<CompiledGates>,
+    pub(super) evaluator: Arc<Evaluator>,
 }
 
 impl Reader<'_> {
@@ -68,11 +70,15 @@ impl Reader<'_> {
         match read {
             Read::Node(name) => {
                 let node: Option<Node> = get(&Api::all(host.clone()), &name).await?;
-                let gates = Arc::clone(&self.gates);
+                let (gates, evaluator) = (Arc::clone(&self.gates), Arc::clone(&self.evaluator));
                 // Gates may compute for long.
                 let evaluated = tokio::task::spawn_blocking(move || {
                     let gates = gates.iter().map(|(uid, (_, gates))| (uid.as_str(), gates));
-                    (node.as_ref().map(|node| Details::of(node, gates)), node)
+                    let details = node.as_ref().map(|node| Details {
+                        triggers: evaluator.evaluate(node),
+                        ..Details::of(node, gates)
+                    });
+                    (details, node)
                 });
                 if let Ok((details, node)) = evaluated.await {
                     found

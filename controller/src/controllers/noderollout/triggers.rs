@@ -41,7 +41,7 @@ impl Interest {
         let mut interest = Self::default();
         for rollout in rollouts.all().iter().filter(|rollout| !is_complete(rollout)) {
             interest.is_running = true;
-            interest.has_gates |= !rollout.spec.gates.is_empty();
+            interest.has_gates |= !rollout.spec.gates.is_empty() || rollout.spec.trigger.is_some();
             for entry in entries(rollout)
                 .iter()
                 .filter(|entry| entry.phase != Phase::Failed)

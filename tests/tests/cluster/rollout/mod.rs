@@ -6,3 +6,4 @@ mod history;
 mod operator;
 mod plain;
 mod rbac;
+mod triggers;

@@ -15,6 +15,7 @@ use kube::ResourceExt;
 
 use super::limits::{Limits, Obstacle};
 use super::pass::{NeedsRead, Pass, Unmet};
+use super::trigger;
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::plan::first_names;
@@ -82,7 +83,11 @@ pub(super) fn admit<'a>(
     let failed = failures(rollout, entries);
     let is_stopped = is_stopped(rollout, failed.len());
     // A retry is somebody's decision about a failure, so failures do not stop it.
-    let may_start = |member: &Member<'_>| pool.is_waiting(member) && (member.entry.is_some() || !is_stopped);
+    let may_start = |member: &Member<'_>| {
+        pool.is_waiting(member)
+            && (member.entry.is_some() || !is_stopped)
+            && trigger::is_due(pass, rollout, member)
+    };
     if !pool.members.iter().any(may_start) {
         let failure = (!failed.is_empty()).then(|| (BlockedReason::NodeFailed, describe_failures(&failed)));
         return blocked(failure);

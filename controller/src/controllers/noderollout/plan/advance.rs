@@ -13,6 +13,7 @@ use kube::ResourceExt;
 
 use super::attempt::{Attempt, Step};
 use super::pass::{NeedsRead, Pass};
+use super::trigger::has_recovered;
 use super::verify::{replacement, verifying};
 use crate::controllers::noderollout::children::{
     drained_since, ended_since, is_released, job_condition, name_of, rollout_of, uid_of,
@@ -187,6 +188,7 @@ fn awaited(attempt: &Attempt<'_>) -> String {
         (Some(Until::Rebooted), _) | (None, None) => {
             "Waiting for the node to reboot and be ready.".to_owned()
         }
+        (Some(Until::Recovered), _) => "Waiting for the trigger to be false.".to_owned(),
         (Some(Until::Deleted), _) => "Waiting for the Node to be deleted.".to_owned(),
         (Some(_), _) => format!("Waiting for maintenance {maintenance} to be completed."),
         (None, Some(action)) if action.expect_reboot == Some(true) => {
@@ -209,6 +211,9 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         (None, Some(action)) => run_job(attempt, node, action)?,
         (Some(Until::Completed), _) if attempt.is_child_ended() => attempt.enter(Phase::Verifying),
         (Some(Until::Rebooted) | None, _) if has_rebooted(attempt, node)? => attempt.enter(Phase::Verifying),
+        (Some(Until::Recovered), _) if has_recovered(attempt.pass, rollout, node)? => {
+            attempt.enter(Phase::Verifying)
+        }
         _ if attempt.is_child_ended() => abandoned(attempt, node),
         _ => attempt.stay(),
     };

@@ -8,7 +8,9 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::index::{Index, UNMATCHED};
+use super::index::UNMATCHED;
+use super::pass::Pass;
+use super::trigger;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
 /// Whether the rollout only has to remove its marks.
@@ -17,10 +19,8 @@ pub(super) fn is_over(pool: &Pool<'_>) -> bool {
 }
 
 /// The patches of nodes. `verified` has the UIDs of rollouts, by the node that they are done with; those patches come first.
-pub(super) fn patches<'a>(
-    index: &'a Index<'a>,
-    verified: &HashMap<String, &'a str>,
-) -> Vec<(&'a Node, Value)> {
+pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) -> Vec<(&'a Node, Value)> {
+    let index = pass.index;
     let pools = index.pools.iter().filter(|pool| !is_over(pool));
     let pools: HashMap<&str, &Pool<'_>> = pools.map(|pool| (uid_of(pool.rollout), pool)).collect();
     let running = pools.values().filter(|pool| {
@@ -46,8 +46,11 @@ pub(super) fn patches<'a>(
         marks
             .finished
             .retain(|id| pools.contains_key(id.strip_suffix(UNMATCHED).unwrap_or(id)));
+        marks.triggers.retain(|uid, _| pools.contains_key(uid));
         for (pool, unmatched) in &continuous {
-            rearm(pool, unmatched, node, &mut marks);
+            let is_verified = verified.get(name) == Some(&uid_of(pool.rollout));
+            let is_unwanted = trigger::remember(pass, pool, node, is_verified, &mut marks);
+            rearm(pool, unmatched, node, is_unwanted, &mut marks);
         }
         marks.finished.extend(verified.get(name).copied());
         patches.extend(marks.patch(node).map(|patch| (node, patch)));
@@ -56,13 +59,13 @@ pub(super) fn patches<'a>(
     patches
 }
 
-/// A continuous rollout forgets a node that has stopped matching, and so takes it when it matches again. If that happens while
-/// the node is still in the status, the mark `unmatched` remembers it.
-fn rearm<'a>(pool: &Pool<'_>, unmatched: &'a str, node: &Node, marks: &mut Marks<'a>) {
+/// A continuous rollout forgets a node that has stopped matching, or whose trigger is false, and so takes it when it matches
+/// again. If that happens while the node is still in the status, the mark `unmatched` remembers it.
+fn rearm<'a>(pool: &Pool<'_>, unmatched: &'a str, node: &Node, is_unwanted: bool, marks: &mut Marks<'a>) {
     let entry = entries(pool.rollout)
         .iter()
         .find(|entry| subject(entry) == name_of(node));
-    let has_left = marks.finished.remove(unmatched) || !pool.selection.contains(node);
+    let has_left = marks.finished.remove(unmatched) || is_unwanted;
     match entry.map(|entry| &entry.phase) {
         Some(Phase::Acting | Phase::Verifying) if has_left => drop(marks.finished.insert(unmatched)),
         None if has_left => drop(marks.finished.remove(uid_of(pool.rollout))),

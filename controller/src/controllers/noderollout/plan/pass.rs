@@ -106,13 +106,17 @@ impl<'a> Pass<'a> {
 
     /// The details of this version of the node, or of the version that was read in this round.
     pub(super) fn details(&self, node: &Node) -> Result<&'a Details, NeedsRead> {
+        self.require(self.known_details(node), || Read::Node(name_of(node).to_owned()))
+    }
+
+    /// [`Self::details`], without a request for those that are missing.
+    pub(super) fn known_details(&self, node: &Node) -> Option<&'a Details> {
         let name = name_of(node);
         let is_current = |details: &&Details| match self.live.nodes.get(name) {
             Some(live) => live.as_ref().is_some_and(|live| uid_of(live) == uid_of(node)),
             None => details.version == node.metadata.resource_version,
         };
-        let details = self.live.details.get(name).filter(is_current);
-        self.require(details, || Read::Node(name.to_owned()))
+        self.live.details.get(name).filter(is_current)
     }
 
     /// Describes the first gate that the node fails; `None` if it passes all.

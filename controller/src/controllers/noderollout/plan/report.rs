@@ -96,6 +96,11 @@ impl Report<'_> {
                 "Deleting",
                 "The rollout is deleted once its started nodes have ended.",
             )
+        } else if rollout.spec.trigger.is_some() {
+            (
+                "Continuous",
+                "The rollout takes each node whose trigger becomes true.",
+            )
         } else if is_continuous {
             (
                 "Continuous",
@@ -127,6 +132,8 @@ impl Report<'_> {
                 "The rollout was restored from a backup. Delete it, or confirm it: kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
             );
             Some((BlockedReason::Restored.to_string(), message))
+        } else if let Some(breaker) = self.status.breaker.as_ref().filter(|one| one.trip_time.is_some()) {
+            Some((BlockedReason::Breaker.to_string(), breaker.message.clone()))
         } else if let Some(message) = read_failure {
             Some((BlockedReason::ReadFailed.to_string(), message))
         } else if counts.total == 0 && !is_continuous {

@@ -2,4 +2,6 @@ mod actions;
 mod failures;
 mod simulation;
 mod starts;
+mod trigger_simulation;
+mod triggers;
 mod world;

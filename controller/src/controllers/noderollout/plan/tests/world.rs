@@ -22,6 +22,7 @@ use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
 use crate::controllers::noderollout::children::{
     drained_since, is_ended, is_holding, name_of, node_of, uid_of,
 };
+use crate::controllers::noderollout::evaluator::{Evaluator, sources};
 use crate::controllers::noderollout::model::{Cluster, Details, Live, Plan, Read, Write};
 use crate::controllers::noderollout::plan::Planner;
 use crate::controllers::noderollout::workloads::Tally;
@@ -60,6 +61,9 @@ pub(super) struct World {
     pub(super) created: Vec<String>,
     pub(super) writes: usize,
     pub(super) reads: usize,
+    /// What the controller keeps of nodes between rounds.
+    details: HashMap<String, Details>,
+    evaluator: Evaluator,
 }
 
 /// One write of a plan.
@@ -189,6 +193,7 @@ impl World {
     pub(super) fn patch_rollout(&mut self, name: &str, patch: &Value) {
         let rollout = self.rollouts.get_mut(name).unwrap();
         *rollout = patched(&**rollout, patch);
+        self.details.clear();
     }
 
     pub(super) fn set_spec(&mut self, spec: &Value) {
@@ -274,6 +279,10 @@ impl World {
 
     /// Plans a round. Returns its writes, and when the next one is due.
     pub(super) fn plan(&mut self) -> (Vec<Call>, Option<i64>) {
+        let sources = sources(self.rollouts.values().map(Arc::as_ref));
+        if sources != self.evaluator.sources {
+            self.evaluator = Evaluator::compile(sources);
+        }
         let nodes = self.cached_nodes.as_ref().unwrap_or(&self.nodes);
         let maintenances = self.cached_maintenances.as_ref().unwrap_or(&self.maintenances);
         let cluster = Cluster {
@@ -289,6 +298,7 @@ impl World {
         let planner = Planner::new(&cluster);
         let mut live = Live {
             rejections: self.rejections.clone(),
+            details: self.details.clone(),
             ..Live::default()
         };
         loop {
@@ -297,6 +307,9 @@ impl World {
                 let next = plan.next.map(Timestamp::as_second);
                 let calls = calls(plan);
                 self.reads += live.tried.len();
+                if self.rollouts.values().any(|one| one.spec.trigger.is_some()) {
+                    self.details = live.details;
+                }
                 return (calls, next);
             }
             for read in plan.reads {
@@ -312,12 +325,13 @@ impl World {
             Read::Node(name) => {
                 let with_gates = self.rollouts.values().filter(|one| !one.spec.gates.is_empty());
                 let gates: Vec<_> = with_gates
-                    .map(|one| (uid_of(&**one), Ok(Gates::compile(&one.spec.gates).unwrap())))
+                    .map(|one| (uid_of(&**one), Ok(Gates::of(&one.spec).unwrap())))
                     .collect();
                 let node = self.nodes.get(&name).map(|node| Node::clone(node));
-                let details = node
-                    .as_ref()
-                    .map(|node| Details::of(node, gates.iter().map(|(uid, gates)| (*uid, gates))));
+                let details = node.as_ref().map(|node| Details {
+                    triggers: self.evaluator.evaluate(node),
+                    ..Details::of(node, gates.iter().map(|(uid, gates)| (*uid, gates)))
+                });
                 live.details
                     .extend(details.map(|details| (name.clone(), details)));
                 live.nodes.insert(name, node);

@@ -1,0 +1,63 @@
+//! Evaluates the triggers of all rollouts on a complete Node. The result is kept until the Node changes.
+
+use drydock_client::noderollout::{NodeRollout, Trigger};
+use drydock_drain::rollout::TriggerRecord;
+use drydock_machinery::rollout::CompiledTrigger;
+use k8s_openapi::api::core::v1::Node;
+use serde_json::json;
+
+use super::children::uid_of;
+
+/// What one trigger says about one version of a node.
+#[derive(Debug, Clone)]
+pub struct Evaluation {
+    /// The UID of the rollout.
+    pub rollout: String,
+    /// Whether the trigger is true, or why that is unknown.
+    pub result: Result<bool, String>,
+    /// What the node's annotation records.
+    pub record: TriggerRecord,
+}
+
+/// The triggers of rollouts, each with the UID of its rollout.
+pub(super) type Sources = Vec<(String, Trigger)>;
+
+/// The compiled triggers of all rollouts.
+#[derive(Debug, Default)]
+pub(super) struct Evaluator {
+    pub(super) sources: Sources,
+    compiled: Vec<Result<CompiledTrigger, String>>,
+}
+
+/// The triggers that these rollouts have.
+pub(super) fn sources<'a>(rollouts: impl IntoIterator<Item = &'a NodeRollout>) -> Sources {
+    let source = |one: &NodeRollout| Some((uid_of(one).to_owned(), one.spec.trigger.clone()?));
+    rollouts.into_iter().filter_map(source).collect()
+}
+
+impl Evaluator {
+    /// Compiles the triggers. Blocks.
+    pub(super) fn compile(sources: Sources) -> Self {
+        let compile = |trigger| CompiledTrigger::compile(trigger).map_err(|errors| errors.to_string());
+        let compiled = sources.iter().map(|(_, trigger)| compile(trigger)).collect();
+        Self { sources, compiled }
+    }
+
+    /// Evaluates every trigger on the node. Blocks.
+    pub(super) fn evaluate(&self, node: &Node) -> Vec<Evaluation> {
+        if self.sources.is_empty() {
+            return Vec::new();
+        }
+        let value = json!(node);
+        let all = self.sources.iter().zip(&self.compiled);
+        all.map(|((uid, _), compiled)| Evaluation {
+            rollout: uid.clone(),
+            result: match compiled {
+                Ok(trigger) => trigger.evaluate(&value).map_err(|error| error.to_string()),
+                Err(error) => Err(error.clone()),
+            },
+            record: TriggerRecord::of(node, uid),
+        })
+        .collect()
+    }
+}

@@ -1,0 +1,132 @@
+//! The breaker stops a rollout whose trigger is true on too many nodes, since their fault probably has a common cause.
+//!
+//! Its state is in the status. A trip is stored by the same write as the starts of its round.
+
+use drydock_client::noderollout::{Breaker, BreakerStatus, NodeRollout, NodeStart, RolloutNode};
+use drydock_drain::plan::after;
+use drydock_drain::rollout::Pool;
+use drydock_machinery::rollout::max_unavailable;
+use jiff::Timestamp;
+
+use super::pass::Pass;
+use super::trigger::Survey;
+use crate::controllers::nodemaintenance::plan::first_names;
+use crate::controllers::noderollout::children::name_of;
+use crate::runtime::conditions::whole_seconds;
+use crate::runtime::events::EventContent;
+
+/// The breaker of one rollout during a pass.
+pub(super) struct BreakerState<'a> {
+    rollout: &'a NodeRollout,
+    spec: &'a Breaker,
+    now: Timestamp,
+    status: BreakerStatus,
+    /// Whether it has tripped in this pass.
+    is_new_trip: bool,
+}
+
+impl<'a> BreakerState<'a> {
+    /// The stored state after a reset that is due, without the starts that have expired. `None` without a breaker.
+    pub(super) fn of(pass: &Pass<'_>, rollout: &'a NodeRollout) -> Option<Self> {
+        let (spec, now) = (rollout.spec.breaker.as_ref()?, pass.now);
+        let stored = rollout.status.as_ref().and_then(|status| status.breaker.clone());
+        let mut status = stored.unwrap_or_default();
+        let reset = spec
+            .reset_time
+            .as_ref()
+            .filter(|_| spec.reset_time > status.reset_time);
+        match reset {
+            // A time in the future would switch the breaker off until then.
+            Some(reset) if reset.0 > now => pass.wake(Some(reset.0)),
+            Some(reset) => {
+                status.reset_time = Some(reset.clone());
+                status.starts.retain(|start| start.time.as_ref() > Some(reset));
+                if status.trip_time.as_ref() <= Some(reset) {
+                    status.trip_time = None;
+                    status.message.clear();
+                }
+            }
+            None => {}
+        }
+        let period = spec.per_seconds.unwrap_or(Breaker::PER_SECONDS);
+        let expiry = |start: &NodeStart| after(start.time.as_ref()?.0, Some(period));
+        status.starts.retain(|start| expiry(start) > Some(now));
+        Some(Self {
+            rollout,
+            spec,
+            now,
+            status,
+            is_new_trip: false,
+        })
+    }
+
+    pub(super) const fn is_tripped(&self) -> bool {
+        self.status.trip_time.is_some()
+    }
+
+    fn trip(&mut self, cause: &str) {
+        let name = name_of(self.rollout);
+        self.status.trip_time = Some(whole_seconds(self.now));
+        self.status.message = format!(
+            "The breaker has tripped: {cause}. Find the cause, then run: kubectl drydock rollout resume {name}"
+        );
+        self.is_new_trip = true;
+    }
+
+    /// Trips if more than `maxTriggered` nodes have become triggered since the last reset, and still are.
+    pub(super) fn count_triggered(&mut self, pool: &Pool<'_>, survey: &Survey<'_>) {
+        let Some(most) = self.spec.max_triggered.as_ref().filter(|_| !self.is_tripped()) else {
+            return;
+        };
+        let most = max_unavailable(Some(most), pool.selected.len()).unwrap_or(1);
+        let (now, reset) = (whole_seconds(self.now), self.status.reset_time.as_ref());
+        let counted = survey
+            .triggered
+            .iter()
+            .filter(|(_, since)| Some(since.unwrap_or(&now)) > reset);
+        let mut names: Vec<&str> = counted.map(|(name, _)| *name).collect();
+        if names.len() > most {
+            names.sort_unstable();
+            let count = names.len();
+            let names = first_names(names);
+            self.trip(&format!(
+                "{count} nodes are triggered ({names}), and maxTriggered allows {most}"
+            ));
+        }
+    }
+
+    /// Records the starts. The first that would exceed `maxStarts` trips the breaker, and is removed with those after it.
+    pub(super) fn count_starts(&mut self, starts: &mut Vec<RolloutNode>) {
+        let Some(most) = self.spec.max_starts else { return };
+        let mut allowed = 0;
+        for start in starts.iter() {
+            let earlier = &mut self.status.starts;
+            let is_repeated = earlier.iter().any(|one| one.name == start.name);
+            if !is_repeated && earlier.len() >= usize::try_from(most).unwrap_or_default() {
+                let (name, period) = (&start.name, self.spec.per_seconds.unwrap_or(Breaker::PER_SECONDS));
+                self.trip(&format!(
+                    "node {name} would exceed maxStarts, which is {most} in {period} s"
+                ));
+                break;
+            }
+            earlier.retain(|one| one.name != start.name);
+            let mut record = NodeStart::default();
+            record.name.clone_from(&start.name);
+            record.time.clone_from(&start.start_time);
+            earlier.push(record);
+            allowed += 1;
+        }
+        starts.truncate(allowed);
+    }
+
+    /// The state to store; `None` if there is nothing to remember.
+    pub(super) fn into_status(self) -> Option<BreakerStatus> {
+        Some(self.status).filter(|status| *status != BreakerStatus::default())
+    }
+
+    /// The Event about a trip in this pass.
+    pub(super) fn event(&self) -> Option<EventContent> {
+        let event = || EventContent::warning("BreakerTripped", "Stop", self.status.message.clone());
+        self.is_new_trip.then(event)
+    }
+}

@@ -1,0 +1,160 @@
+//! Which nodes of a pool are triggered, and when they may start.
+//!
+//! A node becomes a member once its annotation records that the trigger is true. A start reads the node live, which evaluates
+//! the trigger again.
+
+use drydock_client::noderollout::{BlockedReason, NodeRollout};
+use drydock_drain::rollout::{Marks, Member, Pool, TriggerRecord};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::limits::Obstacle;
+use super::pass::{NeedsRead, Pass};
+use crate::controllers::noderollout::children::{name_of, uid_of};
+use crate::controllers::noderollout::evaluator::Evaluation;
+use crate::runtime::conditions::whole_seconds;
+
+/// How many nodes one pass asks to read, so that a new rollout of a large pool does not delay the nodes that have started.
+const READ_BATCH: usize = 256;
+
+/// The trigger on all nodes of a pool, without the skipped ones.
+#[derive(Debug, Default)]
+pub(super) struct Survey<'a> {
+    /// The triggered nodes, each with the time since which it is. That is `None` until its annotation is written.
+    pub(super) triggered: Vec<(&'a str, Option<&'a Time>)>,
+    /// The first node by name on which the trigger cannot be evaluated, and why.
+    error: Option<(&'a str, &'a str)>,
+}
+
+/// Why a member does not start yet.
+enum Delay {
+    /// Its trigger is no longer true, or its annotation is about to be written.
+    Unconfirmed,
+    ForSeconds(i32),
+    Backoff(Timestamp),
+}
+
+fn evaluation<'a>(pass: &Pass<'a>, rollout: &NodeRollout, node: &Node) -> Result<&'a Evaluation, NeedsRead> {
+    let mut all = pass.details(node)?.triggers.iter();
+    all.find(|one| one.rollout == uid_of(rollout)).ok_or(NeedsRead)
+}
+
+/// Requests the nodes that have changed. No node may start until all are known, since any of them could trip the breaker.
+pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &Pool<'a>) -> Result<Survey<'a>, NeedsRead> {
+    let (rollout, mut survey, mut unread) = (pool.rollout, Survey::default(), 0);
+    if rollout.spec.trigger.is_none() {
+        return Ok(survey);
+    }
+    for node in pool.selected.iter().copied() {
+        let Ok(Evaluation { result, record, .. }) = evaluation(pass, rollout, node) else {
+            unread += 1;
+            if unread == READ_BATCH {
+                break;
+            }
+            continue;
+        };
+        let name = name_of(node);
+        if *result == Ok(false) || rollout.spec.skipped_nodes.iter().any(|one| one == name) {
+            continue;
+        }
+        if let Err(cause) = result {
+            survey.error = survey.error.into_iter().chain([(name, cause.as_str())]).min();
+        }
+        if result.is_ok() || record.since.is_some() {
+            survey.triggered.push((name, record.since.as_ref()));
+        }
+    }
+    if unread > 0 {
+        pass.poll(1);
+        return Err(NeedsRead);
+    }
+    Ok(survey)
+}
+
+/// A retry is somebody's decision, so it is never delayed.
+fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>) -> Option<Delay> {
+    let trigger = rollout.spec.trigger.as_ref().filter(|_| member.entry.is_none())?;
+    let known = member.node.and_then(|node| evaluation(pass, rollout, node).ok());
+    let confirmed = known.filter(|one| one.result == Ok(true) && one.record.since.is_some());
+    let Some(Evaluation { record, .. }) = confirmed else {
+        return Some(Delay::Unconfirmed);
+    };
+    if let Some(end) = record.backoff_end().filter(|end| *end > pass.now) {
+        pass.wake(Some(end));
+        return Some(Delay::Backoff(end));
+    }
+    let seconds = trigger.for_seconds.unwrap_or_default();
+    (!pass.has_passed(record.since.as_ref(), seconds)).then_some(Delay::ForSeconds(seconds))
+}
+
+/// Whether the trigger lets a waiting member start. True if the rollout has none.
+pub(super) fn is_due(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>) -> bool {
+    delay(pass, rollout, member).is_none()
+}
+
+/// What the trigger keeps from starting.
+pub(super) fn obstacle(pass: &Pass<'_>, pool: &Pool<'_>, survey: &Survey<'_>) -> Option<Obstacle> {
+    let error = survey
+        .error
+        .map(|(name, cause)| format!("On node {name}, the trigger cannot be evaluated: {cause}."));
+    let message = error.or_else(|| {
+        let waiting = pool.members.iter().filter(|member| pool.is_waiting(member));
+        let delayed = waiting.filter_map(|member| Some((member.name, delay(pass, pool.rollout, member)?)));
+        match delayed.min_by_key(|(name, _)| *name)? {
+            (_, Delay::Unconfirmed) => None,
+            (name, Delay::ForSeconds(seconds)) => Some(format!(
+                "Node {name} starts once its trigger has been true for {seconds} s."
+            )),
+            (name, Delay::Backoff(end)) => Some(format!(
+                "Node {name} is triggered again, and is in backoff until {end}."
+            )),
+        }
+    })?;
+    Some((BlockedReason::Trigger, message))
+}
+
+/// Whether the trigger is known to be false for the node.
+pub(super) fn has_recovered(pass: &Pass<'_>, rollout: &NodeRollout, node: &Node) -> Result<bool, NeedsRead> {
+    Ok(evaluation(pass, rollout, node)?.result == Ok(false))
+}
+
+/// Updates the node's record in `marks`, and returns whether the node does not match the selector or its trigger is false.
+/// `is_verified` says that the same patch marks the node as done, so each action counts once for the backoff.
+pub(super) fn remember<'a>(
+    pass: &Pass<'_>,
+    pool: &Pool<'a>,
+    node: &Node,
+    is_verified: bool,
+    marks: &mut Marks<'a>,
+) -> bool {
+    let (rollout, now) = (pool.rollout, whole_seconds(pass.now));
+    let is_selected = pool.selection.contains(node);
+    if rollout.spec.trigger.is_none() {
+        return !is_selected;
+    }
+    let uid = uid_of(rollout);
+    let (old, is_true) = if is_selected {
+        let mut known = pass
+            .known_details(node)
+            .into_iter()
+            .flat_map(|details| &details.triggers);
+        match known.find(|one| one.rollout == uid) {
+            Some(one) => (one.record.clone(), one.result.as_ref().ok().copied()),
+            None => (TriggerRecord::of(node, uid), None),
+        }
+    } else {
+        (TriggerRecord::of(node, uid), Some(false))
+    };
+    let mut new = old.observed(is_true, &now);
+    if is_verified && !marks.finished.contains(uid) {
+        new.finish(&now);
+    }
+    if new != old || new == TriggerRecord::default() {
+        marks.triggers.remove(uid);
+        marks
+            .triggers
+            .extend(new.to_annotation().map(|text| (uid, text.into())));
+    }
+    is_true == Some(false)
+}
