@@ -4,10 +4,11 @@ use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::Part;
 use drydock_tests::cluster::pki::{Authority, Validity};
+use drydock_tests::manual;
 use serde_json::json;
 
 use crate::bridge::{BRIDGED, REQUESTER, evict, guarded, webhook};
-use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, blocks, page, request_of};
+use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, request_of};
 
 /// The folder of the page, which is another one here.
 const FOLDER: &str = "/etc/kubernetes/drydock";
@@ -18,15 +19,13 @@ const USERS: &str = "webhooks.kubeconfig";
 /// The files that the page describes, in a folder of this test.
 struct Files {
     folder: tempfile::TempDir,
-    page: String,
 }
 
 impl Files {
     /// The configuration and the certificates.
     fn new() -> Result<Self> {
-        let page = page("docs/integrations/eviction-bridge.md")?;
         let folder = tempfile::tempdir().context("a folder")?;
-        let files = Self { folder, page };
+        let files = Self { folder };
         let authority = Authority::new("webhook-clients")?;
         let client = authority.client("kube-apiserver", None, Validity::Current)?;
         for (name, text) in [
@@ -40,15 +39,10 @@ impl Files {
         Ok(files)
     }
 
-    /// The file of this name among the YAML blocks of the page, which begin with a comment that names them.
+    /// The file of this name that the page shows.
     fn of_page(&self, name: &str) -> Result<String> {
-        let head = format!("# {name}");
-        let mut named = blocks(&self.page, "yaml").into_iter();
-        let file = named.find(|block| block.lines().next() == Some(&head));
-        let folder = self.folder.path().display().to_string();
-        Ok(file
-            .with_context(|| format!("{name} in the page"))?
-            .replace(FOLDER, &folder))
+        let file = manual::block("docs/integrations/eviction-bridge.md", name)?;
+        Ok(file.replace(FOLDER, &self.folder.path().display().to_string()))
     }
 
     fn path(&self, name: &str) -> String {

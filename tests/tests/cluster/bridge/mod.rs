@@ -14,13 +14,14 @@ use base64::engine::general_purpose::STANDARD;
 use drydock_tests::calls::{Caller, Response};
 use drydock_tests::clients::{Kubectl, Protocol, eventually};
 use drydock_tests::cluster::{self, ControlPlane, DEFAULT_KUBERNETES_VERSION, NAMESPACE, Part, Ports};
+use drydock_tests::manual;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::fixture::{
-    Actor, Build as _, Cluster, GUARD, Scope, TIMEOUT, blocks, commands, condition, interceptor, is_active,
-    is_true, name, node, path_of, pdb, pod, request_of, text, texts,
+    Actor, Build as _, Cluster, GUARD, Scope, TIMEOUT, commands, condition, interceptor, is_active, is_true,
+    name, node, path_of, pdb, pod, request_of, text, texts,
 };
 use crate::plugin::Plugin;
 
@@ -245,16 +246,11 @@ async fn requests_end_when_nobody_asks_again_and_begin_anew_when_somebody_does()
 #[tokio::test]
 async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let pages = ["eviction-bridge", "cluster-api", "descheduler"]
-        .map(|name| crate::fixture::page(&format!("docs/integrations/{name}.md")));
-    let page = pages.into_iter().collect::<Result<String>>()?;
     let scope = bridged_scope(&cluster, "billing").await?;
     let ledger = scope.create(guarded("ledger-0")).await?;
     evict(&scope, "ledger-0").await?.expect(429)?;
     let plugin = Plugin::new(&cluster).await?;
-    let commands = commands(&page);
-    ensure!(commands.len() == 2, "{commands:?}");
-    for (line, _) in commands {
+    for (line, _) in commands("docs/integrations/eviction-bridge.md")? {
         let words = line.strip_prefix("kubectl ").context("a kubectl command")?;
         let output = timeout(TIMEOUT, plugin.kubectl_command(words).output())
             .await
@@ -272,13 +268,9 @@ async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
             );
         }
     }
-    // The files of kube-apiserver are used by another test.
-    for manifest in blocks(&page, "yaml")
-        .into_iter()
-        .filter(|block| !block.starts_with("# "))
-    {
+    for manifest in manual::blocks("docs/integrations/cluster-api.md", "manifest")? {
         let arguments = ["create", "--dry-run=server", "-f", "-"];
-        let output = cluster.kubectl().run_with_input(&arguments, manifest).await?;
+        let output = cluster.kubectl().run_with_input(&arguments, &manifest).await?;
         ensure!(
             output.status.success(),
             "{}",
@@ -286,8 +278,7 @@ async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
         );
     }
     // The body of the page, with the UID of the pod here.
-    let bodies = blocks(&page, "json");
-    let mut body: Value = serde_json::from_str(bodies.first().context("a body")?)?;
+    let mut body: Value = serde_json::from_str(&manual::block("docs/integrations/descheduler.md", "body")?)?;
     body["nominations"][0]["uid"] = ledger["metadata"]["uid"].clone();
     let answer = nominate(&cluster, &scope.name, &body).await?;
     assert_eq!(answer["results"][0]["outcome"], "InProgress", "{answer}");

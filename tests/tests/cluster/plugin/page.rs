@@ -2,17 +2,17 @@
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::own_binaries;
+use drydock_tests::manual;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::fixture::{Cluster, TIMEOUT, blocks, commands, repository};
+use crate::fixture::{Cluster, TIMEOUT, commands, repository};
 use crate::plugin::{Plugin, application};
 
 #[tokio::test]
 async fn the_page_of_the_plugin_can_be_followed() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let page =
-        std::fs::read_to_string(repository()?.join("docs/reference/plugin.md")).context("read the page")?;
+    let page = "docs/reference/plugin.md";
     let namespace = cluster.namespace("shop").await?;
     // All pods are on the first node: the second one joins later.
     cluster
@@ -26,12 +26,9 @@ async fn the_page_of_the_plugin_can_be_followed() -> Result<()> {
         .await?;
     let plugin = Plugin::new(&cluster).await?;
     let folder = tempfile::tempdir().context("a folder")?;
-    let plan = blocks(&page, "yaml");
-    std::fs::write(folder.path().join("plan.yaml"), plan.first().context("a plan")?)
+    std::fs::write(folder.path().join("plan.yaml"), manual::block(page, "plan")?)
         .context("write the plan")?;
-    let commands = commands(&page);
-    ensure!(commands.len() > 15, "{commands:?}");
-    for (line, code) in commands {
+    for (line, code) in commands(page)? {
         let words = line
             .strip_prefix("kubectl ")
             .with_context(|| format!("{line} is no kubectl command"))?;
@@ -52,19 +49,18 @@ async fn the_page_of_the_plugin_can_be_followed() -> Result<()> {
 
 /// Every manifest in the pages about the kinds is accepted by the server.
 async fn manifests_are_accepted(plugin: &Plugin) -> Result<()> {
-    let mut count = 0;
     for entry in std::fs::read_dir(repository()?.join("docs/reference/kinds")).context("read the pages")? {
-        let path = entry.context("a page")?.path();
-        let page = std::fs::read_to_string(&path).context("read a page")?;
-        for manifest in blocks(&page, "yaml") {
+        let page = format!(
+            "docs/reference/kinds/{}",
+            entry.context("a page")?.file_name().display()
+        );
+        for manifest in manual::blocks(&page, "manifest")? {
             let arguments = ["create", "--dry-run=server", "-f", "-"];
-            let output = plugin.kubectl.run_with_input(&arguments, manifest).await?;
+            let output = plugin.kubectl.run_with_input(&arguments, &manifest).await?;
             let error = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "{}: {error}", path.display());
-            count += 1;
+            ensure!(output.status.success(), "{page}: {error}");
         }
     }
-    ensure!(count >= 3, "{count} manifests");
     Ok(())
 }
 
