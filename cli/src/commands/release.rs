@@ -34,7 +34,7 @@ pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), E
 async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), Error> {
     let node = read::node(session, name).await?;
     let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
-        if is_forced && let Some(patch) = pending_taint_removal(&node) {
+        if is_forced && let Some(patch) = rollout_mark_removal(&node) {
             session.patch::<Node>(name, &patch).await?;
             return print(&format!(
                 "node/{name} untainted; an unfinished rollout will still drain it\n"
@@ -48,7 +48,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         )));
     };
     let patch = if is_forced {
-        with_pending_taint_removal(&node, release.patch)?
+        with_rollout_mark_removal(&node, release.patch)?
     } else {
         ensure_vanished(session, &node, &release.maintenances).await?;
         release.patch
@@ -85,23 +85,27 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     Ok(())
 }
 
-/// The annotations of rollouts stay: without them a node would be acted on twice.
-fn pending_taint_removal(node: &Node) -> Option<Value> {
+/// Removes the pending taint and the protection from autoscalers. The annotations of finished rollouts stay: without them
+/// a node would be acted on twice.
+fn rollout_mark_removal(node: &Node) -> Option<Value> {
     let marks = Marks {
         is_pending: false,
+        is_protected: false,
         ..Marks::of(node)
     };
     marks.patch(node)
 }
 
 /// One patch for both, since each replaces the list of taints and needs the node's resource version.
-fn with_pending_taint_removal(node: &Node, mut patch: Value) -> Result<Value, Error> {
+fn with_rollout_mark_removal(node: &Node, mut patch: Value) -> Result<Value, Error> {
     let released: Node = typed(merged(&typed(node)?, &patch)?)?;
-    if let Some(removal) = pending_taint_removal(&released)
-        && let Some(taints) = removal.pointer("/spec/taints")
-        && let Some(Value::Object(spec)) = patch.get_mut("spec")
-    {
-        spec.insert("taints".to_owned(), taints.clone());
+    let removal = rollout_mark_removal(&released).unwrap_or_default();
+    for pointer in ["/spec", "/metadata/annotations"] {
+        if let Some(Value::Object(changes)) = removal.pointer(pointer)
+            && let Some(Value::Object(all)) = patch.pointer_mut(pointer)
+        {
+            all.extend(changes.clone());
+        }
     }
     Ok(patch)
 }
@@ -153,11 +157,19 @@ mod tests {
                 "metadata": {"annotations": {STATUS_ANNOTATION: r#"{"wasUnschedulable":false}"#, finished: "Done"}},
                 "spec": {"unschedulable": true, "taints": taints.collect::<Value>()},
             });
+            let unprotected: Node = typed(&object).unwrap();
+            let protected = Marks {
+                is_protected: true,
+                ..Marks::of(&unprotected)
+            };
+            let object = merged(&object, &protected.patch(&unprotected).unwrap()).unwrap();
             let node: Node = typed(&object).unwrap();
             let release = node_release::release(&node, Mark::Set).unwrap();
-            let patch = with_pending_taint_removal(&node, release.patch).unwrap();
+            let patch = with_rollout_mark_removal(&node, release.patch).unwrap();
             let released: Node = typed(merged(&object, &patch).unwrap()).unwrap();
             assert!(!read::is_cordoned(&released) && Marks::is_done(&released, "u1"));
+            let mut keys = released.metadata.annotations.iter().flatten();
+            assert!(!keys.any(|(key, _)| drydock_drain::rollout::is_protection_annotation(key)));
             let taints = released.spec.unwrap().taints.unwrap_or_default();
             assert_eq!(taints.iter().map(|taint| &taint.key).collect::<Vec<_>>(), after);
         }

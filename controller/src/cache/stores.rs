@@ -12,6 +12,7 @@ use drydock_client::nodemaintenance::{NodeMaintenance, RELEASED_ANNOTATION, STAT
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, TRIGGER_ANNOTATION_PREFIX};
 use drydock_drain::agent::Agent;
 use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
+use drydock_drain::rollout::is_protection_annotation;
 use drydock_machinery::node_conditions;
 pub use drydock_machinery::placement::is_node_ready as is_ready;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeCondition, NodeSpec, NodeStatus};
@@ -242,6 +243,7 @@ fn trim_node(node: &mut Node) {
             NODE_ANNOTATIONS.contains(&key.as_str())
                 || key.starts_with(FINISHED_ANNOTATION_PREFIX)
                 || key.starts_with(TRIGGER_ANNOTATION_PREFIX)
+                || is_protection_annotation(key)
         });
     }
     if let Some(spec) = node.spec.take() {

@@ -216,7 +216,7 @@ pub async fn create_subresource<K: kube::Resource + Clone>(
 }
 
 /// The error in a response. Proxies, and API servers under load, respond with plain text.
-fn error_status(code: u16, body: &[u8], retry_after: Option<u32>) -> Status {
+pub(crate) fn error_status(code: u16, body: &[u8], retry_after: Option<u32>) -> Status {
     let mut status = serde_json::from_slice(body).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(body);
         Status::failure(text.trim(), "").with_code(code)

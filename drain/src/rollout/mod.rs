@@ -10,7 +10,7 @@ mod tests;
 mod trigger;
 
 pub use activity::{Activity, Unavailable};
-pub use marks::Marks;
+pub use marks::{Marks, is_protection_annotation};
 pub use own_nodes::OwnNodes;
 pub use pool::{Member, Pool, is_control_plane};
 pub use state::{

@@ -12,7 +12,10 @@ use super::own_nodes::OwnNodes;
 use super::state::{Selection, entries, holds_slot, is_finished, is_retried, name_of, subject, until};
 use super::trigger::TriggerRecord;
 
-const CONTROL_PLANE_LABELS: [&str; 2] = [
+/// The dedicated etcd nodes of k3s and RKE2 have only the role `etcd`, and RKE spells its role `controlplane`.
+const CONTROL_PLANE_LABELS: [&str; 4] = [
+    "node-role.kubernetes.io/etcd",
+    "node-role.kubernetes.io/controlplane",
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
 ];
@@ -60,7 +63,7 @@ struct MemberRank<'a> {
     name: &'a str,
 }
 
-/// Whether the node has the role of the control plane.
+/// Whether the node has a role of the control plane, which includes etcd.
 #[must_use]
 pub fn is_control_plane(node: &Node) -> bool {
     let mut labels = node.metadata.labels.iter();

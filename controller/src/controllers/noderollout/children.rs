@@ -16,6 +16,8 @@ use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
 
+use crate::cache::request_labels::{self, RequestLabels};
+
 /// How many digits of a digest tell attempts apart.
 const SUFFIX_LENGTH: usize = 10;
 
@@ -141,13 +143,15 @@ pub fn drained_since(child: &NodeMaintenance) -> Option<Timestamp> {
 }
 
 /// The Job of this name for a node.
+///
+/// It has no owner, so a deployment tool that finds its tracking labels on the Job would prune it. Those are left out.
 #[must_use]
 pub fn job(
     rollout: &NodeRollout,
     action: &JobAction,
     template: &JobTemplateSpec,
-    name: &str,
-    node: &str,
+    rules: &RequestLabels,
+    (name, node): (&str, &str),
 ) -> Job {
     let template = template.clone();
     let (metadata, mut spec) = (
@@ -175,19 +179,16 @@ pub fn job(
         spec.pod_failure_policy = None;
         spec.pod_replacement_policy = None;
     }
+    let mut job_labels = rules.of_pod(&metadata.labels.unwrap_or_default());
+    job_labels.extend(labels(rollout));
+    let mut annotations = metadata.annotations.unwrap_or_default();
+    annotations.extend(request_labels::annotations());
     Job {
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
             namespace: Some(action.namespace.clone()),
-            labels: Some(
-                metadata
-                    .labels
-                    .into_iter()
-                    .flatten()
-                    .chain(labels(rollout))
-                    .collect(),
-            ),
-            annotations: metadata.annotations,
+            labels: Some(job_labels),
+            annotations: Some(annotations),
             ..ObjectMeta::default()
         },
         spec: Some(spec),

@@ -4,15 +4,19 @@
 mod act;
 pub mod children;
 pub mod evaluator;
+mod gates;
 pub mod metrics;
 pub mod model;
+mod node_watch;
 pub mod plan;
+mod pod_security;
 mod read;
 pub mod register;
 mod triggers;
 pub mod workloads;
 
 use std::collections::HashMap;
+use std::mem::take;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,14 +24,17 @@ use drydock_client::metadata::Lean;
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::rollout::is_complete;
 use drydock_machinery::rollout::Gates;
+use jiff::Timestamp;
 use kube::Api;
 use kube::api::ListParams;
 
 use self::children::uid_of;
 use self::evaluator::Evaluator;
-use self::model::{Cluster, Details, Live};
+use self::gates::ClusterGates;
+use self::model::{Cluster, CompiledGates, Details, Live};
+use self::node_watch::DoneWrites;
 use self::plan::Planner;
-use self::read::{CompiledGates, Reader};
+use self::read::Reader;
 use self::workloads::Tally;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::ClusterIndex;
@@ -47,7 +54,7 @@ const CONFLICT_RETRY: Duration = Duration::from_millis(250);
 const RETRY: Duration = Duration::from_secs(3);
 /// How often a round reads. What is still missing then waits for the next round, so that a large pool with gates does not
 /// delay the started nodes.
-const MAX_PASSES: usize = 8;
+const MAX_PASSES: usize = 12;
 
 /// The noderollout controller.
 #[derive(Debug)]
@@ -56,6 +63,7 @@ pub struct Controller {
     pods: Arc<ClusterIndex>,
     workloads: Arc<Tally>,
     own_pods: Lookup,
+    cluster_gates: ClusterGates,
     memory: Mutex<Memory>,
 }
 
@@ -68,6 +76,7 @@ struct Memory {
     last: act::Executed,
     /// How many nodes the last round visited.
     nodes: usize,
+    done_writes: DoneWrites,
 }
 
 impl Controller {
@@ -75,12 +84,7 @@ impl Controller {
     pub async fn reconcile(&self) -> Outcome {
         let size = u32::try_from(lock(&self.memory).nodes).unwrap_or(u32::MAX);
         tokio::time::sleep(DEBOUNCE.max(DEBOUNCE_PER_NODE.saturating_mul(size))).await;
-        let Context {
-            clients,
-            stores,
-            clock,
-            ..
-        } = &*self.context;
+        let Context { stores, clock, .. } = &*self.context;
         let rollouts = match self.list().await {
             Ok(rollouts) => rollouts,
             Err(outcome) => return outcome,
@@ -91,9 +95,14 @@ impl Controller {
         } else {
             Arc::default()
         };
-        let mut memory = std::mem::take(&mut *lock(&self.memory));
+        let mut memory = take(&mut *lock(&self.memory));
         memory.compile(&rollouts).await;
         memory.compile_triggers(&rollouts).await;
+        let now = clock.now();
+        self.cluster_gates.observe(&rollouts, now);
+        // The proof is taken before the snapshot, so the snapshot is at least as new.
+        let version = |name: &str| stores.nodes.get("", name)?.metadata.resource_version.clone();
+        let is_node_cache_current = memory.done_writes.prove_current(now, version);
         let (nodes, maintenances) = (stores.nodes.all(), stores.maintenances.all());
         let cluster = Cluster {
             rollouts: rollouts.iter().collect(),
@@ -103,22 +112,26 @@ impl Controller {
             workloads: &self.workloads,
             own: &own,
             watch_failure: stores.nodes.unavailable().or_else(|| stores.pods.unavailable()),
-            now: clock.now(),
+            is_node_cache_current,
+            labels: &self.context.labels,
+            now,
         };
         let reader = Reader {
-            clients,
+            context: &self.context,
+            cluster_gates: &self.cluster_gates,
+            now,
             rollouts: &rollouts,
             gates: Arc::clone(&memory.gates),
             evaluator: Arc::clone(&memory.evaluator),
         };
         let mut live = Live {
-            details: memory.details,
-            rejections: memory.last.rejections,
+            details: take(&mut memory.details),
+            rejections: take(&mut memory.last.rejections),
             ..Live::default()
         };
         let planner = Planner::new(&cluster);
         let mut passes = 0;
-        let plan = loop {
+        let mut plan = loop {
             let plan = planner.plan(&live);
             if plan.reads.is_empty() {
                 break plan;
@@ -131,24 +144,17 @@ impl Controller {
                 reader.read(reads, &mut live).await;
             }
         };
-        let next = plan.next;
+        let (next, done) = (plan.next, take(&mut plan.done));
         let last = act::execute(&self.context, plan, &memory.last.patched).await;
         let retry = if last.is_unfinished || passes > MAX_PASSES {
             Some(CONFLICT_RETRY)
         } else {
             (last.has_failed || live.failure.is_some()).then_some(RETRY)
         };
-        let mut details = live.details;
-        details.retain(|name, details| {
-            let cached = stores.nodes.get("", name);
-            is_running && cached.is_some_and(|node| node.metadata.resource_version == details.version)
-        });
-        *lock(&self.memory) = Memory {
-            details,
-            last,
-            nodes: nodes.len(),
-            ..memory
-        };
+        memory.nodes = nodes.len();
+        memory.note_writes(last, done, now);
+        memory.keep_details(live.details, |name| version(name).filter(|_| is_running));
+        *lock(&self.memory) = memory;
         let retry = retry.and_then(|delay| clock.now().checked_add(delay).ok());
         Outcome::Wait(next.into_iter().chain(retry).min())
     }
@@ -179,15 +185,38 @@ impl Memory {
         }
     }
 
-    /// Compiles the gates if a rollout with gates has changed, and then forgets what they said of nodes.
+    /// Keeps the results of a round's writes. `done` has the nodes that it was to mark as done.
+    fn note_writes(&mut self, executed: act::Executed, done: Vec<String>, sent: Timestamp) {
+        for name in done {
+            // A node that an earlier round has patched is listed again, but that write is not new.
+            let replaced = executed
+                .patched
+                .get(&name)
+                .filter(|new| self.last.patched.get(&name) != Some(*new));
+            if let Some(replaced) = replaced.cloned() {
+                self.done_writes.add(name, replaced, sent);
+            }
+        }
+        self.last = executed;
+    }
+
+    /// Keeps the details of the nodes that have not changed. `version` gives the resource version of a cached node.
+    fn keep_details(&mut self, details: HashMap<String, Details>, version: impl Fn(&str) -> Option<String>) {
+        self.details = details;
+        self.details
+            .retain(|name, details| version(name).is_some_and(|cached| Some(cached) == details.version));
+    }
+
+    /// Compiles the gates if those of a rollout have changed, and then forgets what they said of nodes.
     async fn compile(&mut self, rollouts: &[NodeRollout]) {
         let with_gates = rollouts
             .iter()
             .filter(|one| !one.spec.gates.is_empty() && !is_complete(one));
         let with_gates: Vec<&NodeRollout> = with_gates.collect();
+        let source = |one: &NodeRollout| (one.spec.gates.clone(), one.spec.trigger.is_some());
         let is_known = |one: &NodeRollout| {
             let known = self.gates.get(uid_of(one));
-            known.is_some_and(|(generation, _)| *generation == one.metadata.generation)
+            known.is_some_and(|(compiled, _)| *compiled == source(one))
         };
         if with_gates.len() == self.gates.len() && with_gates.iter().copied().all(is_known) {
             return;
@@ -198,7 +227,7 @@ impl Memory {
             let gates =
                 tokio::task::spawn_blocking(move || Gates::of(&spec).map_err(|errors| errors.to_string()));
             let gates = gates.await.unwrap_or_else(|error| Err(error.to_string()));
-            compiled.insert(uid_of(rollout).to_owned(), (rollout.metadata.generation, gates));
+            compiled.insert(uid_of(rollout).to_owned(), (source(rollout), gates));
         }
         self.gates = Arc::new(compiled);
         self.details.clear();

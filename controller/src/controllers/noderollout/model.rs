@@ -3,16 +3,20 @@
 use std::collections::{BTreeSet, HashMap};
 
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_client::noderollout::{GateTime, NodeRollout, NodeRolloutStatus, Phase};
+use drydock_client::noderollout::{Gate, GateTime, NodeRollout, NodeRolloutStatus, Phase};
+use drydock_drain::reboots::userspace_boot_id;
 use drydock_machinery::node_conditions;
 use drydock_machinery::rollout::Gates;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::evaluator::Evaluation;
 use super::workloads::{Tally, WorkloadKey};
+use crate::cache::pod::Pod;
+use crate::cache::request_labels::RequestLabels;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
 use crate::runtime::events::EventContent;
@@ -34,8 +38,44 @@ pub struct Cluster<'a> {
     pub own: &'a Inventory,
     /// Why the watch of nodes or pods fails.
     pub watch_failure: Option<String>,
+    /// Whether the cache of nodes is known to be current, so that no list has to confirm it.
+    pub is_node_cache_current: bool,
+    /// Which labels of a Job template are left out.
+    pub labels: &'a RequestLabels,
     /// The time.
     pub now: Timestamp,
+}
+
+/// The compiled gates of the rollouts that have some, by UID, each with its source.
+pub type CompiledGates = HashMap<String, (GateSource, Result<Gates, String>)>;
+/// What compiled gates depend on: the gates, and whether their rollout has a trigger.
+pub type GateSource = (Vec<Gate>, bool);
+
+/// The gates on objects and on Prometheus that a rollout checks at one time.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GateSet {
+    /// The UID of the rollout.
+    pub rollout: String,
+    /// Whether they are its `After` gates.
+    pub is_after: bool,
+}
+
+impl GateSet {
+    /// The gates of the rollout that are in this set.
+    pub fn gates<'a>(&self, rollout: &'a NodeRollout) -> impl Iterator<Item = &'a Gate> + use<'a> {
+        let is_after = self.is_after;
+        let gates = rollout.spec.gates.iter();
+        gates.filter(move |gate| !gate.is_on_node() && (gate.when == GateTime::After) == is_after)
+    }
+}
+
+/// Which pods a read lists.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PodScope {
+    /// Those on the node of this name.
+    OnNode(String),
+    /// Those in this namespace.
+    InNamespace(String),
 }
 
 /// Something that the planner has to know from the API, and not from a cache.
@@ -53,6 +93,21 @@ pub enum Read {
     Template(String),
     /// How many replicas the workload should have.
     Replicas(WorkloadKey),
+    /// The nodes that are not ready.
+    UnreadyNodes,
+    /// The maintenances that no rollout has created.
+    OtherMaintenances,
+    /// Pods.
+    Pods(PodScope),
+    /// Why a Job cannot create its pod.
+    PodRejection {
+        /// The namespace of the Job.
+        namespace: String,
+        /// Its UID.
+        job: String,
+    },
+    /// Whether gates on objects and on Prometheus are open.
+    Gates(GateSet),
 }
 
 /// The results of [`Read`]s in this round. One that failed has none.
@@ -74,6 +129,16 @@ pub struct Live {
     pub templates: HashMap<String, Result<JobTemplateSpec, String>>,
     /// `None` if that cannot be known.
     pub replicas: HashMap<WorkloadKey, Option<i32>>,
+    /// The nodes that are not ready, with only their metadata.
+    pub unready_nodes: Option<Vec<Node>>,
+    /// The metadata of the maintenances that no rollout has created.
+    pub other_maintenances: Option<Vec<ObjectMeta>>,
+    /// The pods that were listed.
+    pub pods: HashMap<PodScope, Vec<Pod>>,
+    /// The message of a Job's last Event `FailedCreate`, by the UID of the Job; `None` if there is none.
+    pub pod_rejections: HashMap<String, Option<String>>,
+    /// The message about the first closed gate; `None` if all are open.
+    pub gates: HashMap<GateSet, Option<String>>,
     /// By the name of the node. They are kept across rounds.
     pub details: HashMap<String, Details>,
     /// Why the last round could not create a maintenance or Job, by its name.
@@ -85,8 +150,10 @@ pub struct Live {
 pub struct Details {
     /// The resource version.
     pub version: Option<String>,
-    /// Its boot ID.
-    pub boot_id: String,
+    /// The boot ID of its kernel.
+    pub kernel_boot_id: String,
+    /// A boot ID that also changes with a soft reboot.
+    pub userspace_boot_id: String,
     /// When the kubelet last reported the condition Ready.
     pub heartbeat: Option<Timestamp>,
     /// When that condition last changed.
@@ -98,6 +165,16 @@ pub struct Details {
 }
 
 impl Details {
+    /// The boot ID that the rollout's action has to change. The agent's reboot is for a new kernel, so a soft reboot does not count.
+    #[must_use]
+    pub fn boot_id(&self, rollout: &NodeRollout) -> &str {
+        if rollout.spec.action.reboot.is_some() {
+            &self.kernel_boot_id
+        } else {
+            &self.userspace_boot_id
+        }
+    }
+
     /// Reads a complete Node, and evaluates the gates of each rollout on it. Blocks.
     pub fn of<'a>(
         node: &Node,
@@ -119,7 +196,8 @@ impl Details {
         let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
         Self {
             version: node.metadata.resource_version.clone(),
-            boot_id: info.map(|info| info.boot_id.clone()).unwrap_or_default(),
+            kernel_boot_id: info.map(|info| info.boot_id.clone()).unwrap_or_default(),
+            userspace_boot_id: userspace_boot_id(node),
             heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
             ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
             closed,
@@ -137,6 +215,8 @@ pub struct Plan<'a> {
     pub rollouts: Vec<RolloutPlan<'a>>,
     /// Merge patches of nodes, the most urgent first.
     pub nodes: Vec<(&'a Node, Value)>,
+    /// The names of the nodes that these patches mark as done.
+    pub done: Vec<String>,
     /// When to plan again without a change.
     pub next: Option<Timestamp>,
 }
@@ -170,7 +250,7 @@ pub enum Write {
         /// Its UID.
         uid: String,
     },
-    /// Asks the node agent for a reboot.
+    /// Asks the node agent for a reboot, or withdraws that request.
     Reboot {
         /// The name of the maintenance.
         name: String,

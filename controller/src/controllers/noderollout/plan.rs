@@ -14,11 +14,14 @@ mod admit;
 mod advance;
 mod attempt;
 mod breaker;
+mod confirm;
 mod effects;
+mod health;
 mod index;
 mod limits;
 mod marks;
 mod pass;
+mod quorum;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -75,6 +78,7 @@ impl<'a> Planner<'a> {
         }
         if pass.requested.borrow().is_empty() {
             plan.nodes = marks::patches(&pass, &verified);
+            plan.done = verified.into_keys().collect();
             let over = index.pools.iter().filter(|pool| marks::is_over(pool));
             plan.rollouts
                 .extend(over.map(|pool| clean_up(&pass, pool, &plan.nodes)));
@@ -227,7 +231,7 @@ fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) ->
         let marks = Marks::of(node);
         marks.finished.contains(uid_of(rollout))
             || marks.triggers.contains_key(uid_of(rollout))
-            || (marks.is_pending && pool.selection.contains(node))
+            || ((marks.is_pending || marks.is_protected) && pool.selection.contains(node))
     };
     let is_swept = effects::sweep(pass, rollout, &[], &mut plan.writes);
     if !is_swept || patches.iter().any(|(node, _)| is_marked(node)) {

@@ -1,41 +1,64 @@
 //! Makes the live reads that the planner asks for.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{JobAction, NodeRollout, UID_LABEL};
 use drydock_machinery::excerpt::cut;
-use drydock_machinery::rollout::Gates;
+
 use futures_util::{StreamExt, stream};
+use http::header::WARNING;
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobTemplateSpec};
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Event, Node};
+
 use kube::api::{ListParams, PostParams};
-use kube::{Api, ResourceExt};
+use kube::client::Body;
+use kube::core::{ApiResource, NotUsed, Object, Request};
+use kube::{Api, Resource, ResourceExt};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::children::{self, uid_of};
 use super::evaluator::Evaluator;
-use super::model::{Details, Live, Read};
+use super::gates::{ClusterGates, Round};
+use super::model::{CompiledGates, Details, Live, PodScope, Read};
+use super::pod_security;
 use super::workloads::WorkloadKey;
-use crate::runtime::api::{Clients, Error, call};
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::runtime::api::{Clients, Error, call, error_status, for_each_listed};
 
 /// How many reads are made at a time.
 const CONCURRENCY: usize = 16;
 /// How many bytes of a response a message repeats.
 const MAX_CAUSE_BYTES: usize = 1024;
 
-/// The compiled gates of the rollouts that have some, by UID, each with the generation.
-pub(super) type CompiledGates = HashMap<String, (Option<i64>, Result<Gates, String>)>;
-
 /// Reads for one round.
 pub(super) struct Reader<'a> {
-    pub(super) clients: &'a Clients,
+    pub(super) context: &'a Context,
     pub(super) rollouts: &'a [NodeRollout],
     pub(super) gates: Arc<CompiledGates>,
     pub(super) evaluator: Arc<Evaluator>,
+    pub(super) cluster_gates: &'a ClusterGates,
+    pub(super) now: Timestamp,
+}
+
+/// The part of a node's status that says whether it is ready. The rest, such as its images, is not decoded.
+#[derive(Debug, Clone, Default, Deserialize)]
+struct ListedStatus {
+    #[serde(default)]
+    conditions: Vec<ListedCondition>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct ListedCondition {
+    #[serde(rename = "type")]
+    type_: String,
+    status: String,
 }
 
 impl Reader<'_> {
@@ -54,6 +77,11 @@ impl Reader<'_> {
                     live.jobs.extend(found.jobs);
                     live.templates.extend(found.templates);
                     live.replicas.extend(found.replicas);
+                    live.pods.extend(found.pods);
+                    live.pod_rejections.extend(found.pod_rejections);
+                    live.gates.extend(found.gates);
+                    live.unready_nodes = found.unready_nodes.or(live.unready_nodes.take());
+                    live.other_maintenances = found.other_maintenances.or(live.other_maintenances.take());
                     live.cordoned = found.cordoned.or(live.cordoned.take());
                 }
                 Err(error) => {
@@ -65,28 +93,10 @@ impl Reader<'_> {
     }
 
     async fn one(&self, read: Read) -> Result<Live, Error> {
-        let Clients { host, drydock } = self.clients;
+        let Clients { host, drydock } = &self.context.clients;
         let mut found = Live::default();
         match read {
-            Read::Node(name) => {
-                let node: Option<Node> = get(&Api::all(host.clone()), &name).await?;
-                let (gates, evaluator) = (Arc::clone(&self.gates), Arc::clone(&self.evaluator));
-                // Gates may compute for long.
-                let evaluated = tokio::task::spawn_blocking(move || {
-                    let gates = gates.iter().map(|(uid, (_, gates))| (uid.as_str(), gates));
-                    let details = node.as_ref().map(|node| Details {
-                        triggers: evaluator.evaluate(node),
-                        ..Details::of(node, gates)
-                    });
-                    (details, node)
-                });
-                if let Ok((details, node)) = evaluated.await {
-                    found
-                        .details
-                        .extend(details.map(|details| (name.clone(), details)));
-                    found.nodes.insert(name, node);
-                }
-            }
+            Read::Node(name) => return Box::pin(self.node(name)).await,
             Read::Maintenance(name) => {
                 let child = get::<NodeMaintenance>(&Api::all(drydock.clone()), &name).await?;
                 found.maintenances.insert(name, child);
@@ -120,18 +130,112 @@ impl Reader<'_> {
                 let replicas = Box::pin(self.replicas(&workload)).await?;
                 found.replicas.insert(workload, replicas);
             }
+            Read::UnreadyNodes => found.unready_nodes = Some(Box::pin(self.unready_nodes()).await?),
+            Read::OtherMaintenances => {
+                let others = ListParams::default().labels(&format!("!{UID_LABEL}"));
+                let listed =
+                    call(Api::<NodeMaintenance>::all(drydock.clone()).list_metadata(&others)).await?;
+                found.other_maintenances = Some(listed.into_iter().map(|one| one.metadata).collect());
+            }
+            Read::Pods(scope) => {
+                let all = ListParams::default();
+                let (pods, params): (Api<Pod>, _) = match &scope {
+                    PodScope::OnNode(node) => (
+                        Api::all(host.clone()),
+                        all.fields(&format!("spec.nodeName={node}")),
+                    ),
+                    PodScope::InNamespace(namespace) => (Api::namespaced(host.clone(), namespace), all),
+                };
+                let listed = call(pods.list(&params)).await?;
+                found.pods.insert(scope, listed.items);
+            }
+            Read::PodRejection { namespace, job } => {
+                let message = Box::pin(self.pod_rejection(&namespace, &job)).await;
+                found.pod_rejections.insert(job, message);
+            }
+            Read::Gates(set) => {
+                if let Some(rollout) = self.rollout(&set.rollout) {
+                    let round = Round {
+                        host,
+                        compiled: &self.gates,
+                        now: self.now,
+                    };
+                    let closed = Box::pin(self.cluster_gates.first_closed(round, rollout, &set)).await;
+                    found.gates.insert(set, closed);
+                }
+            }
         }
         Ok(found)
     }
 
+    async fn node(&self, name: String) -> Result<Live, Error> {
+        let node: Option<Node> = get(&Api::all(self.context.clients.host.clone()), &name).await?;
+        let (gates, evaluator) = (Arc::clone(&self.gates), Arc::clone(&self.evaluator));
+        // Gates may compute for long.
+        let evaluated = tokio::task::spawn_blocking(move || {
+            let gates = gates.iter().map(|(uid, (_, gates))| (uid.as_str(), gates));
+            let details = node.as_ref().map(|node| Details {
+                triggers: evaluator.evaluate(node),
+                ..Details::of(node, gates)
+            });
+            (details, node)
+        });
+        let mut found = Live::default();
+        if let Ok((details, node)) = evaluated.await {
+            found
+                .details
+                .extend(details.map(|details| (name.clone(), details)));
+            found.nodes.insert(name, node);
+        }
+        Ok(found)
+    }
+
+    /// No field selector covers readiness, so this lists all nodes.
+    async fn unready_nodes(&self) -> Result<Vec<Node>, Error> {
+        let host = self.context.clients.host.clone();
+        let nodes: Api<Object<NotUsed, ListedStatus>> = Api::all_with(host, &ApiResource::erase::<Node>(&()));
+        let is_ready = |one: &ListedCondition| one.type_ == "Ready" && one.status == "True";
+        let mut unready = Vec::new();
+        for_each_listed(&nodes, ListParams::default(), |node| {
+            if node
+                .status
+                .is_some_and(|status| !status.conditions.iter().any(is_ready))
+            {
+                unready.push(Node {
+                    metadata: node.metadata,
+                    ..Node::default()
+                });
+            }
+        })
+        .await?;
+        Ok(unready)
+    }
+
+    /// A Job whose pod is rejected has no condition, only Events. They improve a message, so a failure to read them stops nothing.
+    async fn pod_rejection(&self, namespace: &str, job: &str) -> Option<String> {
+        let events: Api<Event> = Api::namespaced(self.context.clients.host.clone(), namespace);
+        let params = ListParams::default().fields(&format!("involvedObject.uid={job},reason=FailedCreate"));
+        let listed = call(events.list(&params)).await;
+        let listed = listed.inspect_err(|error| tracing::debug!(%error, "cannot list the Events of a Job"));
+        let last = listed
+            .ok()?
+            .into_iter()
+            .max_by_key(|event| event.last_timestamp.clone())?;
+        last.message
+    }
+
+    fn rollout(&self, uid: &str) -> Option<&NodeRollout> {
+        self.rollouts.iter().find(|one| uid_of(*one) == uid)
+    }
+
     fn job_action(&self, uid: &str) -> Option<(&NodeRollout, &JobAction)> {
-        let rollout = self.rollouts.iter().find(|one| uid_of(*one) == uid)?;
+        let rollout = self.rollout(uid)?;
         Some((rollout, rollout.spec.action.job.as_ref()?))
     }
 
     /// The template of a suspended CronJob. A dry run shows whether its Job would be accepted, before a node is drained for it.
     async fn template(&self, rollout: &NodeRollout, action: &JobAction) -> Result<JobTemplateSpec, String> {
-        let host = &self.clients.host;
+        let host = &self.context.clients.host;
         let name = format!("CronJob {}/{}", action.namespace, action.from_cron_job);
         let cron_jobs: Api<CronJob> = Api::namespaced(host.clone(), &action.namespace);
         let read = call(cron_jobs.get(&action.from_cron_job)).await;
@@ -142,20 +246,56 @@ impl Reader<'_> {
             return Err(format!("{name} is not suspended. Set its spec.suspend."));
         }
         let probe = format!("dry-run-{}", uid_of(rollout));
-        let job = children::job(rollout, action, &spec.job_template, &probe, "dry-run");
-        let dry_run = PostParams {
-            dry_run: true,
-            ..PostParams::default()
-        };
-        let jobs: Api<Job> = Api::namespaced(host.clone(), &action.namespace);
-        let created = call(jobs.create(&dry_run, &job)).await;
-        created
+        let job = children::job(
+            rollout,
+            action,
+            &spec.job_template,
+            &self.context.labels,
+            (&probe, "dry-run"),
+        );
+        let warnings = Box::pin(self.dry_run(&action.namespace, &job)).await;
+        let warnings = warnings
             .map_err(|error| describe_for_jobs(&error, &format!("A Job cannot be created from {name}")))?;
+        let namespace = self.context.stores.namespaces.get("", &action.namespace);
+        let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
+        if let Some(rejection) = warnings.iter().find_map(rejection) {
+            let rejection = cut(&rejection, MAX_CAUSE_BYTES);
+            return Err(format!(
+                "The namespace rejects the pod of {name}: it {rejection}."
+            ));
+        }
         Ok(spec.job_template)
     }
 
+    /// The warnings about a Job that would be accepted.
+    async fn dry_run(&self, namespace: &str, job: &Job) -> Result<Vec<String>, Error> {
+        call(async {
+            let params = PostParams {
+                dry_run: true,
+                ..PostParams::default()
+            };
+            let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
+            let request = Request::new(Job::url_path(&(), Some(namespace))).create(&params, body);
+            let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
+            let (parts, body) = self.context.clients.host.send(request).await?.into_parts();
+            let body = body.collect_bytes().await?;
+            if !parts.status.is_success() {
+                return Err(kube::Error::Api(Box::new(error_status(
+                    parts.status.as_u16(),
+                    &body,
+                    None,
+                ))));
+            }
+            let warnings = parts.headers.get_all(WARNING).into_iter();
+            Ok(warnings
+                .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+                .collect())
+        })
+        .await
+    }
+
     async fn replicas(&self, (namespace, kind, name): &WorkloadKey) -> Result<Option<i32>, Error> {
-        let host = self.clients.host.clone();
+        let host = self.context.clients.host.clone();
         let scale = match kind.as_str() {
             "Deployment" => call(Api::<Deployment>::namespaced(host, namespace).get_scale(name)).await,
             "StatefulSet" => call(Api::<StatefulSet>::namespaced(host, namespace).get_scale(name)).await,

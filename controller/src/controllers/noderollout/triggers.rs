@@ -41,7 +41,12 @@ impl Interest {
         let mut interest = Self::default();
         for rollout in rollouts.all().iter().filter(|rollout| !is_complete(rollout)) {
             interest.is_running = true;
-            interest.has_gates |= !rollout.spec.gates.is_empty() || rollout.spec.trigger.is_some();
+            let has_node_gate = rollout
+                .spec
+                .gates
+                .iter()
+                .any(|gate| gate.is_on_node() && !gate.is_guard());
+            interest.has_gates |= has_node_gate || rollout.spec.trigger.is_some();
             for entry in entries(rollout)
                 .iter()
                 .filter(|entry| entry.phase != Phase::Failed)
@@ -85,7 +90,7 @@ impl Interest {
             .as_ref()
             .is_some_and(|node| self.nodes.contains(node));
         let is_of_job = pod.controller_owner().is_some_and(|(kind, _)| kind == "Job");
-        (is_on_node && (pod.is_daemon_set_pod() || is_of_job))
+        (is_on_node && (pod.is_daemon_set_pod() || pod.is_mirror() || is_of_job))
             || (is_recounted && workload_of(pod).is_some_and(is_awaited))
     }
 }

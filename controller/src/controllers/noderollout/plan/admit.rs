@@ -7,6 +7,7 @@ use drydock_client::noderollout::{
 };
 use drydock_drain::agent::Agent;
 use drydock_drain::plan::after;
+use drydock_drain::reboots;
 use drydock_drain::rollout::{Marks, Member, Pool, Unavailable, until};
 use drydock_machinery::rollout::Windows;
 use jiff::Timestamp;
@@ -15,7 +16,8 @@ use kube::ResourceExt;
 
 use super::limits::{Limits, Obstacle};
 use super::pass::{NeedsRead, Pass, Unmet};
-use super::trigger;
+use super::quorum::Quorum;
+use super::{confirm, health, trigger};
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::plan::first_names;
@@ -143,11 +145,7 @@ fn choose<'a>(
     let is_server =
         |member: &Member<'_>| member.entry.is_none() && pass.index.own.servers.contains(member.name);
     let has_others = waiting.iter().any(|member| !is_server(member));
-    let mut bytes: usize = entries
-        .iter()
-        .flat_map(|entry| &entry.workloads)
-        .map(size_of_workload)
-        .sum();
+    let mut bytes: usize = entries.iter().map(recorded_bytes).sum();
     let mut admission = Admission::default();
     let (mut is_known, mut unread) = (true, 0);
     for member in waiting {
@@ -179,16 +177,16 @@ fn choose<'a>(
             }
             Err(Unmet::Because(reason, message)) => drop(admission.obstacle.get_or_insert((reason, message))),
             Ok(()) => {
+                if let Some(message) = pass.closed_cluster_gate(pool.rollout, &GateTime::Before)? {
+                    admission.obstacle = Some((BlockedReason::Gate, message));
+                    break;
+                }
                 // The slot is taken also while the reads are missing, so that those of all starts are asked for at once.
                 let start = start(pass, limits, pool, member, node);
                 limits.take(pool, node);
                 active += 1;
                 is_known &= start.is_ok();
-                bytes += start
-                    .iter()
-                    .flat_map(|one| &one.workloads)
-                    .map(size_of_workload)
-                    .sum::<usize>();
+                bytes += start.as_ref().map_or(0, recorded_bytes);
                 admission.starts.extend(start);
             }
         }
@@ -200,10 +198,17 @@ fn choose<'a>(
     Ok(admission)
 }
 
-fn size_of_workload(workload: &Workload) -> usize {
-    /// The keys and punctuation of its JSON.
+/// The size of what the entry records about workloads and pods, as JSON.
+fn recorded_bytes(entry: &RolloutNode) -> usize {
+    /// The keys and punctuation of a workload.
     const FRAME: usize = 56;
-    workload.namespace.len() + workload.kind.len() + workload.name.len() + FRAME
+    let workloads = entry.workloads.iter();
+    let workloads = workloads.map(|one| one.namespace.len() + one.kind.len() + one.name.len() + FRAME);
+    let before = entry.ready_at_start.iter();
+    let pods = before.flat_map(|before| before.daemon_sets.iter().chain(&before.static_pods));
+    workloads
+        .chain(pods.map(|name| name.len() + r#""","#.len()))
+        .sum()
 }
 
 /// Whether the member may start.
@@ -225,6 +230,8 @@ fn check(
     if let Err((reason, message)) = limits.check(pool, node) {
         return obstacle(reason, message);
     }
+    let activity = &limits.activity;
+    Quorum { pass, pool, activity }.check(node)?;
     if matches!(until(rollout), Some(Until::Deleted | Until::Drained))
         && let Some(cause) = pass.index.pinned(name)
     {
@@ -236,6 +243,12 @@ fn check(
         let message =
             format!("Node {name} has no ready node agent that reboots. Set nodeAgent.reboot.enabled.");
         return obstacle(BlockedReason::NoAgent, message);
+    }
+    if let Some(cause) = reboots::blocker(node).filter(|_| rollout.spec.action.reboot.is_some()) {
+        return obstacle(
+            BlockedReason::RebootBlocked,
+            format!("The reboot of node {name} is blocked: {cause}."),
+        );
     }
     if let Some(message) = pass.closed_gate(rollout, node, GateTime::Before)? {
         return obstacle(BlockedReason::Gate, message);
@@ -288,7 +301,8 @@ fn start(
 ) -> Result<RolloutNode, NeedsRead> {
     let rollout = pool.rollout;
     let (cordoned, node) = (pass.cordoned(), pass.node(member.name));
-    let node = cordoned.and(node)?.ok_or(NeedsRead)?;
+    let confirmed = confirm::availability(pass).and(confirm::pods(pass, member.name));
+    let node = confirmed.and(cordoned).and(node)?.ok_or(NeedsRead)?;
     let is_same = uid_of(node) == uid_of(cached)
         && node.labels() == cached.labels()
         && !Marks::is_done(node, uid_of(rollout))
@@ -306,12 +320,8 @@ fn start(
         .map(|entry| entry.workloads.clone())
         .unwrap_or_default();
     let drains_daemon_sets = rollout.spec.template.daemon_set_pods == Some(DaemonSetPods::Drain);
-    for new in pass
-        .index
-        .cluster
-        .workloads
-        .record(&pass.index.pods_on(member.name))
-    {
+    let pods = pass.index.pods_on(member.name);
+    for new in pass.index.cluster.workloads.record(&pods) {
         let is_new =
             |old: &Workload| (&old.namespace, &old.kind, &old.name) != (&new.namespace, &new.kind, &new.name);
         if (drains_daemon_sets || new.kind != DAEMON_SET) && workloads.iter().all(is_new) {
@@ -324,7 +334,8 @@ fn start(
         phase: Phase::Draining,
         start_time: Some(whole_seconds(pass.now)),
         phase_time: Some(whole_seconds(pass.now)),
-        boot_id: pass.details(node)?.boot_id.clone(),
+        boot_id: pass.boot_id(rollout, node)?.to_owned(),
+        ready_at_start: Some(health::record(node, &pods, member.entry)),
         workloads,
         ..RolloutNode::default()
     };

@@ -6,8 +6,10 @@ use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
     FAILED_ANNOTATION, JobAction, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
 };
+use drydock_drain::reboots;
 use drydock_drain::rollout::{Marks, Pool, holds_slot, is_deleting, is_restored, is_retried, until};
 use drydock_machinery::placement::is_node_ready;
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
@@ -18,6 +20,7 @@ use super::verify::{replacement, verifying};
 use crate::controllers::noderollout::children::{
     drained_since, ended_since, is_released, job_condition, name_of, rollout_of, uid_of,
 };
+use crate::controllers::noderollout::model::PodScope;
 use crate::runtime::conditions::whole_seconds;
 
 /// How often a running Job is read, in seconds. Jobs are not watched: the permission is for single namespaces.
@@ -110,9 +113,10 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     };
     if !is_drained && until(rollout) == Some(Until::Rebooted) {
         // A reboot before the end of the drain is not the action.
-        step.entry
-            .boot_id
-            .clone_from(&attempt.pass.details(node)?.boot_id);
+        attempt
+            .pass
+            .boot_id(rollout, node)?
+            .clone_into(&mut step.entry.boot_id);
     }
     let seconds = rollout
         .spec
@@ -153,14 +157,20 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     {
         return Ok(attempt.wait(&NodeReason::OwnStore, &format!("{cause}.")));
     }
+    // An external program that has completed the maintenance has acted already.
+    if !attempt.is_child_ended()
+        && let Some(held) = attempt.hold_action()?
+    {
+        return Ok(held);
+    }
     if rollout.spec.action.job.is_some() {
         if let Err(cause) = pass.template(rollout)? {
             return Ok(attempt.wait(&NodeReason::JobTemplate, &cause));
         }
-        let pods = pass.index.pods_on(name_of(node));
+        let pods = pass.pods(&PodScope::OnNode(name_of(node).to_owned()))?;
         let mut earlier = pods
             .iter()
-            .filter(|pod| rollout_of(&***pod) == Some(uid_of(rollout)));
+            .filter(|pod| rollout_of(*pod) == Some(uid_of(rollout)));
         if earlier.any(|pod| !pod.is_terminal()) {
             return Ok(attempt
                 .stay()
@@ -174,9 +184,16 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     if until.is_some() {
         // The other program does not wait for this write, so the boot ID is that of the drain.
         let since = attempt.child.and_then(drained_since);
-        step.entry.phase_time = since.map(|since| whole_seconds(since.min(pass.now)));
+        // The time that the node waited for a quorum does not count against the action's timeout.
+        let was_held = [NodeReason::ControlPlane, NodeReason::OwnStore]
+            .iter()
+            .any(|one| attempt.entry.reason == one.as_str());
+        if !was_held {
+            step.entry.phase_time = since.map(|since| whole_seconds(since.min(pass.now)));
+        }
     } else {
-        step.entry.boot_id.clone_from(&pass.details(node)?.boot_id);
+        pass.boot_id(attempt.rollout, node)?
+            .clone_into(&mut step.entry.boot_id);
     }
     Ok(step.because(NodeReason::Action.as_str(), &awaited(attempt)))
 }
@@ -215,6 +232,7 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
             attempt.enter(Phase::Verifying)
         }
         _ if attempt.is_child_ended() => abandoned(attempt, node),
+        (None, None) => await_reboot(attempt, node)?,
         _ => attempt.stay(),
     };
     let seconds = action_seconds(attempt);
@@ -231,6 +249,24 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         return Ok(attempt.fail(&NodeReason::ActionTimeout, &message));
     }
     Ok(step)
+}
+
+/// What the reboot by the node agent waits for.
+fn await_reboot(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+    let is_same_boot = attempt.pass.boot_id(attempt.rollout, node)? == attempt.entry.boot_id;
+    if is_same_boot
+        && !attempt.is_reboot_requested()
+        && let Some(held) = attempt.hold_action()?
+    {
+        return Ok(held);
+    }
+    Ok(match reboots::blocker(node).filter(|_| is_same_boot) {
+        Some(cause) => attempt.wait(
+            &NodeReason::RebootBlocked,
+            &format!("The reboot is blocked: {cause}."),
+        ),
+        None => attempt.wait(&NodeReason::Action, &awaited(attempt)),
+    })
 }
 
 fn action_seconds(attempt: &Attempt<'_>) -> i32 {
@@ -274,7 +310,8 @@ fn ended_early(attempt: &Attempt<'_>) -> Step {
 fn has_rebooted(attempt: &Attempt<'_>, node: &Node) -> Result<bool, NeedsRead> {
     let details = attempt.pass.details(node)?;
     let begun = attempt.entry.phase_time.as_ref().map(|time| time.0);
-    let is_new_boot = !details.boot_id.is_empty() && details.boot_id != attempt.entry.boot_id;
+    let boot_id = details.boot_id(attempt.rollout);
+    let is_new_boot = !boot_id.is_empty() && boot_id != attempt.entry.boot_id;
     Ok(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
 }
 
@@ -313,12 +350,29 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Ste
                 attempt.fail(&NodeReason::JobFailed, &message)
             }
         }
+        (Some(job), None)
+            if has_no_pod(job)
+                && let Some(cause) = pass.pod_rejection(job)? =>
+        {
+            attempt.wait(
+                &NodeReason::JobTemplate,
+                &format!("Job {name} has no pod. {cause}"),
+            )
+        }
         _ => attempt.wait(&NodeReason::Action, &awaited(attempt)),
     };
     if let Some(job) = job {
         uid_of(job).clone_into(&mut step.entry.job_uid);
     }
     Ok(step)
+}
+
+fn has_no_pod(job: &Job) -> bool {
+    let counts = job
+        .status
+        .iter()
+        .flat_map(|status| [status.active, status.succeeded]);
+    counts.flatten().all(|count| count == 0)
 }
 
 fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
@@ -330,10 +384,13 @@ fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rejection = rejection.map(|cause| format!("The Job cannot be created: {cause}"));
     let mut step = match pass.template(attempt.rollout)?.err().or(rejection) {
         Some(cause) => attempt.wait(&NodeReason::JobTemplate, &cause),
-        None => attempt.wait(&NodeReason::Action, &awaited(attempt)),
+        None => attempt
+            .hold_action()?
+            .unwrap_or_else(|| attempt.wait(&NodeReason::Action, &awaited(attempt))),
     };
     // A reboot before the Job is not the Job's.
-    step.entry.boot_id.clone_from(&pass.details(node)?.boot_id);
+    pass.boot_id(attempt.rollout, node)?
+        .clone_into(&mut step.entry.boot_id);
     Ok(step)
 }
 

@@ -1,12 +1,16 @@
 //! One started node as the rules see it, and what can become of it.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_client::noderollout::{MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, RolloutNode};
+use drydock_client::noderollout::{
+    BlockedReason, MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode,
+};
 use drydock_drain::rollout::{Pool, subject};
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
 
-use super::pass::{NeedsRead, Pass};
+use super::pass::{NeedsRead, Pass, Unmet};
+use super::quorum::Quorum;
 use crate::controllers::noderollout::children::{
     child_name, is_ended, is_released, name_of, rollout_of, uid_of,
 };
@@ -119,6 +123,46 @@ impl<'a> Attempt<'a> {
             .into_iter()
             .flat_map(|node| self.pass.index.children(self.rollout, node));
         others.chain(self.child).all(is_released)
+    }
+
+    /// The step of a drained node whose action must not begin now; `None` if it may. Consistent reads decide.
+    pub(super) fn hold_action(&self) -> Result<Option<Step>, NeedsRead> {
+        let (pass, pool) = (self.pass, self.pool);
+        let node = pass.node(&self.entry.name)?;
+        let node = node
+            .filter(|node| uid_of(*node) == self.entry.uid)
+            .ok_or(NeedsRead)?;
+        if node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true) {
+            return Ok(Some(self.stay().because("", "The node is no longer cordoned.")));
+        }
+        if pass.index.cluster.own.is_incomplete {
+            pass.poll(1);
+            return Ok(Some(self.wait(
+                &NodeReason::OwnStore,
+                "The controller cannot read Drydock's own pods.",
+            )));
+        }
+        let quorum = Quorum {
+            pass,
+            pool,
+            activity: &pass.index.activity,
+        };
+        match quorum.check(node) {
+            Ok(()) => Ok(None),
+            Err(Unmet::NeedsRead) => Err(NeedsRead),
+            Err(Unmet::Because(BlockedReason::OwnStore, message)) => {
+                Ok(Some(self.wait(&NodeReason::OwnStore, &message)))
+            }
+            Err(Unmet::Because(_, message)) => Ok(Some(self.wait(&NodeReason::ControlPlane, &message))),
+        }
+    }
+
+    /// Whether the node's maintenance asks the agent to end the boot that the entry records.
+    pub(super) fn is_reboot_requested(&self) -> bool {
+        let request = self
+            .child
+            .and_then(|child| child.annotations().get(REBOOT_ANNOTATION));
+        request == Some(&self.entry.boot_id)
     }
 
     /// Whether the timeout of the phase has passed.

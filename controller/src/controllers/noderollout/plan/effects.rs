@@ -4,14 +4,18 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
+use drydock_drain::reboots;
 use drydock_drain::rollout::{Pool, holds_slot, is_restored, subject, until};
-use kube::ResourceExt;
+
 use serde_json::json;
 
 use super::attempt::Attempt;
 use super::pass::{NeedsRead, Pass};
 use crate::controllers::noderollout::children::{self, drained_since, is_ended, is_holding, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
+
+/// How often the quorum is checked while an inhibitor delays a requested reboot, in seconds.
+const INHIBITOR_POLL: i32 = 2;
 
 /// The writes for a started node.
 pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -> Vec<Write> {
@@ -46,45 +50,73 @@ pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -
             writes.extend(delete(child).filter(|_| is_over));
         }
     }
-    let drained = attempt
-        .child
-        .filter(|child| !is_ended(child) && drained_since(child).is_some());
-    if entry.phase == Phase::Acting && !is_restored(rollout) {
-        writes.extend(drained.and_then(|child| action(pass, rollout, entry, child).ok().flatten()));
+    if !is_restored(rollout) {
+        let write = match entry.phase {
+            Phase::Acting => action(&attempt),
+            // An agent that waits for an inhibitor would otherwise reboot the node long after the rollout has moved on.
+            Phase::Failed if attempt.is_reboot_requested() => {
+                Ok(attempt.child.map(|child| reboot(child, None)))
+            }
+            _ => Ok(None),
+        };
+        writes.extend(write.unwrap_or_else(|NeedsRead| {
+            pass.poll(1);
+            None
+        }));
     }
     writes
 }
 
 /// The write that starts the action on a drained node; `None` if it has started, or is not the controller's to start.
-fn action(
-    pass: &Pass<'_>,
-    rollout: &NodeRollout,
-    entry: &RolloutNode,
-    child: &NodeMaintenance,
-) -> Result<Option<Write>, NeedsRead> {
+fn action(attempt: &Attempt<'_>) -> Result<Option<Write>, NeedsRead> {
+    let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     if let Some(action) = &rollout.spec.action.job {
         let Ok(jobs) = pass.jobs(rollout)? else {
             return Ok(None);
         };
-        if !entry.job_uid.is_empty() || jobs.iter().any(|job| name_of(job) == entry.job) {
+        let exists = !entry.job_uid.is_empty() || jobs.iter().any(|job| name_of(job) == entry.job);
+        if exists || confirmed_drain(attempt)?.is_none() {
             return Ok(None);
         }
-        // The Job names its node, and another node may have that name by now.
-        if pass
-            .node(&entry.name)?
-            .is_none_or(|node| uid_of(node) != entry.uid)
-        {
-            return Ok(None);
-        }
-        let template = pass.template(rollout)?.ok();
-        let job = template.map(|template| children::job(rollout, action, template, &entry.job, &entry.name));
+        let (template, labels) = (pass.template(rollout)?.ok(), pass.index.cluster.labels);
+        let job = template
+            .map(|template| children::job(rollout, action, template, labels, (&entry.job, &entry.name)));
         return Ok(job.map(|job| Write::CreateJob(Box::new(job))));
     }
-    let is_asked = child.annotations().get(REBOOT_ANNOTATION) == Some(&entry.boot_id);
-    Ok((rollout.spec.action.reboot.is_some() && !is_asked).then(|| Write::Reboot {
-        name: entry.maintenance.clone(),
-        patch: json!({"metadata": {"uid": uid_of(child), "annotations": {REBOOT_ANNOTATION: entry.boot_id}}}),
-    }))
+    if rollout.spec.action.reboot.is_none() {
+        return Ok(None);
+    }
+    if !attempt.is_reboot_requested() {
+        return Ok(confirmed_drain(attempt)?.map(|child| reboot(child, Some(&entry.boot_id))));
+    }
+    // While the agent waits for an inhibitor, another member of a quorum may go down.
+    if attempt.node.and_then(reboots::blocker).is_some() {
+        pass.poll(INHIBITOR_POLL);
+        if attempt.hold_action()?.is_some() {
+            return Ok(attempt.child.map(|child| reboot(child, None)));
+        }
+    }
+    Ok(None)
+}
+
+/// The node's maintenance, if consistent reads show that the node is still drained and that its action may begin.
+fn confirmed_drain<'a>(cached: &Attempt<'a>) -> Result<Option<&'a NodeMaintenance>, NeedsRead> {
+    let live = Attempt::live(cached.pass, cached.pool, &cached.entry)?;
+    let drained = live
+        .child
+        .filter(|child| !is_ended(child) && drained_since(child).is_some());
+    if drained.is_none() || live.node.is_none() || live.hold_action()?.is_some() {
+        return Ok(None);
+    }
+    Ok(drained)
+}
+
+/// Asks the agent to end the boot with this ID, or withdraws the request.
+fn reboot(child: &NodeMaintenance, boot_id: Option<&str>) -> Write {
+    Write::Reboot {
+        name: name_of(child).to_owned(),
+        patch: json!({"metadata": {"uid": uid_of(child), "annotations": {REBOOT_ANNOTATION: boot_id}}}),
+    }
 }
 
 fn delete(child: &NodeMaintenance) -> Option<Write> {

@@ -1,10 +1,11 @@
 //! The caches, indexed once for all passes of a round.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
+use drydock_drain::pods;
 use drydock_drain::rollout::{Activity, OwnNodes, Pool, is_complete};
 use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
 use kube::ResourceExt;
@@ -13,6 +14,7 @@ use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
 use crate::controllers::noderollout::children::{name_of, node_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::Cluster;
+use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// The label of the server's pods, for when its Service is not known.
 const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
@@ -41,6 +43,8 @@ pub(super) struct Index<'a> {
     /// too many nodes. [`Self::pinned`] gives the exact answer.
     pub(super) own: OwnNodes,
     exact_own: OnceLock<OwnNodes>,
+    /// Drydock's own StatefulSets that have several pods: its etcd.
+    pub(super) stores: Vec<WorkloadKey>,
     nodes: HashMap<NodeName<'a>, &'a Node>,
     children: HashMap<RolloutUid<'a>, Children<'a>>,
     /// The mark [`UNMATCHED`] of each continuous rollout.
@@ -70,6 +74,7 @@ impl<'a> Index<'a> {
             activity: Activity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
             own: own_nodes(cluster.own, &[]),
             exact_own: OnceLock::new(),
+            stores: replicated_stores(cluster.own),
             nodes: nodes.map(|node| (NodeName(name_of(node)), node)).collect(),
             children,
         }
@@ -139,6 +144,20 @@ impl<'a> Index<'a> {
             .get_or_init(|| own_nodes(inventory, &self.cluster.nodes));
         exact.pinned.get(node).cloned()
     }
+}
+
+fn replicated_stores(inventory: &Inventory) -> Vec<WorkloadKey> {
+    let mut sizes: BTreeMap<WorkloadKey, usize> = BTreeMap::new();
+    for pod in &inventory.pods {
+        if let Some((kind @ "StatefulSet", name)) = pods::workload(&pod.metadata) {
+            let namespace = pod.metadata.namespace.clone().unwrap_or_default();
+            *sizes
+                .entry((namespace, kind.to_owned(), name.to_owned()))
+                .or_default() += 1;
+        }
+    }
+    sizes.retain(|_, size| *size > 1);
+    sizes.into_keys().collect()
 }
 
 fn own_nodes(inventory: &Inventory, nodes: &[&Node]) -> OwnNodes {

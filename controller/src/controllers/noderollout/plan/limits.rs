@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::BlockedReason;
-use drydock_drain::rollout::{
-    Activity, Marks, Pool, Unavailable, is_control_plane, is_deleting, is_finished,
-};
-use drydock_machinery::placement::is_node_ready;
+use drydock_drain::rollout::{Activity, Marks, Pool, Unavailable, is_deleting, is_finished};
+
 use k8s_openapi::api::core::v1::Node;
 
 use super::pass::Pass;
@@ -21,7 +19,6 @@ pub(super) type Obstacle = (BlockedReason, String);
 pub(super) struct Limits<'a> {
     pub(super) activity: Activity<'a>,
     pools: Vec<Slots<'a>>,
-    nodes: &'a [&'a Node],
 }
 
 struct Slots<'a> {
@@ -57,7 +54,6 @@ impl<'a> Limits<'a> {
         Self {
             pools: pools.collect(),
             activity,
-            nodes: &pass.index.cluster.nodes,
         }
     }
 
@@ -105,26 +101,6 @@ impl<'a> Limits<'a> {
                 first_names(names)
             );
             return Err((reason, message));
-        }
-        self.check_control_plane(pool, node)
-    }
-
-    /// A cordon alone does not count here: some clusters keep their control plane cordoned.
-    fn check_control_plane(&self, pool: &Pool<'_>, node: &Node) -> Result<(), Obstacle> {
-        if !is_control_plane(node) {
-            return Ok(());
-        }
-        let exempt = pool.exempt();
-        let others = self.nodes.iter().copied();
-        for other in others.filter(|other| is_control_plane(other) && name_of(*other) != name_of(node)) {
-            let name = name_of(other);
-            let cause = match self.activity.unavailable(other) {
-                None | Some(Unavailable::Cordoned) => continue,
-                Some(Unavailable::Maintenance) if exempt.contains(name) && is_node_ready(other) => continue,
-                Some(cause) => cause,
-            };
-            let message = format!("One control-plane node goes at a time. Unavailable: {name} ({cause}).");
-            return Err((BlockedReason::Limit, message));
         }
         Ok(())
     }

@@ -2,8 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use drydock_client::noderollout::{FINALIZER, Phase};
-use drydock_drain::rollout::{Marks, Pool, entries, is_deleting, is_finished, is_restored, subject};
+use drydock_client::noderollout::{FINALIZER, Phase, RolloutNode, Until};
+use drydock_drain::rollout::{
+    Marks, Pool, entries, holds_slot, is_deleting, is_finished, is_restored, subject, until,
+};
+use drydock_machinery::node_release::released_from;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
@@ -38,6 +41,7 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
         .values()
         .filter_map(|pool| Some((*pool, index.unmatched_mark(pool.rollout)?)))
         .collect();
+    let protected = protected_nodes(pools.values().copied());
     let mut patches = Vec::new();
     for node in index.cluster.nodes.iter().copied() {
         let name = name_of(node);
@@ -53,10 +57,29 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
             rearm(pool, unmatched, node, is_unwanted, &mut marks);
         }
         marks.finished.extend(verified.get(name).copied());
+        marks.is_protected = protected.get(name).is_some_and(|(rollout, entry)| {
+            !marks.finished.contains(rollout) && released_from(node).all(|uid| uid != entry.maintenance_uid)
+        });
         patches.extend(marks.patch(node).map(|patch| (node, patch)));
     }
-    patches.sort_by_key(|(node, _)| !verified.contains_key(name_of(*node)));
+    patches.sort_by_key(|(node, _)| {
+        !verified.contains_key(name_of(*node)) && !protected.contains_key(name_of(*node))
+    });
     patches
+}
+
+/// The nodes that autoscalers must not remove, by name, each with the UID of its rollout. A drained node looks unneeded.
+fn protected_nodes<'a>(
+    pools: impl Iterator<Item = &'a Pool<'a>>,
+) -> HashMap<&'a str, (&'a str, &'a RolloutNode)> {
+    let mut protected = HashMap::new();
+    for rollout in pools.map(|pool| pool.rollout) {
+        if !matches!(until(rollout), Some(Until::Deleted | Until::Drained)) {
+            let held = entries(rollout).iter().filter(|entry| holds_slot(entry));
+            protected.extend(held.map(|entry| (subject(entry), (uid_of(rollout), entry))));
+        }
+    }
+    protected
 }
 
 /// A continuous rollout forgets a node that has stopped matching, or whose trigger is false, and so takes it when it matches

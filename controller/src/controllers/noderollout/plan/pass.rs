@@ -12,15 +12,18 @@ use drydock_drain::plan::after;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 
 use super::index::Index;
+use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
-use crate::controllers::noderollout::model::{Details, Live, Read};
+use crate::controllers::noderollout::model::{Details, GateSet, Live, PodScope, Read};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// How often a Job template that cannot be used is read, in seconds.
 const TEMPLATE_POLL: i32 = 5;
+/// How often the gates on objects and on Prometheus are evaluated while a node waits, in seconds.
+const GATE_POLL: i32 = 5;
 
 /// A rule cannot decide yet: a live read has not been made, has failed, or shows that a cache is behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,7 +129,12 @@ impl<'a> Pass<'a> {
         node: &Node,
         when: GateTime,
     ) -> Result<Option<String>, NeedsRead> {
-        if rollout.spec.gates.iter().all(|gate| gate.when != when) {
+        if !rollout
+            .spec
+            .gates
+            .iter()
+            .any(|gate| gate.when == when && gate.is_on_node())
+        {
             return Ok(None);
         }
         let closed = self
@@ -134,6 +142,55 @@ impl<'a> Pass<'a> {
             .closed
             .get(&(uid_of(rollout).to_owned(), when));
         Ok(closed.map(|gate| format!("On node {}, {gate}.", name_of(node))))
+    }
+
+    /// Describes the first gate on objects or on Prometheus that is closed; `None` if all are open.
+    pub(super) fn closed_cluster_gate(
+        &self,
+        rollout: &NodeRollout,
+        when: &GateTime,
+    ) -> Result<Option<String>, NeedsRead> {
+        let set = GateSet {
+            rollout: uid_of(rollout).to_owned(),
+            is_after: *when == GateTime::After,
+        };
+        if set.gates(rollout).next().is_none() {
+            return Ok(None);
+        }
+        self.poll(GATE_POLL);
+        self.require(self.live.gates.get(&set).cloned(), || Read::Gates(set))
+    }
+
+    /// The boot ID of the node that the rollout's action has to change.
+    pub(super) fn boot_id(&self, rollout: &NodeRollout, node: &Node) -> Result<&'a str, NeedsRead> {
+        Ok(self.details(node)?.boot_id(rollout))
+    }
+
+    /// The nodes that are not ready, with only their metadata.
+    pub(super) fn unready_nodes(&self) -> Result<&'a [Node], NeedsRead> {
+        self.require(self.live.unready_nodes.as_deref(), || Read::UnreadyNodes)
+    }
+
+    /// The metadata of the maintenances that no rollout has created.
+    pub(super) fn other_maintenances(&self) -> Result<&'a [ObjectMeta], NeedsRead> {
+        self.require(self.live.other_maintenances.as_deref(), || {
+            Read::OtherMaintenances
+        })
+    }
+
+    pub(super) fn pods(&self, scope: &PodScope) -> Result<&'a [Pod], NeedsRead> {
+        self.require(self.live.pods.get(scope).map(Vec::as_slice), || {
+            Read::Pods(scope.clone())
+        })
+    }
+
+    /// Why the Job could not create its pod; `None` if no Event says so.
+    pub(super) fn pod_rejection(&self, job: &Job) -> Result<Option<&'a str>, NeedsRead> {
+        let message = self.live.pod_rejections.get(uid_of(job)).map(Option::as_deref);
+        self.require(message, || Read::PodRejection {
+            namespace: job.metadata.namespace.clone().unwrap_or_default(),
+            job: uid_of(job).to_owned(),
+        })
     }
 
     /// The names of all cordoned nodes.

@@ -53,7 +53,8 @@ pub(super) fn counts(
     let others = counts.pending + counts.active + counts.failed + counts.skipped;
     if rollout.spec.continuous != Some(true) {
         // After a restore, the annotations of the nodes are newer than the status. A member that has vanished is gone.
-        counts.done = counts.done.max(members(Phase::Done));
+        let counted = if is_restored(rollout) { 0 } else { counts.done };
+        counts.done = counted.max(members(Phase::Done));
         counts.gone = before
             .total
             .saturating_sub(others)
@@ -83,6 +84,12 @@ impl Report<'_> {
             observed_generation: self.rollout.metadata.generation,
             last_transition_time: whole_seconds(self.now),
         };
+        // The time of Blocked says how long the rollout has waited for this reason.
+        let is_new_cause =
+            |old: &&mut Condition| type_ == BLOCKED && old.type_ == BLOCKED && old.reason != reason;
+        if let Some(old) = self.status.conditions.iter_mut().find(is_new_cause) {
+            old.last_transition_time = whole_seconds(self.now);
+        }
         set_condition(&mut self.status.conditions, condition) && is_true
     }
 
@@ -175,7 +182,7 @@ impl Report<'_> {
 fn is_blocked(entry: &RolloutNode) -> bool {
     match entry.phase {
         Phase::Draining => !entry.reason.is_empty() && entry.reason != NodeReason::Canceled.as_str(),
-        Phase::Acting => entry.reason == NodeReason::JobTemplate.as_str(),
+        Phase::Acting => !entry.reason.is_empty() && entry.reason != NodeReason::Action.as_str(),
         _ => false,
     }
 }
@@ -197,6 +204,9 @@ pub(super) fn event(entry: &RolloutNode) -> Option<EventContent> {
             EventContent::normal("NodeDrained", "Act", format!("Node {name} is drained. {message}"))
         }
         Phase::Done => EventContent::normal("NodeDone", "Finish", format!("Node {name} is done.")),
+        Phase::Gone if entry.replacement.is_empty() => {
+            EventContent::normal("NodeGone", "Finish", format!("Node {name} was deleted."))
+        }
         Phase::Gone => {
             let note = format!("Node {name} was deleted, and {} replaces it.", entry.replacement);
             EventContent::normal("NodeGone", "Finish", note)

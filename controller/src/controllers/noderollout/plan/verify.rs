@@ -3,11 +3,13 @@
 use std::collections::HashSet;
 
 use drydock_client::noderollout::{GateTime, NodeReason, Phase, Timeouts, Until, Workload};
-use drydock_drain::rollout::{Marks, entries, holds_slot, is_deleting, until};
+use drydock_drain::rollout::{Marks, entries, holds_slot, is_control_plane, is_deleting, subject, until};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
 use super::attempt::{Attempt, Step};
+use super::confirm;
+use super::health::{NodePods, was_control_plane};
 use super::pass::{NeedsRead, Unmet};
 use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::workloads::{DAEMON_SET, key_of, workload_of};
@@ -39,39 +41,34 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
             attempt.stay()
         });
     }
+    if !is_retiring
+        && attempt.node.is_none()
+        && let Some(name) = replacement(attempt, taken)
+    {
+        let mut step = attempt.stay();
+        name.clone_into(&mut step.entry.replacement);
+        return Ok(step);
+    }
+    // An autoscaler does not replace a node that it found unneeded. The control plane needs its member back.
+    let needs_replacement = until(rollout) == Some(Until::Deleted) || was_control_plane(entry);
     let check = match attempt.node {
-        _ if is_retiring => workloads(attempt),
+        _ if is_retiring => cluster(attempt),
         Some(node) => returned(attempt, node),
-        None => {
-            if let Some(name) = replacement(attempt, taken) {
-                let mut step = attempt.stay();
-                name.clone_into(&mut step.entry.replacement);
-                return Ok(step);
-            }
+        None if needs_replacement => {
             let message = "The Node is deleted, and no new node matches the selector.";
             Err(Unmet::Because(NodeReason::NoReplacement, message.to_owned()))
         }
+        None => removed(attempt),
     };
-    if let Err(unmet) = check {
-        let Unmet::Because(reason, message) = unmet else {
-            return Err(NeedsRead);
-        };
-        let seconds = rollout
-            .spec
-            .timeouts
-            .return_seconds
-            .unwrap_or(Timeouts::RETURN_SECONDS);
-        if attempt.is_overdue(seconds) {
-            let message = format!("The return took more than {seconds} s. {message}");
-            return Ok(attempt.fail(&NodeReason::ReturnTimeout, &message));
-        }
-        let mut step = attempt.wait(&reason, &message);
-        step.entry.ready_time = None;
-        return Ok(step);
+    match check {
+        Ok(()) => confirm::pods(pass, subject(entry))?,
+        Err(Unmet::NeedsRead) => return Err(NeedsRead),
+        Err(Unmet::Because(reason, message)) => return not_ready(attempt, &reason, &message),
     }
     let Some(node) = attempt.node else {
+        let end = if is_retiring { Phase::Done } else { Phase::Gone };
         return Ok(if is_settled {
-            attempt.enter(Phase::Done)
+            attempt.enter(end)
         } else {
             attempt.stay()
         });
@@ -90,6 +87,24 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
     Ok(step)
 }
 
+/// Waits, or fails the node after its timeout.
+fn not_ready(attempt: &Attempt<'_>, reason: &NodeReason, message: &str) -> Result<Step, NeedsRead> {
+    let seconds = attempt
+        .rollout
+        .spec
+        .timeouts
+        .return_seconds
+        .unwrap_or(Timeouts::RETURN_SECONDS);
+    if attempt.is_overdue(seconds) {
+        confirm::pods(attempt.pass, subject(&attempt.entry))?;
+        let message = format!("The return took more than {seconds} s. {message}");
+        return Ok(attempt.fail(&NodeReason::ReturnTimeout, &message));
+    }
+    let mut step = attempt.wait(reason, message);
+    step.entry.ready_time = None;
+    Ok(step)
+}
+
 /// The node that replaces a deleted one: that of the same name, or a selected one that was created after the start.
 pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
@@ -98,6 +113,7 @@ pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) ->
     let others = attempt.pool.selected.iter().copied();
     let others = others
         .filter(|node| node.metadata.creation_timestamp >= entry.start_time)
+        .filter(|node| !was_control_plane(entry) || is_control_plane(node))
         .filter(|node| is_new(node) && !taken.contains(name_of(*node)));
     let oldest = others.min_by_key(|node| (&node.metadata.creation_timestamp, name_of(*node)));
     namesake.or(oldest).map(name_of)
@@ -115,11 +131,10 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
             format!("Node {name} is not ready."),
         ));
     }
-    let mut pods = pass.index.pods_on(name);
-    pods.retain(|pod| pod.is_daemon_set_pod() && !pod.is_terminating());
+    let on_node = NodePods::of(&attempt.entry, pass.index.pods_on(name));
     // After a quick reboot, the kubelet may report the node before it reports that the pods have restarted.
-    let is_fresh_boot = !pods.is_empty()
-        && pass.details(node)?.boot_id != attempt.entry.boot_id
+    let is_fresh_boot = !on_node.pods.is_empty()
+        && pass.boot_id(attempt.rollout, node)? != attempt.entry.boot_id
         && !attempt.is_overdue(CREATION_GRACE);
     let earliest = attempt
         .entry
@@ -127,29 +142,47 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
         .as_ref()
         .filter(|_| is_fresh_boot)
         .map(|time| time.0);
-    let unready = pods
-        .iter()
-        .filter(|pod| !pod.is_ready() || pod.ready_since() < earliest);
-    if let Some((namespace, pod)) = unready.map(|pod| (pod.namespace(), pod.name())).min() {
-        let message = format!("DaemonSet pod {namespace}/{pod} is not ready.");
-        return Err(Unmet::Because(NodeReason::DaemonSetNotReady, message));
+    on_node.check_ready(earliest)?;
+    if let Some(message) = on_node.missing_static_pod(node) {
+        return Err(Unmet::Because(NodeReason::StaticPodNotReady, message));
     }
-    let mut evicted = attempt
-        .entry
-        .workloads
-        .iter()
-        .filter(|one| one.kind == DAEMON_SET);
-    let missing = evicted.find(|one| pods.iter().all(|pod| workload_of(pod) != Some(parts(one))));
-    if let Some(Workload { namespace, name, .. }) = missing
+    // The DaemonSet may have been deleted, or may no longer select the node.
+    if let Some(message) = on_node.missing_daemon_set()
         && !attempt.is_overdue(CREATION_GRACE)
     {
-        let message = format!("DaemonSet {namespace}/{name} has no pod on the node.");
         return Err(Unmet::Because(NodeReason::DaemonSetNotReady, message));
     }
     if let Some(message) = pass.closed_gate(attempt.rollout, node, GateTime::After)? {
         return Err(Unmet::Because(NodeReason::Gate, message));
     }
-    workloads(attempt)
+    cluster(attempt)
+}
+
+/// The pods of a deleted Node look ready until the garbage collector removes them.
+fn removed(attempt: &Attempt<'_>) -> Check {
+    let pods = attempt.pass.index.pods_on(subject(&attempt.entry));
+    let counted = pods
+        .iter()
+        .filter(|pod| pod.is_ready())
+        .filter_map(|pod| workload_of(pod));
+    if let Some((namespace, kind, name)) = counted.filter(|(_, kind, _)| *kind != DAEMON_SET).min() {
+        attempt.pass.poll(REPLICAS_POLL);
+        let message = format!("{kind} {namespace}/{name} still has a pod on the deleted node.");
+        return Err(Unmet::Because(NodeReason::WorkloadNotReady, message));
+    }
+    cluster(attempt)
+}
+
+/// The checks that do not need the node itself.
+fn cluster(attempt: &Attempt<'_>) -> Check {
+    workloads(attempt)?;
+    match attempt
+        .pass
+        .closed_cluster_gate(attempt.rollout, &GateTime::After)?
+    {
+        Some(message) => Err(Unmet::Because(NodeReason::Gate, message)),
+        None => Ok(()),
+    }
 }
 
 fn parts(workload: &Workload) -> (&str, &str, &str) {

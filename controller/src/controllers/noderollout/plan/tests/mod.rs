@@ -1,5 +1,9 @@
 mod actions;
 mod failures;
+mod integrations;
+mod lagging;
+mod pods;
+mod quorum;
 mod simulation;
 mod starts;
 mod trigger_simulation;

@@ -1,12 +1,13 @@
 //! Two overlapping rollouts under seeded chaos: foreign cordons and maintenances, nodes that fail or are replaced, caches that
-//! lag or step back at a change of the leader, and a crash between any two writes.
+//! lag or step back at a change of the leader, and a crash between any two writes. In half of the runs the nodes also host a
+//! control plane and Drydock's store, whose members fail too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{FAILED_ANNOTATION, NodeRollout, Phase, RolloutNode};
-use drydock_drain::rollout::{entries, holds_slot, is_complete, is_finished};
+use drydock_drain::rollout::{entries, holds_slot, is_complete, is_control_plane, is_finished};
 use drydock_machinery::placement::is_node_ready;
 use fastrand::Rng;
 use k8s_openapi::api::core::v1::Node;
@@ -19,6 +20,7 @@ use crate::controllers::noderollout::children::{
 use crate::controllers::noderollout::model::Write;
 
 const SEEDS: u64 = 40;
+const ETCD_ROLE: &str = "node-role.kubernetes.io/etcd";
 const NODES: usize = 8;
 const CHAOS_STEPS: usize = 150;
 const CALM_STEPS: usize = 600;
@@ -38,6 +40,9 @@ struct Simulation {
     /// The maintenances of failed nodes that a deleted rollout leaves.
     kept: Vec<String>,
     seen: BTreeSet<&'static str>,
+    /// The nodes of the control plane, and those with a member of Drydock's store.
+    control_plane: Vec<String>,
+    store: Vec<String>,
 }
 
 impl Simulation {
@@ -69,6 +74,59 @@ impl Simulation {
             starts: BTreeMap::new(),
             kept: Vec::new(),
             seen: BTreeSet::new(),
+            control_plane: Vec::new(),
+            store: Vec::new(),
+        }
+    }
+
+    /// Gives the first nodes a control plane, and the last ones a store. With five members each, they overlap.
+    fn with_quorums(mut self) -> Self {
+        let names = || (1..=NODES).map(|number| format!("n{number}"));
+        self.control_plane = names().take([3, 5][self.rng.usize(..2)]).collect();
+        self.store = names().rev().take([3, 5][self.rng.usize(..2)]).collect();
+        for name in names() {
+            self.set_members_ready(&name, true);
+        }
+        self
+    }
+
+    fn set_members_ready(&mut self, name: &str, is_ready: bool) {
+        let (world, is_here) = (&mut self.world, |nodes: &[String]| {
+            nodes.iter().any(|node| node == name)
+        });
+        if is_here(&self.control_plane) {
+            if world.nodes.get(name).is_some_and(|node| !is_control_plane(node)) {
+                world.label(name, ETCD_ROLE, Some("true"));
+            }
+            if world.is_pod_ready(&format!("etcd-{name}")) != is_ready {
+                world.put_static_pod(name, is_ready);
+            }
+        }
+        if is_here(&self.store) && world.is_pod_ready(&format!("store-{name}")) != is_ready {
+            world.put_store_member(name, is_ready);
+        }
+    }
+
+    /// A majority of each quorum that the node is part of is up in truth, and on nodes that no rollout may take down.
+    fn check_quorums(&self, node: &str, rollouts: &Objects<NodeRollout>) {
+        let started = rollouts.values().flat_map(|rollout| entries(rollout));
+        let leaving = started.filter(|entry| matches!(entry.phase, Phase::Draining | Phase::Acting));
+        let leaving: BTreeSet<&str> = leaving.map(|entry| entry.name.as_str()).chain([node]).collect();
+        for (members, pod) in [(&self.control_plane, "etcd"), (&self.store, "store")] {
+            let up = members.iter().filter(|name| {
+                !leaving.contains(name.as_str())
+                    && self
+                        .world
+                        .nodes
+                        .get(*name)
+                        .is_some_and(|node| is_node_ready(node))
+                    && self.world.is_pod_ready(&format!("{pod}-{name}"))
+            });
+            let up: Vec<_> = up.collect();
+            assert!(
+                up.len() > members.len() / 2 || members.iter().all(|member| member != node),
+                "without {node}, {pod} has only {up:?}"
+            );
         }
     }
 
@@ -112,7 +170,9 @@ impl Simulation {
                 self.world.add_maintenance("theirs", &name);
             }
             6 => self.world.stuck = vec![name],
-            7 => self.replace(&name),
+            // Nothing shows that a control-plane node is missing if it is deleted before its start.
+            7 if !self.control_plane.contains(&name) => self.replace(&name),
+            52..=61 => self.set_members_ready(&name, false),
             8..=50 => self.repair(&name),
             51 if self.one_in(4)
                 && self
@@ -160,6 +220,7 @@ impl Simulation {
         if is_cordoned(&node) && world.maintenances.values().all(|one| node_of(one) != Some(name)) {
             world.cordon(name, false);
         }
+        self.set_members_ready(name, true);
     }
 
     /// The external program, the Jobs, and the person who retries failed nodes.
@@ -227,6 +288,8 @@ impl Simulation {
     fn move_caches(&mut self, is_chaos: bool) {
         self.history
             .push((self.world.nodes.clone(), self.world.maintenances.clone()));
+        let is_held = is_chaos && !self.store.is_empty() && self.one_in(2);
+        self.world.hold_pod_watch(is_held);
         let last = self.history.len() - 1;
         let oldest = if is_chaos {
             last.saturating_sub(MAX_LAG)
@@ -244,15 +307,10 @@ impl Simulation {
 
     /// The nodes that are out of service in truth, by rules of its own.
     ///
-    /// No controller can know of a node that became unready, or of a maintenance that has cordoned nothing, before its cache
-    /// shows them. A deleted node counts only if it had started.
+    /// A deleted node counts only if it had started.
     fn unavailable(&self, rollouts: &Objects<NodeRollout>) -> BTreeSet<String> {
-        let cached = self.world.cached_nodes.as_ref().unwrap();
-        let is_down = |name: &str, node: &Node| {
-            !is_node_ready(node) && cached.get(name).is_some_and(|one| !is_node_ready(one))
-        };
         let nodes = self.world.nodes.iter();
-        let out = nodes.filter(|(name, node)| is_cordoned(node) || is_down(name, node));
+        let out = nodes.filter(|(_, node)| is_cordoned(node) || !is_node_ready(node));
         let started = rollouts.values().flat_map(|rollout| entries(rollout));
         let started =
             started.filter(|entry| !["DrainTimeout", "MaintenanceEnded"].contains(&entry.reason.as_str()));
@@ -279,6 +337,7 @@ impl Simulation {
             Call::Write(name, Write::CreateJob(job)) => {
                 let mut stored = entries(&self.world.rollouts[name]).iter();
                 let entry = stored.find(|entry| entry.job == name_of(&**job)).unwrap();
+                self.check_quorums(&entry.name, &self.world.rollouts);
                 let child = &self.world.maintenances[&entry.maintenance];
                 assert!(
                     drained_since(child).is_some() && !is_ended(child),
@@ -299,6 +358,12 @@ impl Simulation {
         let old = Arc::clone(&self.world.rollouts[name]);
         let mut after = self.world.rollouts.clone();
         after.insert(name.to_owned(), Arc::new(new.clone()));
+        let reasons = entries(new).iter().map(|entry| entry.reason.as_str());
+        self.seen.extend(reasons.filter_map(|reason| {
+            ["ControlPlane", "OwnStore"]
+                .into_iter()
+                .find(|one| *one == reason)
+        }));
         let failed = entries(&old)
             .iter()
             .filter(|one| one.phase == Phase::Failed && holds_slot(one));
@@ -308,6 +373,12 @@ impl Simulation {
             let known = entries(&old).iter().find(|one| one.uid == entry.uid);
             if known.is_some_and(|known| known.phase == entry.phase) {
                 continue;
+            }
+            let child = self.world.maintenances.get(&entry.maintenance);
+            let is_released_to_act =
+                entry.phase == Phase::Acting && child.is_some_and(|child| !is_ended(child));
+            if entry.phase == Phase::Draining || is_released_to_act {
+                self.check_quorums(&entry.name, &after);
             }
             let starts = self
                 .starts
@@ -355,12 +426,12 @@ fn is_half(node: &str) -> bool {
     node[1..].parse::<usize>().unwrap() % 2 == 0
 }
 
-#[test]
-fn no_start_exceeds_the_limit_no_node_is_acted_on_twice_and_nothing_is_left() {
+/// Runs all seeds to their end, and returns what has happened in any of them.
+fn simulate(start: fn(u64) -> Simulation) -> BTreeSet<&'static str> {
     let mut seen = BTreeSet::new();
     for seed in 0..SEEDS {
         println!("seed {seed}");
-        let mut simulation = Simulation::new(seed);
+        let mut simulation = start(seed);
         for _ in 0..CHAOS_STEPS {
             simulation.step(true);
         }
@@ -395,6 +466,20 @@ fn no_start_exceeds_the_limit_no_node_is_acted_on_twice_and_nothing_is_left() {
         );
         seen.extend(simulation.seen.iter().chain(&world.events).copied());
     }
+    seen
+}
+
+#[test]
+fn no_start_and_no_action_takes_the_control_plane_or_the_store_below_its_majority() {
+    let seen = simulate(|seed| Simulation::new(seed).with_quorums());
+    for expected in ["ControlPlane", "OwnStore", "retry"] {
+        assert!(seen.contains(expected), "no seed leads to {expected}");
+    }
+}
+
+#[test]
+fn no_start_exceeds_the_limit_no_node_is_acted_on_twice_and_nothing_is_left() {
+    let seen = simulate(Simulation::new);
     for expected in ["deletion", "retry", "NodeFailed", "NodeGone", "RolloutFailed"] {
         assert!(seen.contains(expected), "no seed leads to {expected}");
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
 use drydock_drain::rollout::{Marks, condition, entries};
+use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::rollout::{Gates, selector_of};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
@@ -17,16 +18,17 @@ use serde_json::{Value, json};
 
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
+use crate::cache::request_labels::RequestLabels;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
 use crate::controllers::noderollout::children::{
-    drained_since, is_ended, is_holding, name_of, node_of, uid_of,
+    drained_since, is_ended, is_holding, name_of, node_of, rollout_of, uid_of,
 };
 use crate::controllers::noderollout::evaluator::{Evaluator, sources};
 use crate::controllers::noderollout::model::{Cluster, Details, Live, Plan, Read, Write};
 use crate::controllers::noderollout::plan::Planner;
 use crate::controllers::noderollout::workloads::Tally;
-use crate::fixtures::{merge, pod, typed};
+use crate::fixtures::{merge, typed};
 use crate::runtime::informer::Change;
 
 pub(super) type Objects<K> = BTreeMap<String, Arc<K>>;
@@ -43,9 +45,16 @@ pub(super) struct World {
     /// What the caches show, if they are behind.
     pub(super) cached_nodes: Option<Objects<Node>>,
     pub(super) cached_maintenances: Option<Objects<NodeMaintenance>>,
-    pods: Objects<Pod>,
-    index: ClusterIndex,
-    tally: Tally,
+    pub(super) pods: Objects<Pod>,
+    /// The changes that the watch of pods has not delivered, while it is held back.
+    pub(super) held_pod_changes: Option<Vec<Change<Pod>>>,
+    pub(super) index: ClusterIndex,
+    pub(super) tally: Tally,
+    labels: RequestLabels,
+    /// The message of the gates on objects and on Prometheus, while they are closed.
+    pub(super) closed_gate: Option<String>,
+    /// The message of every Job's Event `FailedCreate`.
+    pub(super) pod_rejection: Option<String>,
     pub(super) own: Inventory,
     pub(super) watch_failure: Option<String>,
     /// Whether all reads fail.
@@ -131,29 +140,6 @@ impl World {
         let spec = json!({"stage": "Cordon", "nodeSelector": selector_of(node)});
         let maintenance = typed(json!({"metadata": {"name": name, "uid": self.next()}, "spec": spec}));
         self.maintenances.insert(name.to_owned(), Arc::new(maintenance));
-    }
-
-    /// Adds or replaces a pod of the workload `web` of this kind.
-    pub(super) fn put_pod(&mut self, name: &str, kind: &str, node: &str, is_ready: bool) {
-        let owner =
-            json!({"apiVersion": "apps/v1", "kind": kind, "name": "web", "uid": "w", "controller": true});
-        let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": self.time()});
-        let new = Arc::new(pod(&json!({
-            "metadata": {"name": name, "uid": name, "ownerReferences": [owner]},
-            "spec": {"nodeName": node}, "status": {"conditions": [ready]},
-        })));
-        let old = self.pods.insert(name.to_owned(), Arc::clone(&new));
-        self.pod_changed(&Change { old, new: Some(new) });
-    }
-
-    pub(super) fn delete_pod(&mut self, name: &str) {
-        let old = self.pods.remove(name);
-        self.pod_changed(&Change { old, new: None });
-    }
-
-    fn pod_changed(&self, change: &Change<Pod>) {
-        self.index.pod_changed(change);
-        self.tally.pod_changed(change);
     }
 
     pub(super) fn patch_node(&mut self, name: &str, patch: &Value) {
@@ -293,6 +279,8 @@ impl World {
             workloads: &self.tally,
             own: &self.own,
             watch_failure: self.watch_failure.clone(),
+            is_node_cache_current: false,
+            labels: &self.labels,
             now: self.time().0,
         };
         let planner = Planner::new(&cluster);
@@ -360,6 +348,22 @@ impl World {
                     .insert(uid, self.template.clone().ok_or_else(|| "Missing.".to_owned())),
             ),
             Read::Replicas(workload) => drop(live.replicas.insert(workload, self.replicas)),
+            Read::UnreadyNodes => {
+                let unready = self.nodes.values().filter(|node| !is_node_ready(node));
+                live.unready_nodes = Some(unready.map(|node| Node::clone(node)).collect());
+            }
+            Read::OtherMaintenances => {
+                let others = self
+                    .maintenances
+                    .values()
+                    .filter(|one| rollout_of(&***one).is_none());
+                live.other_maintenances = Some(others.map(|one| one.metadata.clone()).collect());
+            }
+            Read::Pods(scope) => drop(live.pods.insert(scope.clone(), self.list_pods(&scope))),
+            Read::PodRejection { job, .. } => {
+                live.pod_rejections.insert(job, self.pod_rejection.clone());
+            }
+            Read::Gates(set) => drop(live.gates.insert(set, self.closed_gate.clone())),
         }
     }
 

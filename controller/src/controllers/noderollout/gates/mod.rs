@@ -1,0 +1,153 @@
+//! Evaluates the gates on objects and on Prometheus. The planner requests that when a node could otherwise start or be done,
+//! and at most once in a round, so the cost does not depend on the number of nodes.
+//!
+//! A gate that cannot be evaluated is closed. Only closed results are reused, so an open one is never older than its round.
+
+mod fetch;
+mod objects;
+mod prometheus;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::noderollout::{Gate, NodeRollout, Phase};
+use drydock_drain::plan::after;
+use drydock_drain::rollout::entries;
+use drydock_machinery::excerpt::cut;
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use kube::Client;
+
+use self::fetch::Error;
+pub(super) use self::prometheus::Sources;
+use super::model::{CompiledGates, GateSet};
+use crate::runtime::sync::lock;
+
+/// The deadline of one gate. The round waits for it.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// How long a closed gate is not evaluated again, in seconds.
+const CLOSED_TTL: i32 = 4;
+/// The same for a gate that missed its deadline, so that it does not delay every round.
+const TIMEOUT_TTL: i32 = 29;
+/// How long a message may be, in bytes.
+const MAX_MESSAGE_BYTES: usize = 1024;
+
+/// The gates on objects and on Prometheus of all rollouts.
+#[derive(Debug)]
+pub(super) struct ClusterGates {
+    sources: Sources,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// When a node of any rollout last returned.
+    last_return: Option<Timestamp>,
+    closed: HashMap<GateSet, Closed>,
+}
+
+#[derive(Debug, Clone)]
+struct Closed {
+    /// The generation of the rollout.
+    generation: Option<i64>,
+    expires: Option<Timestamp>,
+    message: String,
+}
+
+/// What an evaluation needs from its round.
+#[derive(Clone, Copy)]
+pub(super) struct Round<'a> {
+    pub(super) host: &'a Client,
+    pub(super) compiled: &'a Arc<CompiledGates>,
+    pub(super) now: Timestamp,
+}
+
+impl ClusterGates {
+    pub(super) fn new(sources: Sources) -> Self {
+        Self {
+            sources,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Notes which nodes have returned, and forgets expired results. Call it in each round, before any evaluation.
+    pub(super) fn observe(&self, rollouts: &[NodeRollout], now: Timestamp) {
+        let returned = rollouts
+            .iter()
+            .flat_map(entries)
+            .filter(|entry| entry.phase == Phase::Verifying);
+        // Stored times are rounded down.
+        let returns = returned.filter_map(|entry| after(entry.phase_time.as_ref()?.0, Some(1)));
+        let mut state = lock(&self.state);
+        // A new leader does not know of earlier returns, so it assumes that one has just happened.
+        let known = state.last_return.unwrap_or(now);
+        state.last_return = Some(returns.fold(known, Timestamp::max));
+        state.closed.retain(|_, closed| closed.expires > Some(now));
+    }
+
+    /// The message about the first closed gate of the set; `None` if all are open.
+    pub(super) async fn first_closed(
+        &self,
+        round: Round<'_>,
+        rollout: &NodeRollout,
+        set: &GateSet,
+    ) -> Option<String> {
+        let generation = rollout.metadata.generation;
+        let known = lock(&self.state).closed.get(set).cloned();
+        if let Some(closed) = known.filter(|closed| closed.generation == generation) {
+            return Some(closed.message);
+        }
+        let gates: Vec<&Gate> = set.gates(rollout).collect();
+        let evaluations: Vec<_> = gates
+            .iter()
+            .map(|gate| Box::pin(self.evaluate(round, set, gate)))
+            .collect();
+        let results = join_all(evaluations).await;
+        let is_slow = results
+            .iter()
+            .any(|result| matches!(result, Err(Error::Timeout(_))));
+        let message = gates.iter().zip(results).find_map(|(gate, result)| {
+            result.unwrap_or_else(|error| Some(format!("Gate {:?} cannot be evaluated: {error}.", gate.name)))
+        })?;
+        let message = cut(&message, MAX_MESSAGE_BYTES).into_owned();
+        let closed = Closed {
+            generation,
+            expires: after(round.now, Some(if is_slow { TIMEOUT_TTL } else { CLOSED_TTL })),
+            message: message.clone(),
+        };
+        lock(&self.state).closed.insert(set.clone(), closed);
+        Some(message)
+    }
+
+    /// Why the gate is closed; `None` if it is open.
+    async fn evaluate(&self, round: Round<'_>, set: &GateSet, gate: &Gate) -> Result<Option<String>, Error> {
+        let last_return = lock(&self.state).last_return.unwrap_or(round.now);
+        let evaluation = async {
+            match (&gate.objects, &gate.prometheus) {
+                (Some(target), _) => {
+                    let listed = objects::list(round.host, target).await?;
+                    let (compiled, uid) = (Arc::clone(round.compiled), set.rollout.clone());
+                    let (name, target) = (gate.name.clone(), target.clone());
+                    let check = tokio::task::spawn_blocking(move || match compiled.get(&uid) {
+                        Some((_, Ok(gates))) => Ok(objects::check(gates, &name, &target, &listed)),
+                        Some((_, Err(error))) => Err(Error::Invalid(error.clone())),
+                        None => Err(Error::Invalid("it is not compiled".to_owned())),
+                    });
+                    check
+                        .await
+                        .unwrap_or_else(|error| Err(Error::Invalid(error.to_string())))
+                }
+                (None, Some(query)) => {
+                    let max_age = round.now.duration_since(last_return);
+                    self.sources.check(&gate.name, query, max_age).await
+                }
+                (None, None) => Ok(None),
+            }
+        };
+        let result = tokio::time::timeout(DEADLINE, Box::pin(evaluation)).await;
+        result.unwrap_or(Err(Error::Timeout(DEADLINE)))
+    }
+}

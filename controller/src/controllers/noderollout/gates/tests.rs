@@ -1,0 +1,259 @@
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_client::noderollout::NodeRollout;
+use drydock_machinery::rollout::Gates;
+use http::{Request, Response};
+use jiff::{SignedDuration, Timestamp};
+use kube::Client;
+use kube::client::Body;
+use serde_json::{Value, json};
+
+use super::{ClusterGates, Round, Sources};
+use crate::controllers::noderollout::model::{CompiledGates, GateSet};
+use crate::fixtures::typed;
+use crate::runtime::sync::lock;
+
+type Calls = Arc<std::sync::Mutex<Vec<String>>>;
+
+/// A server that responds by the URI, and the URIs that it was asked for. Status 0 never responds.
+fn server(respond: impl Fn(&str) -> (u16, Value) + Send + 'static) -> (Client, Calls) {
+    let calls = Calls::default();
+    let seen = Arc::clone(&calls);
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let uri = request.uri().to_string();
+        let (status, body) = respond(&uri);
+        lock(&seen).push(uri);
+        async move {
+            if status == 0 {
+                std::future::pending::<()>().await;
+            }
+            let response = Response::builder().status(status);
+            Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap())
+        }
+    });
+    (Client::new(service, "default"), calls)
+}
+
+fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).unwrap()
+}
+
+fn freeze(objects: &Value) -> Value {
+    json!({"name": "freeze", "objects": objects, "expression": "object.data.frozen != 'true'"})
+}
+
+fn config_maps() -> Value {
+    json!({"apiVersion": "v1", "resource": "configmaps", "namespace": "ops", "name": "freeze"})
+}
+
+fn list(values: &[Option<&str>]) -> Value {
+    let item = |value: Option<&str>| {
+        let data = value.map(|value| json!({"frozen": value}));
+        json!({"metadata": {"namespace": "ops", "name": "freeze"}, "data": data})
+    };
+    json!({"items": values.iter().copied().map(item).collect::<Value>()})
+}
+
+/// The message of a rollout with this gate, in a round at this second.
+async fn closed(gates: &ClusterGates, host: &Client, gate: Value, second: i64) -> String {
+    let rollout: NodeRollout = typed(json!({"metadata": {"uid": "r"}, "spec": {"gates": [gate]}}));
+    let compiled = Gates::of(&rollout.spec).map_err(|errors| errors.to_string());
+    let compiled = Arc::new(CompiledGates::from([(
+        "r".to_owned(),
+        ((Vec::new(), false), compiled),
+    )]));
+    let round = Round {
+        host,
+        compiled: &compiled,
+        now: at(second),
+    };
+    let set = GateSet {
+        rollout: "r".to_owned(),
+        is_after: false,
+    };
+    gates.observe(&[], round.now);
+    gates
+        .first_closed(round, &rollout, &set)
+        .await
+        .unwrap_or_default()
+}
+
+fn gates() -> ClusterGates {
+    ClusterGates::new(Sources::default())
+}
+
+#[tokio::test]
+async fn a_gate_on_objects_is_open_only_if_it_finds_some_and_holds_for_all() {
+    for (status, body, expected) in [
+        (200, list(&[Some("false"), Some("no")]), ""),
+        (
+            200,
+            list(&[Some("false"), Some("true")]),
+            "On configmaps ops/freeze, gate \"freeze\" is false.",
+        ),
+        (200, list(&[None]), "gate \"freeze\" cannot be evaluated"),
+        (
+            200,
+            list(&[]),
+            "Gate \"freeze\" finds no configmaps named freeze in namespace ops.",
+        ),
+        (
+            200,
+            json!({"metadata": {"continue": "x"}, "items": []}),
+            "more than 500 objects",
+        ),
+        (200, json!({}), "the response is not a list"),
+        (200, json!("x".repeat(4 << 20)), "larger than 4 MiB"),
+        (403, json!({}), "Add a rule to the chart value rollouts.gateRules"),
+        (404, json!({}), "v1 has no namespaced resource configmaps"),
+        (
+            500,
+            json!({"message": "etcd is down"}),
+            "status 500 Internal Server Error: etcd is down",
+        ),
+    ] {
+        let (host, calls) = server(move |_| (status, body.clone()));
+        let message = closed(&gates(), &host, freeze(&config_maps()), 0).await;
+        assert!(
+            message.contains(expected) && message.is_empty() == expected.is_empty(),
+            "{message}"
+        );
+        let path = "/api/v1/namespaces/ops/configmaps?limit=500&fieldSelector=metadata.name%3Dfreeze";
+        assert_eq!(*lock(&calls), [path]);
+    }
+}
+
+#[tokio::test]
+async fn the_path_has_the_group_and_the_labels_and_never_leads_to_secrets() {
+    let (host, calls) = server(|_| (200, list(&[Some("no")])));
+    let labeled = json!({"apiVersion": "ceph.rook.io/v1", "resource": "cephclusters", "labelSelector": {"matchLabels": {"a": "b"}}});
+    assert_eq!(closed(&gates(), &host, freeze(&labeled), 0).await, "");
+    for (version, resource) in [
+        ("v1", "secrets"),
+        ("/v1", "secrets"),
+        ("v1", "pods/../secrets"),
+        ("v1", ""),
+    ] {
+        let objects = json!({"apiVersion": version, "resource": resource});
+        let message = closed(&gates(), &host, freeze(&objects), 0).await;
+        assert!(message.contains("cannot be evaluated"), "{message}");
+    }
+    assert_eq!(
+        *lock(&calls),
+        ["/apis/ceph.rook.io/v1/cephclusters?limit=500&labelSelector=a%3Db"]
+    );
+}
+
+#[tokio::test]
+async fn only_a_closed_result_is_reused() {
+    for (frozen, expected) in [("true", 2), ("false", 3)] {
+        let ((host, calls), gates) = (server(move |_| (200, list(&[Some(frozen)]))), gates());
+        for second in [0, 1, 5] {
+            closed(&gates, &host, freeze(&config_maps()), second).await;
+        }
+        assert_eq!(lock(&calls).len(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_never_responds_closes_the_gate_and_delays_few_rounds() {
+    let ((host, calls), gates) = (server(|_| (0, Value::Null)), gates());
+    for second in [0, 10, 20] {
+        let message = closed(&gates, &host, freeze(&config_maps()), second).await;
+        assert_eq!(
+            message,
+            "Gate \"freeze\" cannot be evaluated: no result within 5 s."
+        );
+    }
+    assert_eq!(lock(&calls).len(), 1);
+}
+
+#[test]
+fn the_last_return_is_the_latest_of_any_rollout_or_else_the_start_of_the_controller() {
+    let gates = gates();
+    let rollout = |phase: &str, second| -> NodeRollout {
+        typed(json!({"status": {"nodes": [{"phase": phase, "phaseTime": at(second)}]}}))
+    };
+    for (rollouts, now, expected) in [
+        (vec![rollout("Verifying", 5)], 10, 10),
+        (vec![rollout("Acting", 25), rollout("Verifying", 20)], 30, 21),
+        (Vec::new(), 40, 21),
+    ] {
+        gates.observe(&rollouts, at(now));
+        assert_eq!(lock(&gates.state).last_return, Some(at(expected)));
+    }
+}
+
+#[tokio::test]
+async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_result() {
+    let vector =
+        |result: Value| json!({"status": "success", "data": {"resultType": "vector", "result": result}});
+    let age = |seconds: &str| vector(json!([{"metric": {}, "value": [1.5, seconds]}]));
+    let alert = json!({"metric": {"alertname": "DiskFull"}, "value": [1.5, "1"]});
+    let (none, mut partial) = (vector(json!([])), vector(json!([])));
+    partial["warnings"] = json!(["store b is down"]);
+    let scalar = json!({"data": {"resultType": "scalar", "result": [1.5, "0"]}});
+    for (age, since_return, result, expected) in [
+        (age("3"), 10, (200, none.clone()), ""),
+        (
+            age("3"),
+            10,
+            (200, vector(json!([alert, alert]))),
+            "Gate \"quiet\" is closed by alert DiskFull.",
+        ),
+        (age("3"), 2, (200, none.clone()), "waits for recent samples"),
+        (age("200"), 3600, (200, none.clone()), "waits for recent samples"),
+        (age("NaN"), 10, (200, none.clone()), "waits for recent samples"),
+        (none.clone(), 10, (200, none.clone()), "has had data for 180 s"),
+        (age("3"), 10, (200, partial), "may be incomplete: store b is down"),
+        (age("3"), 10, (200, scalar), "not a vector"),
+        (
+            age("3"),
+            10,
+            (400, json!({"error": "parse error"})),
+            "status 400 Bad Request: parse error",
+        ),
+    ] {
+        let (client, _) = server(move |uri| {
+            if uri.ends_with("=ALERTS") {
+                result.clone()
+            } else {
+                (200, age.clone())
+            }
+        });
+        let sources = Sources {
+            warm_up: Duration::from_mins(3),
+            ..Sources::default()
+        };
+        let spec = typed(json!({"source": "main", "query": "ALERTS"}));
+        let checked = sources
+            .check_with(&client, "quiet", &spec, SignedDuration::from_secs(since_return))
+            .await;
+        let message = checked.map_or_else(|error| error.to_string(), Option::unwrap_or_default);
+        assert!(
+            message.contains(expected) && message.is_empty() == expected.is_empty(),
+            "{message}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_source_that_is_not_configured_or_lacks_its_file_closes_the_gate() {
+    let (host, _) = server(|_| (0, Value::Null));
+    let directory = tempfile::tempdir().unwrap();
+    for (source, expected) in [
+        ("other", "has no Prometheus source \"other\""),
+        ("main", "does not exist"),
+    ] {
+        let kubeconfigs = [("main".to_owned(), directory.path().join("missing"))].into();
+        let gates = ClusterGates::new(Sources {
+            kubeconfigs,
+            ..Sources::default()
+        });
+        let gate = json!({"name": "quiet", "prometheus": {"source": source, "query": "ALERTS"}});
+        let message = closed(&gates, &host, gate, 0).await;
+        assert!(message.contains(expected), "{message}");
+    }
+}

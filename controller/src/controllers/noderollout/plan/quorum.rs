@@ -1,0 +1,168 @@
+//! Whether the control plane and Drydock's store can do without a node. It is checked before the node starts, and again before
+//! its action, since a drain can take an hour. Both times, consistent reads decide.
+
+use drydock_client::noderollout::{BlockedReason, Phase};
+use drydock_drain::pods;
+use drydock_drain::rollout::{Activity, Pool, Unavailable, entries, holds_slot, is_control_plane, subject};
+use k8s_openapi::api::core::v1::Node;
+
+use super::health::was_control_plane;
+use super::pass::{NeedsRead, Pass, Unmet};
+use crate::cache::pod::Pod;
+use crate::controllers::nodemaintenance::plan::first_names;
+use crate::controllers::noderollout::children::name_of;
+use crate::controllers::noderollout::model::PodScope;
+use crate::controllers::noderollout::workloads::WorkloadKey;
+
+/// A smaller store has no majority without one of its members, so waiting would not protect it.
+const MIN_STORE_MEMBERS: usize = 3;
+/// How often a node that waits is checked again, in seconds. Changes of the pods that it waits for queue no round.
+const POLL: i32 = 2;
+
+type Check = Result<(), Unmet<BlockedReason>>;
+
+/// The checks for one rollout.
+pub(super) struct Quorum<'a> {
+    pub(super) pass: &'a Pass<'a>,
+    pub(super) pool: &'a Pool<'a>,
+    /// It includes the nodes that have started in this pass.
+    pub(super) activity: &'a Activity<'a>,
+}
+
+impl Quorum<'_> {
+    /// Whether the node may go down.
+    pub(super) fn check(&self, node: &Node) -> Check {
+        let result = self.control_plane(node).and_then(|()| {
+            let mut stores = self.pass.index.stores.iter();
+            stores.try_for_each(|store| self.store(store, name_of(node)))
+        });
+        if result.is_err() {
+            self.pass.poll(POLL);
+        }
+        result
+    }
+
+    /// Why another node may be down now or soon. A cordon alone does not count: some clusters keep their control plane
+    /// cordoned. Nor does the maintenance that a skipped or retired node keeps.
+    fn outage(&self, other: &Node) -> Option<Unavailable<'_>> {
+        match self.activity.unavailable(other)? {
+            Unavailable::Cordoned => None,
+            Unavailable::Maintenance if self.pool.exempt().contains(name_of(other)) => None,
+            cause => Some(cause),
+        }
+    }
+
+    /// A control-plane node goes only while all the others are healthy. The size of its etcd is not known, so no margin is used.
+    fn control_plane(&self, node: &Node) -> Check {
+        if !is_control_plane(node) {
+            return Ok(());
+        }
+        let (pass, name) = (self.pass, name_of(node));
+        let unavailable = |other: &str, cause: &str| {
+            let message = format!("One control-plane node goes at a time. Unavailable: {other} ({cause}).");
+            Err(Unmet::Because(BlockedReason::Limit, message))
+        };
+        let mut others = pass.index.cluster.nodes.clone();
+        others.retain(|other| is_control_plane(other) && name_of(*other) != name);
+        others.sort_unstable_by_key(|other| name_of(*other));
+        for other in others.iter().copied() {
+            if let Some(cause) = self.outage(other) {
+                return unavailable(name_of(other), &cause.to_string());
+            }
+        }
+        // A Node that is deleted has no labels, and its replacement may not have them yet.
+        let mut started = pass.index.pools.iter().flat_map(|pool| entries(pool.rollout));
+        if let Some(entry) =
+            started.find(|one| was_control_plane(one) && holds_slot(one) && subject(one) != name)
+        {
+            let cause = if entry.phase == Phase::Failed {
+                "failed"
+            } else {
+                "not replaced yet"
+            };
+            return unavailable(&entry.name, cause);
+        }
+        // All reads are requested before any is required, so that one pass makes them.
+        let reads = others.iter().map(|other| {
+            let other = name_of(*other);
+            (
+                other,
+                pass.node(other),
+                pass.pods(&PodScope::OnNode(other.to_owned())),
+            )
+        });
+        for (other, live, pods) in reads.collect::<Vec<_>>() {
+            if let Some(cause) = self.outage(live?.ok_or(NeedsRead)?) {
+                return unavailable(other, &cause.to_string());
+            }
+            let is_broken = |pod: &&Pod| {
+                pod.is_mirror() && !pod.is_ready() && pod.status.phase.as_deref() != Some("Succeeded")
+            };
+            if let Some(pod) = pods?.iter().find(is_broken) {
+                let message = format!(
+                    "Static pod {}/{} of control-plane node {other} is not ready.",
+                    pod.namespace(),
+                    pod.name()
+                );
+                return Err(Unmet::Because(BlockedReason::ControlPlane, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// A node with a member of the store goes only if a majority of the members is available on other nodes.
+    fn store(&self, store: &WorkloadKey, node: &str) -> Check {
+        let (pass, (namespace, kind, name)) = (self.pass, store);
+        let (listed, replicas) = (
+            pass.pods(&PodScope::InNamespace(namespace.clone())),
+            pass.replicas(store),
+        );
+        let is_member = |pod: &&Pod| pods::workload(&pod.metadata) == Some((kind.as_str(), name.as_str()));
+        let members: Vec<&Pod> = listed?.iter().filter(is_member).collect();
+        let size = usize::try_from(replicas?.unwrap_or_default())
+            .unwrap_or_default()
+            .max(members.len());
+        let (here, others): (Vec<&Pod>, Vec<&Pod>) = members
+            .into_iter()
+            .partition(|pod| pod.spec.node_name.as_deref() == Some(node));
+        if here.is_empty() || size < MIN_STORE_MEMBERS {
+            return Ok(());
+        }
+        let outages: Vec<_> = others.iter().map(|pod| self.member_outage(pod)).collect();
+        let mut down = Vec::new();
+        for outage in outages {
+            down.extend(outage?);
+        }
+        let available = others.len() - down.len();
+        if available > size / 2 {
+            return Ok(());
+        }
+        let missing = size - here.len() - others.len();
+        down.extend((missing > 0).then(|| format!("{missing} without a pod")));
+        let cause = if down.is_empty() {
+            "The node has too many of them.".to_owned()
+        } else {
+            format!("Unavailable: {}.", first_names(down))
+        };
+        let message = format!(
+            "Without node {node}, Drydock's store would lose its quorum: {available} of {size} members would be left. {cause}"
+        );
+        Err(Unmet::Because(BlockedReason::OwnStore, message))
+    }
+
+    /// The member and why it is unavailable; `None` if it is available.
+    fn member_outage(&self, member: &Pod) -> Result<Option<String>, NeedsRead> {
+        let name = member.name();
+        let Some(node) = member.spec.node_name.as_deref().filter(|node| !node.is_empty()) else {
+            return Ok(Some(format!("{name} (not scheduled)")));
+        };
+        Ok(match self.pass.node(node)?.map(|live| self.outage(live)) {
+            None => Some(format!("{name} (node {node} is deleted)")),
+            Some(Some(cause)) => Some(format!("{name} (node {node} is {cause})")),
+            Some(None) if !member.is_ready() || member.is_terminating() => {
+                Some(format!("{name} (not ready on node {node})"))
+            }
+            Some(None) => None,
+        })
+    }
+}

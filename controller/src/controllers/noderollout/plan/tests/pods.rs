@@ -1,0 +1,96 @@
+//! The pods of the cluster in memory, and the controller's cache of them.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::world::World;
+use crate::cache::pod::Pod;
+use crate::controllers::noderollout::model::PodScope;
+use crate::fixtures::{merge, pod, typed};
+use crate::runtime::informer::Change;
+
+fn owner(kind: &str, name: &str) -> Value {
+    json!([{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": "w", "controller": true}])
+}
+
+impl World {
+    /// Adds or replaces a pod of the workload `web` of this kind.
+    pub(super) fn put_pod(&mut self, name: &str, kind: &str, node: &str, is_ready: bool) {
+        self.put(
+            name,
+            node,
+            is_ready,
+            &json!({"ownerReferences": owner(kind, "web")}),
+        );
+    }
+
+    /// Adds or replaces the mirror pod `etcd-NODE`.
+    pub(super) fn put_static_pod(&mut self, node: &str, is_ready: bool) {
+        let metadata =
+            json!({"namespace": "kube-system", "annotations": {"kubernetes.io/config.mirror": "x"}});
+        self.put(&format!("etcd-{node}"), node, is_ready, &metadata);
+    }
+
+    /// Adds or replaces `store-NODE`, a member of Drydock's store.
+    pub(super) fn put_store_member(&mut self, node: &str, is_ready: bool) {
+        let name = format!("store-{node}");
+        let metadata =
+            json!({"name": name, "namespace": "drydock", "ownerReferences": owner("StatefulSet", "store")});
+        if !self.pods.contains_key(&name) {
+            self.own.pods.push(typed(json!({"metadata": metadata})));
+        }
+        self.put(&name, node, is_ready, &metadata);
+    }
+
+    fn put(&mut self, name: &str, node: &str, is_ready: bool, metadata: &Value) {
+        let status = if is_ready { "True" } else { "False" };
+        let ready = json!({"type": "Ready", "status": status, "lastTransitionTime": self.time()});
+        let mut value = json!({
+            "metadata": {"name": name, "uid": name}, "spec": {"nodeName": node}, "status": {"conditions": [ready]},
+        });
+        merge(&mut value["metadata"], metadata);
+        let new = Arc::new(pod(&value));
+        let old = self.pods.insert(name.to_owned(), Arc::clone(&new));
+        self.deliver(Change { old, new: Some(new) });
+    }
+
+    pub(super) fn delete_pod(&mut self, name: &str) {
+        let old = self.pods.remove(name);
+        self.deliver(Change { old, new: None });
+    }
+
+    pub(super) fn is_pod_ready(&self, name: &str) -> bool {
+        self.pods.get(name).is_some_and(|pod| pod.is_ready())
+    }
+
+    /// Holds back the watch of pods, or lets it catch up.
+    pub(super) fn hold_pod_watch(&mut self, is_held: bool) -> &mut Self {
+        if is_held {
+            self.held_pod_changes.get_or_insert_default();
+        } else {
+            for change in self.held_pod_changes.take().into_iter().flatten() {
+                self.deliver(change);
+            }
+        }
+        self
+    }
+
+    fn deliver(&mut self, change: Change<Pod>) {
+        if let Some(held) = &mut self.held_pod_changes {
+            held.push(change);
+        } else {
+            self.index.pod_changed(&change);
+            self.tally.pod_changed(&change);
+        }
+    }
+
+    pub(super) fn list_pods(&self, scope: &PodScope) -> Vec<Pod> {
+        let all = self.pods.values().map(|pod| Pod::clone(pod));
+        all.filter(|pod| match scope {
+            PodScope::OnNode(node) => pod.spec.node_name.as_ref() == Some(node),
+            PodScope::InNamespace(namespace) => pod.namespace() == namespace,
+        })
+        .collect()
+    }
+}

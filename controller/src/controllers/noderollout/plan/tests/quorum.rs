@@ -1,0 +1,216 @@
+//! The control plane and Drydock's store keep their majority.
+
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
+use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
+use drydock_drain::reboots::BLOCKED_ANNOTATION;
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::world::World;
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+/// Three control-plane nodes with a static pod each.
+fn control_plane(role: &str, spec: &Value) -> World {
+    let mut world = World::new(3, spec);
+    for node in NODES {
+        world.label(node, &format!("node-role.kubernetes.io/{role}"), Some("true"));
+        world.put_static_pod(node, true);
+    }
+    world
+}
+
+/// Nodes with a member of the store each.
+fn store(members: usize, spec: &Value) -> World {
+    let mut world = World::new(members, spec);
+    for number in 1..=members {
+        world.put_store_member(&format!("n{number}"), true);
+    }
+    world
+}
+
+fn run_agent(world: &mut World, node: &str) {
+    let pod = format!("agent-{node}");
+    let annotations = json!({DUTIES_ANNOTATION: "Reboot", POD_ANNOTATION: format!("shop/{pod}")});
+    world.patch_node(node, &json!({"metadata": {"annotations": annotations}}));
+    world.put_pod(&pod, "DaemonSet", node, true);
+}
+
+fn inhibit(world: &mut World, node: &str, is_inhibited: bool) {
+    let cause = is_inhibited.then_some("shutdown inhibitor \"APT\"");
+    world.patch_node(
+        node,
+        &json!({"metadata": {"annotations": {BLOCKED_ANNOTATION: cause}}}),
+    );
+}
+
+fn is_reboot_requested(world: &World, node: &str) -> bool {
+    let child = &world.maintenances[&world.entry(node).maintenance];
+    child.annotations().contains_key(REBOOT_ANNOTATION)
+}
+
+#[test]
+fn nodes_of_every_control_plane_role_go_one_at_a_time() {
+    for role in ["control-plane", "master", "controlplane", "etcd"] {
+        let mut world = control_plane(role, &json!({"maxUnavailable": 3}));
+        assert_eq!(world.settle().state(), "n1=Acting", "{role}");
+    }
+}
+
+#[test]
+fn a_patch_that_breaks_a_static_pod_stops_at_the_first_node_also_after_a_retry_or_a_skip() {
+    for is_removed in [false, true] {
+        let mut world = control_plane("control-plane", &json!({}));
+        world.settle().put_static_pod("n1", false);
+        if is_removed {
+            world.delete_pod("etcd-n1");
+        }
+        assert_eq!(
+            world.complete("n1").pass(60).state(),
+            "n1=Verifying/StaticPodNotReady"
+        );
+        assert!(
+            world
+                .entry("n1")
+                .message
+                .starts_with("Static pod kube-system/etcd-n1 is ")
+        );
+        assert_eq!(world.pass(900).state(), "n1=Failed/ReturnTimeout");
+        assert_eq!(
+            world.retry("n1").complete("n1").state(),
+            "n1=Verifying/StaticPodNotReady"
+        );
+        world.pass(901).put_static_pod("n1", false);
+        world.set_spec(&json!({"skippedNodes": ["n1"]}));
+        assert_eq!(
+            world.settle().blocked(),
+            "ControlPlane: Static pod kube-system/etcd-n1 of control-plane node n1 is not ready."
+        );
+        world.put_static_pod("n1", true);
+        assert_eq!(world.settle().state(), "n2=Acting");
+    }
+}
+
+#[test]
+fn the_control_plane_node_with_the_broken_pod_goes_first_even_if_the_cache_lacks_that() {
+    let mut world = control_plane("etcd", &json!({"paused": true}));
+    world.settle().hold_pod_watch(true).put_static_pod("n2", false);
+    world.set_spec(&json!({"paused": false}));
+    assert_eq!(world.settle().state(), "");
+    assert_eq!(world.hold_pod_watch(false).settle().state(), "n2=Acting");
+}
+
+#[test]
+fn a_deleted_control_plane_node_holds_back_the_others_until_one_of_its_kind_replaces_it() {
+    for until in ["Deleted", "Rebooted"] {
+        let mut world = control_plane(
+            "etcd",
+            &json!({"maxUnavailable": 3, "action": {"external": {"until": until}}}),
+        );
+        world.settle().nodes.remove("n1");
+        world.delete_pod("etcd-n1");
+        world.add_node("new");
+        assert_eq!(world.pass(60).state(), "n1=Verifying/NoReplacement");
+        world.label("new", "node-role.kubernetes.io/etcd", Some("true"));
+        assert_eq!(world.pass(60).state(), "n1=Verifying/StaticPodNotReady");
+        world.put_static_pod("new", true);
+        assert_eq!(world.settle().state(), "n2=Acting");
+    }
+}
+
+#[test]
+fn a_single_control_plane_node_and_a_small_store_are_not_held_back() {
+    let mut world = store(2, &json!({}));
+    world.label("n1", "node-role.kubernetes.io/control-plane", Some(""));
+    world.put_static_pod("n1", false);
+    assert_ne!(
+        world.settle().complete("n1").complete("n2").condition(COMPLETE),
+        ""
+    );
+}
+
+#[test]
+fn no_node_starts_while_the_store_needs_its_member_even_if_the_node_that_is_down_is_skipped() {
+    let mut world = store(3, &json!({"skippedNodes": ["n3"]}));
+    world.set_ready("n3", false);
+    assert_eq!(
+        world.settle().blocked(),
+        "OwnStore: Without node n1, Drydock's store would lose its quorum: 1 of 3 members would be left. \
+         Unavailable: store-n3 (node n3 is not ready)."
+    );
+    world.set_ready("n3", true);
+    world.replicas = Some(3);
+    world.delete_pod("store-n3");
+    assert!(
+        world
+            .settle()
+            .blocked()
+            .ends_with("Unavailable: 1 without a pod.")
+    );
+    world.put_store_member("n3", true);
+    assert_eq!(world.settle().state(), "n1=Acting");
+}
+
+#[test]
+fn as_many_members_go_at_a_time_as_the_store_can_spare() {
+    for (members, expected) in [(3, "n1=Acting"), (4, "n1=Acting"), (5, "n1=Acting n2=Acting")] {
+        assert_eq!(
+            store(members, &json!({"maxUnavailable": 5})).settle().state(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn the_action_waits_for_a_member_that_went_down_during_the_drain() {
+    let spec = json!({"action": {"job": {"namespace": "ops", "fromCronJob": "patch"}}});
+    let put: [fn(&mut World, &str, bool); 2] = [World::put_static_pod, World::put_store_member];
+    let worlds = [
+        (control_plane("etcd", &spec), "ControlPlane"),
+        (store(3, &spec), "OwnStore"),
+    ];
+    for ((mut world, reason), put) in worlds.into_iter().zip(put) {
+        world.stuck = vec!["n1".to_owned()];
+        put(world.settle().hold_pod_watch(true), "n3", false);
+        world.stuck.clear();
+        assert_eq!(world.settle().state(), format!("n1=Draining/{reason}"));
+        assert!(world.blocked().starts_with(reason) && world.jobs.is_empty());
+        put(&mut world, "n3", true);
+        assert_eq!(world.settle().jobs.len(), 1);
+    }
+}
+
+#[test]
+fn an_inhibitor_is_named_before_the_drain_and_after_it() {
+    let mut world = World::new(1, &json!({"action": {"reboot": {}}}));
+    run_agent(&mut world, "n1");
+    inhibit(&mut world, "n1", true);
+    assert_eq!(
+        world.settle().blocked(),
+        "RebootBlocked: The reboot of node n1 is blocked: shutdown inhibitor \"APT\"."
+    );
+    inhibit(&mut world, "n1", false);
+    inhibit(world.settle(), "n1", true);
+    assert_eq!(
+        world.settle().blocked(),
+        "RebootBlocked: Node n1: The reboot is blocked: shutdown inhibitor \"APT\"."
+    );
+    assert!(is_reboot_requested(&world, "n1"));
+    assert_eq!(world.pass(1801).state(), "n1=Failed/ActionTimeout");
+    assert!(world.entry("n1").message.contains("APT") && !is_reboot_requested(&world, "n1"));
+}
+
+#[test]
+fn a_reboot_that_waits_for_an_inhibitor_is_withdrawn_while_another_member_is_down() {
+    let mut world = store(3, &json!({"action": {"reboot": {}}}));
+    run_agent(&mut world, "n1");
+    inhibit(world.settle(), "n1", true);
+    world.settle().set_ready("n3", false);
+    assert!(!is_reboot_requested(world.settle(), "n1"));
+    inhibit(&mut world, "n1", false);
+    assert_eq!(world.settle().state(), "n1=Acting/OwnStore");
+    assert!(!is_reboot_requested(&world, "n1"));
+    world.set_ready("n3", true);
+    assert!(is_reboot_requested(world.settle(), "n1"));
+    assert_eq!(world.blocked(), "");
+}
