@@ -295,6 +295,27 @@ rules:
   resources: [deployments/scale, replicasets/scale, statefulsets/scale]
   verbs: [get]
 ---
+# What the gates of rollouts may read. Kubernetes fills in the rules of every ClusterRole that has this label.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-gates
+  labels: {app.kubernetes.io/part-of: drydock}
+aggregationRule:
+  clusterRoleSelectors:
+  - matchLabels: {noderollout.coordination.k8s.io/aggregate-to-gates: "true"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-gate-objects
+  labels: {app.kubernetes.io/part-of: drydock, noderollout.coordination.k8s.io/aggregate-to-gates: "true"}
+rules:
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [change-freeze]
+  verbs: [list]
+---
 # The Jobs of rollouts. Bind it to the controller with a RoleBinding in each namespace that runs them, never cluster-wide.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -308,6 +329,10 @@ rules:
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [list, create, delete]
+# Only an Event says why a Job has no pod.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 ---
 # Roles for users and for other programs. The first is aggregated into the built-in roles view, edit and
 # admin; the others must be bound where they are needed.
@@ -593,6 +618,20 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: drydock-controller-rollouts
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-gates
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-gates
 subjects:
 - kind: ServiceAccount
   name: drydock-controller

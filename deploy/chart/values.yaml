@@ -92,6 +92,13 @@ surge:
 rollouts:
   # Existing namespaces in which the controller may create the Jobs of rollouts.
   jobNamespaces: []
+  # RBAC rules for the objects that gates read, each with apiGroups, resources and optionally resourceNames. ConfigMaps named change-freeze need none.
+  gateRules: []
+  prometheus:
+    # The servers that gates may query, by name: docs/guides/rollouts.md. Each has a url and optionally a caSecret, tokenSecret and clientCertificateSecret, or only a kubeconfigSecret.
+    sources: {}
+    # How long a Prometheus must have had data before a gate trusts an empty result.
+    warmUpSeconds: 180
 
 # Makes evictions by kubectl drain, autoscalers and the descheduler wait for interceptors. Without client certificates,
 # whoever reaches the controller's port can have pods evicted: see docs/integrations/eviction-bridge.md.

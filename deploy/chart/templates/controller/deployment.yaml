@@ -2,6 +2,7 @@
 #
 # It reaches drydock-apiserver by its Service and not through the aggregator, which would cost kube-apiserver as much again
 # as the evictions. To go through the aggregator, leave out --apiserver-kubeconfig.
+{{- $prometheus := dig "rollouts" "prometheus" dict .Values.AsMap | default dict }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -24,6 +25,35 @@ data:
     - name: drydock-apiserver
       context: {cluster: drydock-apiserver, user: drydock-controller}
     current-context: drydock-apiserver
+  {{- range $name, $source := $prometheus.sources }}
+  {{- if $source.url }}
+  {{- $directory := printf "/etc/drydock/prometheus/%s" $name }}
+  prometheus-{{ $name }}.kubeconfig: |
+    apiVersion: v1
+    kind: Config
+    clusters:
+    - name: prometheus
+      cluster:
+        server: {{ $source.url | quote }}
+        {{- if $source.caSecret }}
+        certificate-authority: {{ $directory }}/ca.crt
+        {{- end }}
+    users:
+    - name: prometheus
+      user:
+        {{- if $source.tokenSecret }}
+        tokenFile: {{ $directory }}/token
+        {{- end }}
+        {{- if $source.clientCertificateSecret }}
+        client-certificate: {{ $directory }}/tls.crt
+        client-key: {{ $directory }}/tls.key
+        {{- end }}
+    contexts:
+    - name: prometheus
+      context: {cluster: prometheus, user: prometheus}
+    current-context: prometheus
+  {{- end }}
+  {{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -81,6 +111,12 @@ spec:
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key
         {{- end }}
+        {{- range $name, $source := $prometheus.sources }}
+        - --prometheus-source={{ $name }}=/etc/drydock/{{ if $source.url }}config/prometheus-{{ $name }}.kubeconfig{{ else }}prometheus/{{ $name }}/kubeconfig{{ end }}
+        {{- end }}
+        {{- if and $prometheus.sources (hasKey $prometheus "warmUpSeconds") }}
+        - --prometheus-warm-up={{ int $prometheus.warmUpSeconds }}s
+        {{- end }}
         {{- with .Values.controller.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
         ports:
         - {name: https, containerPort: {{ include "drydock.controllerPort" . }}}
@@ -100,6 +136,9 @@ spec:
         {{- if .Values.bridge.enabled }}
         - {name: serving, mountPath: /etc/drydock/serving, readOnly: true}
         {{- end }}
+        {{- if $prometheus.sources }}
+        - {name: prometheus, mountPath: /etc/drydock/prometheus, readOnly: true}
+        {{- end }}
         {{- with .Values.controller.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
       - name: config
@@ -113,5 +152,20 @@ spec:
       {{- if .Values.bridge.enabled }}
       - name: serving
         secret: {secretName: drydock-controller-serving}
+      {{- end }}
+      {{- if $prometheus.sources }}
+      {{- $secrets := list }}
+      {{- $keys := dict "caSecret" (list "ca.crt") "tokenSecret" (list "token") "clientCertificateSecret" (list "tls.crt" "tls.key") "kubeconfigSecret" (list "kubeconfig") }}
+      {{- range $name, $source := $prometheus.sources }}
+      {{- range $field, $secret := omit $source "url" }}
+      {{- range get $keys $field }}
+      {{- $secrets = append $secrets (dict "secret" (dict "name" $secret "optional" true "items" (list (dict "key" . "path" (printf "%s/%s" $name .))))) }}
+      {{- end }}
+      {{- end }}
+      {{- end }}
+      # Optional: a missing Secret closes the gates that need it, and does not keep the controller from starting.
+      - name: prometheus
+        projected:
+          sources: {{ toJson $secrets }}
       {{- end }}
       {{- with .Values.controller.extraVolumes }}{{ toYaml . | nindent 6 }}{{ end }}

@@ -246,6 +246,44 @@ subjects:
   name: drydock-controller
   namespace: {{ .Release.Namespace | quote }}
 ---
+# What the gates of rollouts may read. Kubernetes fills in the rules of every ClusterRole that has this label.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-gates
+  labels: {app.kubernetes.io/part-of: drydock}
+aggregationRule:
+  clusterRoleSelectors:
+  - matchLabels: {noderollout.coordination.k8s.io/aggregate-to-gates: "true"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: drydock-controller-gates
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-gates
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: {{ .Release.Namespace | quote }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-gate-objects
+  labels: {app.kubernetes.io/part-of: drydock, noderollout.coordination.k8s.io/aggregate-to-gates: "true"}
+rules:
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [change-freeze]
+  verbs: [list]
+{{- range (.Values.rollouts).gateRules }}
+- {{ merge (dict "verbs" (list "list")) . | toJson }}
+{{- end }}
+---
 # The Jobs of rollouts. Bind it to the controller with a RoleBinding in each namespace that runs them, never cluster-wide.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -259,6 +297,10 @@ rules:
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [list, create, delete]
+# Only an Event says why a Job has no pod.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 {{- range (.Values.rollouts).jobNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
