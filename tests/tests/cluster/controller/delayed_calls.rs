@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Part, Process};
+use drydock_tests::cluster::{Component, Part, Process};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::fixture::{Cluster, TIMEOUT, is_true, maintenance, node, path_of, pod};
+use crate::fixture::{Build as _, Cluster, TIMEOUT, is_true, maintenance, node, path_of, pod, rollout};
 
 /// Enough for the head of a request to arrive in one read.
 const BUFFER_BYTES: usize = 16 * 1024;
@@ -193,4 +193,60 @@ async fn an_eviction_in_flight_is_finished_after_sigterm() -> Result<()> {
     ensure!(status.success(), "{status}");
     scope.gone(&path_of(&web)).await?;
     scope.remove().await
+}
+
+#[tokio::test]
+async fn a_rollout_starts_no_node_while_the_watch_of_nodes_hides_one_that_is_down() -> Result<()> {
+    let cluster = Cluster::exclusive().await?;
+    let is_watch_of_nodes =
+        |line: &str| line.starts_with("GET /api/v1/nodes?") && line.contains("watch=true");
+    let proxied = Proxied::start(&cluster, "lagging-nodes", is_watch_of_nodes).await?;
+    let scope = cluster.scope("lagging-nodes").await?;
+    for name in ["lagging-nodes-0", "lagging-nodes-1"] {
+        scope.add_node(node(name)).await?;
+    }
+    let spec = json!({"paused": true, "continuous": true});
+    let path = path_of(
+        &scope
+            .create(rollout("lagging-nodes", &scope.name).spec(spec))
+            .await?,
+    );
+    scope
+        .until(&path, |it| it["status"]["counts"]["pending"] == 2)
+        .await?;
+
+    proxied.delay(true);
+    // kwok would make the node ready again.
+    cluster.control_plane().kill_component(Component::Kwok);
+    let down = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}});
+    scope
+        .patch(&format!("{}/status", scope.path("Node", "lagging-nodes-1")), down)
+        .await?;
+    scope.patch(&path, json!({"spec": {"paused": false}})).await?;
+    let resumed = scope
+        .until(&path, |it| it["status"]["observedGeneration"] == 2)
+        .await;
+    proxied.delay(false);
+    // The node that is down uses the only slot, so it is the one that may start.
+    let started = scope
+        .until(&path, |it| it["status"]["nodes"][0].is_object())
+        .await;
+    cluster.control_plane().start_component(Component::Kwok).await?;
+    let (resumed, started) = (resumed?, started?);
+    ensure!(resumed["status"]["counts"]["active"] == 0, "{resumed}");
+    ensure!(
+        started["status"]["nodes"][0]["name"] == "lagging-nodes-1",
+        "{started}"
+    );
+
+    scope.patch(&path, json!({"spec": {"paused": true}})).await?;
+    let acting = scope
+        .until(&path, |it| it["status"]["nodes"][0]["phase"] == "Acting")
+        .await?;
+    let child = acting["status"]["nodes"][0]["maintenance"]
+        .as_str()
+        .unwrap_or_default();
+    scope.delete(&scope.path("NodeMaintenance", child)).await?;
+    scope.remove().await?;
+    proxied.controller.terminate(TIMEOUT).await.map(drop)
 }

@@ -2,7 +2,10 @@
 
 mod admission;
 mod crashes;
+mod gates;
+mod health;
 mod history;
+mod jobs;
 mod operator;
 mod plain;
 mod rbac;

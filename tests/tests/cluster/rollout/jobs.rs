@@ -1,0 +1,122 @@
+//! The CronJob of the guide for users of system-upgrade-controller.
+
+use anyhow::{Result, ensure};
+use drydock_tests::calls::MERGE_PATCH;
+use drydock_tests::clients::eventually;
+use drydock_tests::cluster::NAMESPACE;
+use drydock_tests::manual::block;
+use serde_json::{Value, json};
+
+use super::operator::{add_node, start};
+
+use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, is_blocked_by, object, path_of, pod};
+
+/// A scope with one node, the guide's CronJob, and the controller's permission for Jobs.
+async fn prepare(cluster: &Cluster, name: &str) -> Result<Scope> {
+    let scope = cluster.scope(name).await?;
+    add_node(&scope, &format!("{name}-0"), &[]).await?;
+    let cron_job = block("docs/guides/from-system-upgrade-controller.md", "cronjob")?;
+    let cron_job = cron_job.replace("namespace: ops", &format!("namespace: {name}"));
+    let applied = cluster
+        .kubectl()
+        .run_with_input(&["apply", "-f", "-"], &cron_job)
+        .await?;
+    ensure!(applied.status.success(), "{applied:?}");
+    let binding = object("RoleBinding", "drydock-rollout-jobs").with(json!({
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "drydock-rollout-jobs"},
+        "subjects": [{"kind": "ServiceAccount", "name": "drydock-controller", "namespace": NAMESPACE}],
+    }));
+    scope.create(binding).await?;
+    Ok(scope)
+}
+
+async fn start_jobs(scope: &Scope) -> Result<String> {
+    let action = json!({"job": {"namespace": scope.name, "fromCronJob": "patch-node"}});
+    Ok(path_of(
+        &start(scope, &scope.name, json!({"action": action})).await?,
+    ))
+}
+
+/// Keeps kwok from completing the pods of the scope. Returns the paths of the policy and its binding.
+async fn keep_pods_pending(scope: &Scope) -> Result<Vec<String>> {
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/status"], "operations": ["UPDATE"]});
+    let policy = object("ValidatingAdmissionPolicy", &scope.name).spec(json!({
+        "matchConstraints": {"resourceRules": [rule], "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": scope.name}}},
+        "validations": [{"expression": "request.options.?fieldManager.orValue('') == 'test'"}],
+    }));
+    let binding = object("ValidatingAdmissionPolicyBinding", &scope.name)
+        .spec(json!({"policyName": scope.name, "validationActions": ["Deny"]}));
+    let paths = vec![
+        path_of(&scope.create(policy).await?),
+        path_of(&scope.create(binding).await?),
+    ];
+    let probe = path_of(&scope.create(pod("probe").unscheduled()).await?);
+    eventually("the policy", TIMEOUT, async || {
+        let patch = json!({"status": {"message": "probe"}});
+        let response = scope
+            .caller
+            .patch(&format!("{probe}/status"), MERGE_PATCH, &patch)
+            .await?;
+        Ok((response.status == 422).then_some(()))
+    })
+    .await?;
+    scope.delete_and_wait(&probe).await?;
+    Ok(paths)
+}
+
+#[tokio::test]
+async fn an_upgrade_that_kills_its_own_pod_completes() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = prepare(&cluster, "self-restart").await?;
+    let policy = keep_pods_pending(&scope).await?;
+    let rollout = start_jobs(&scope).await?;
+    for phase in ["Failed", "Succeeded"] {
+        let pending = format!("{}?fieldSelector=status.phase%3DPending", scope.path("Pod", ""));
+        let pods = scope.until(&pending, |list| list["items"][0].is_object()).await?;
+        let pod = scope.path("Pod", crate::fixture::name(&pods["items"][0]));
+        scope
+            .patch(
+                &format!("{pod}/status?fieldManager=test"),
+                json!({"status": {"phase": phase}}),
+            )
+            .await?;
+    }
+    let complete = scope.becomes(&rollout, "Complete").await?;
+    ensure!(complete["status"]["counts"]["done"] == 1, "{complete}");
+    for path in policy {
+        scope.delete(&path).await?;
+    }
+    scope.remove().await
+}
+
+#[tokio::test]
+async fn a_rejected_pod_is_reported_and_pod_security_drains_no_node() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = prepare(&cluster, "rejected-pod").await?;
+    let namespace = scope.path("Namespace", &scope.name);
+    let levels = |enforce: &str, warn: Option<&str>| {
+        let labels =
+            json!({"pod-security.kubernetes.io/enforce": enforce, "pod-security.kubernetes.io/warn": warn});
+        json!({"metadata": {"labels": labels}})
+    };
+    scope.patch(&namespace, levels("baseline", None)).await?;
+    let account = json!({"spec": {"jobTemplate": {"spec": {"template": {"spec": {"serviceAccountName": "upgrader"}}}}}});
+    scope.patch(&scope.path("CronJob", "patch-node"), account).await?;
+    let rollout = start_jobs(&scope).await?;
+    let says = |words: &'static str| {
+        move |it: &Value| is_blocked_by(it, "JobTemplate") && it["status"].to_string().contains(words)
+    };
+    scope.until(&rollout, says("would violate PodSecurity")).await?;
+    ensure!(scope.cordoned().await?.is_empty());
+
+    // A warning at a level that is not enforced blocks nothing.
+    scope
+        .patch(&namespace, levels("privileged", Some("restricted")))
+        .await?;
+    scope
+        .until(&rollout, says("error looking up service account"))
+        .await?;
+    scope.create(object("ServiceAccount", "upgrader")).await?;
+    scope.becomes(&rollout, "Complete").await?;
+    scope.remove().await
+}
