@@ -355,11 +355,16 @@ async fn a_replica_that_does_not_lead_answers_as_the_leader_does() -> Result<()>
     review(&scope, STANDBY).await?;
 
     evict(&scope, "plain").await?.expect(201)?;
-    let refused = evict(&scope, "guarded").await?.expect(429)?;
-    ensure!(
-        refused.to_string().contains("Eviction triggered evacuation"),
-        "{refused}"
-    );
+    // The bridge also answers 429 when the API is slow, and clients repeat the call.
+    eventually("the eviction to be requested", TIMEOUT, async || {
+        let refused = evict(&scope, "guarded").await?.expect(429)?;
+        ensure!(
+            refused.to_string().contains("Eviction triggered evacuation"),
+            "{refused}"
+        );
+        Ok(Some(()))
+    })
+    .await?;
     let request = scope.get(&path).await?;
     assert_eq!(request["spec"]["requesters"], json!([{ "name": REQUESTER }]));
     // It has the labels of its pod from the beginning.

@@ -425,7 +425,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         // As if the server had never started: no registration, no Lease, no node to release.
         cluster.delete(LEASE).await?;
         cluster
-            .uninstall("", 0, "The Lease drydock-controller stays")
+            .uninstall("", 0, "The Lease drydock-controller is kept")
             .await?;
 
         cluster

@@ -88,7 +88,10 @@ async fn conditions_follow_a_drain_that_an_uncordon_ends() -> Result<()> {
         .await?;
     scope.create(workload("DaemonSet", "logs", 0)).await?;
     scope.ready_pods(2).await?;
+    let by_name =
+        json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [scope.name]}]});
     let options = json!({
+        "nodeSelector": {"nodeSelectorTerms": [by_name]},
         "stage": "Cordon", "daemonSetPods": "Ignore", "unmanagedPods": "Block", "emptyDirPods": "Block",
         "completeOnUncordon": true, "ttlSecondsAfterComplete": 0,
     });

@@ -14,7 +14,8 @@ async fn a_drain_never_takes_the_last_ready_server() -> Result<()> {
         scope.add_node(node(&format!("our-servers-{number}"))).await?;
     }
     for document in page("deploy/etcd/apiserver.yaml")?.split("\n---\n") {
-        let mut object: Value = serde_saphyr::from_str(document)?;
+        // kubectl reads this as an octal number, and YAML 1.2 does not.
+        let mut object: Value = serde_saphyr::from_str(&document.replace("0440", "288"))?;
         if object["kind"] == "Deployment" {
             object = object.pod_spec(json!({"serviceAccountName": "default"}));
         }

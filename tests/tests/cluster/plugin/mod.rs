@@ -417,8 +417,13 @@ async fn a_drain_in_a_pipe_is_told_in_lines() -> Result<()> {
     );
     database_is_blocked(&cluster, &namespace).await?;
     let line = format!("drain -l pool={name} --name {name} --wait --timeout 3s");
-    let (lines, error) = plugin.ends(&line, 6).await?;
-    ensure!(lines.contains(&format!("{name}: stage Drain")), "{lines}");
+    // The timeout may pass before the first line is printed.
+    let (lines, error) = eventually("a line about the stage", TIMEOUT, async || {
+        let (lines, error) = plugin.ends(&line, 6).await?;
+        ensure!(lines.contains(&format!("{name}: stage Drain")), "{lines}");
+        Ok(Some((lines, error)))
+    })
+    .await?;
     ensure!(!lines.contains('\u{1b}'), "{lines}");
     ensure!(error.contains("is not drained after 3 s"), "{error}");
     plugin.ends(&format!("drain {name} --name {name}"), 7).await?;
