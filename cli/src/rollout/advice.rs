@@ -136,16 +136,21 @@ fn control_plane() -> Advice {
     )
 }
 
-fn own_store() -> Vec<Advice> {
-    vec![
-        does(
-            "If a member of Drydock's etcd is down, repair it or its node: no other member is taken meanwhile. See which:",
+/// Whether `OwnStore` is about a member of etcd that is down, and not about the node with the only copy.
+fn is_about_quorum(message: &str) -> bool {
+    message.contains("quorum")
+}
+
+fn own_store(message: &str) -> Advice {
+    if is_about_quorum(message) {
+        return does(
+            "Repair the member of Drydock's etcd that is down, or its node. Neither a skip nor a higher limit helps. Find the cause:",
             DOCTOR,
-        ),
-        says(
-            "To delete or retire the node with the only copy of the store, first move that by a backup and a restore: see docs/operations/backup-restore.md.",
-        ),
-    ]
+        );
+    }
+    says(
+        "Move Drydock's store to another node by a backup and a restore: see docs/operations/backup-restore.md.",
+    )
 }
 
 fn inhibited() -> Advice {
@@ -226,10 +231,20 @@ impl Adviser<'_> {
                 "Install the node agent with the chart values nodeAgent.enabled and nodeAgent.reboot.enabled. See where it runs:",
                 "kubectl get pods -A -l app.kubernetes.io/name=drydock-node-agent -o wide",
             )],
-            BlockedReason::OwnStore => return own_store(),
+            BlockedReason::OwnStore if is_about_quorum(self.message()) => {
+                return vec![own_store(self.message())];
+            }
+            BlockedReason::OwnStore => vec![own_store(self.message())],
         };
         advice.extend(self.skip_next());
         advice
+    }
+
+    fn message(&self) -> &str {
+        self.progress
+            .blocked
+            .as_ref()
+            .map_or("", |blocked| &blocked.message)
     }
 
     fn skip_next(&self) -> Option<Advice> {
@@ -300,12 +315,7 @@ impl Adviser<'_> {
                 "An older release of Drydock has dropped the trigger, without which the whole pool would be taken. Upgrade Drydock, and repeat rollout start with --when.",
             )];
         }
-        let message = self
-            .progress
-            .blocked
-            .as_ref()
-            .map_or("", |blocked| &blocked.message);
-        let closed = self.closed_gates(&GateTime::Before, message);
+        let closed = self.closed_gates(&GateTime::Before, self.message());
         let mut advice: Vec<Advice> = closed.iter().map(|gate| self.gate(gate)).collect();
         let kept: Vec<&Gate> = spec.gates.iter().filter(|gate| !closed.contains(gate)).collect();
         let names: Vec<&str> = closed.iter().map(|gate| gate.name.as_str()).collect();
@@ -325,12 +335,12 @@ impl Adviser<'_> {
         match (&gate.objects, &gate.prometheus) {
             (Some(objects), _) => does(
                 format!(
-                    "The gate {name} passes when its objects exist, the controller may list them (docs/operations/rbac.md), and all meet its expression. See them:"
+                    "The gate {name} passes when its objects exist, the controller may list them (chart value rollouts.gateRules), and all meet its expression. See them:"
                 ),
                 format!("kubectl get {} -o yaml", kubectl_arguments(objects)),
             ),
             (_, Some(_)) => says(format!(
-                "The gate {name} passes when its query returns nothing, and its Prometheus is configured in the controller and has had data for a few minutes. Silences in Alertmanager have no effect on it."
+                "The gate {name} passes when its query returns nothing, and its Prometheus is in the chart value rollouts.prometheus.sources and has had data for a few minutes. Silences in Alertmanager have no effect on it."
             )),
             _ => does(
                 format!("The gate {name} passes when the node meets its expression. See the gates:"),
@@ -359,6 +369,19 @@ impl Adviser<'_> {
             quoted(&job.from_cron_job),
             quoted(&job.namespace)
         );
+        let namespace = quoted(&job.namespace);
+        if self.message().contains("rejects the pod") || self.message().contains("has no pod") {
+            return vec![
+                does(
+                    "Pod Security, a quota or a missing ServiceAccount rejects the Job's pod. Fix what the message names; a privileged pod needs a namespace that allows it. See its labels:",
+                    format!("kubectl get namespace {namespace} --show-labels"),
+                ),
+                does(
+                    "To change the job template, end this rollout and start another:",
+                    self.command("cancel"),
+                ),
+            ];
+        }
         vec![
             does(
                 "The CronJob must exist and be suspended, and its namespace must be in the chart value rollouts.jobNamespaces. See it:",
@@ -412,6 +435,9 @@ impl Adviser<'_> {
         match NodeReason::from(node.reason.as_str()) {
             NodeReason::RebootBlocked => return Some(inhibited()),
             NodeReason::ControlPlane => return Some(control_plane()),
+            NodeReason::OwnStore => return Some(own_store(&node.message)),
+            // There is no pod with a log, and the rollout is blocked for this reason.
+            NodeReason::JobTemplate => return None,
             _ => {}
         }
         let Some(external) = &self.rollout.spec.action.external else {

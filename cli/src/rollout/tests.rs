@@ -401,3 +401,36 @@ fn a_wait_prints_the_next_cause_of_the_same_reason() {
         ["waits: Gate: gate \"b\" is false"]
     );
 }
+
+#[test]
+fn one_reason_with_two_causes_gets_the_advice_for_its_message() {
+    for (reason, message, expected, unexpected) in [
+        (
+            "OwnStore",
+            "The store would lose its quorum.",
+            "doctor",
+            "rollout skip",
+        ),
+        ("OwnStore", "It has the only copy.", "rollout skip", "doctor"),
+        (
+            "JobTemplate",
+            "Job ops/a has no pod.",
+            "get namespace ops",
+            "cronjob",
+        ),
+        (
+            "JobTemplate",
+            "The CronJob is missing.",
+            "cronjob",
+            "get namespace",
+        ),
+    ] {
+        let mut rollout = waiting(reason);
+        message.clone_into(&mut rollout.status.as_mut().unwrap().conditions[0].message);
+        let advice = format!("{:?}", explained(&rollout).advice);
+        assert!(
+            advice.contains(expected) && !advice.contains(unexpected),
+            "{advice}"
+        );
+    }
+}
