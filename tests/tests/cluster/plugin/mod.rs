@@ -8,6 +8,7 @@ mod page;
 mod prediction;
 mod recovery;
 mod rollout;
+mod triggers;
 mod ui;
 mod watch;
 mod workloads;
