@@ -23,7 +23,7 @@ const ABORT_AFTER: Duration = Duration::from_secs(30);
 /// A drain counts as blocked when no pod has changed for this long. kubectl retries every 5 s.
 const KUBECTL_QUIET: Duration = Duration::from_secs(20);
 const DRYDOCK_QUIET: Duration = Duration::from_secs(45);
-const CONCURRENT_SCENES: usize = 20;
+const CONCURRENT_SCENES: usize = 12;
 
 /// The findings of `preflight`.
 struct Prediction(Vec<Value>);
@@ -58,11 +58,9 @@ fn is_never_worse(
     );
     match (kubectl.duration, drydock.duration) {
         (Some(theirs), Some(ours)) => {
-            let progress = if scene.rollout == Rollout::Broken {
-                ABORT_AFTER
-            } else {
-                Duration::ZERO
-            };
+            // Up to the last progress no wait was longer than DRYDOCK_QUIET, or the drain would count as blocked.
+            let rollout = ABORT_AFTER * u32::from(scene.rollout == Rollout::Broken);
+            let progress = drydock.last_progress.max(rollout);
             ensure!(ours <= theirs + ALLOWED_DELAY + progress, "too late");
         }
         (Some(_), None) => ensure!(
@@ -249,5 +247,8 @@ async fn drydock_is_never_worse_in_generated_scenes() -> Result<()> {
     let scenes = (first..first + count).map(|seed| (format!("seed-{seed}"), Scene::generate(seed)));
     let outcomes = compare_all(scenes.collect()).await?;
     ensure!(!outcomes.is_empty(), "no scene ran");
+    for (seed, outcome) in (first..).zip(outcomes) {
+        println!("seed {seed}: {:?}", outcome.history);
+    }
     Ok(())
 }

@@ -26,6 +26,10 @@ const SETTLED: Duration = Duration::from_secs(12);
 pub(super) struct Outcome {
     /// `None` if it did not finish.
     pub(super) duration: Option<Duration>,
+    /// When a replacement last became ready during the drain.
+    pub(super) last_progress: Duration,
+    /// The second of each change, with the numbers of ready pods and of all pods after it.
+    pub(super) history: Vec<(u64, usize, usize)>,
     pub(super) ready_before: usize,
     pub(super) lowest: usize,
     /// What stays if all pods on the drained nodes that the PDB allows are evicted at once.
@@ -185,7 +189,7 @@ impl<'a> Twin<'a> {
             }
         }
         let before = self.outcome(&pods);
-        let (mut lowest, mut highest, mut duration) = (before.ready, pods.len(), None);
+        let (existing, mut duration) = (pods.len(), None);
         let budgets = self
             .scope
             .list(&self.scope.path("PodDisruptionBudget", ""))
@@ -194,6 +198,7 @@ impl<'a> Twin<'a> {
             .iter()
             .map(|budget| count(&budget["status"]["desiredHealthy"]))
             .max();
+        let (mut last_progress, mut history) = (Duration::ZERO, Vec::new());
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let (began, mut is_running, mut has_begun) = (Instant::now(), true, false);
         loop {
@@ -222,8 +227,13 @@ impl<'a> Twin<'a> {
                 () = sleep(wait) => break,
             }
             has_begun = true;
-            (lowest, highest) = (lowest.min(self.outcome(&pods).ready), highest.max(pods.len()));
+            let ready = self.outcome(&pods).ready;
+            if is_running && ready > now.ready {
+                last_progress = began.elapsed();
+            }
+            history.push((began.elapsed().as_secs(), ready, pods.len()));
         }
+        history.dedup();
         let after = self.outcome(&pods);
         ensure!(
             duration.is_none() || after.ready_on_drained == 0,
@@ -233,8 +243,13 @@ impl<'a> Twin<'a> {
         Ok(Outcome {
             duration,
             ready_before: before.ready,
-            lowest,
-            highest,
+            last_progress,
+            lowest: history
+                .iter()
+                .map(|change| change.1)
+                .fold(before.ready, usize::min),
+            highest: history.iter().map(|change| change.2).fold(existing, usize::max),
+            history,
             guaranteed: (before.ready - before.ready_on_drained).max(protected.unwrap_or_default()),
             was_aborted: events.iter().any(|event| event["reason"] == "SurgeAborted"),
             ..after
