@@ -67,7 +67,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{surge: null}", &[], &["- --surge"]),
-    ("{admissionPolicies: {enabled: false}}", &[], &["drydock-interceptor-annotations", "drydock-uncordon"]),
+    ("{admissionPolicies: {enabled: false}, surge: {unreadyDelaySeconds: 0}}", &[], &["drydock-interceptor-annotations", "drydock-uncordon"]),
     ("{admissionPolicies: {denyFaultyAnnotations: true, allowedReservedNames: [mine.k8s.io]}}", &["[Deny]", "[Warn]", "mine.k8s.io"], &[]),
     (
         "{tolerations: [{key: dedicated, operator: Exists}], nodeSelector: {pool: system}, priorityClassName: '',

@@ -109,7 +109,7 @@ impl Release {
         let plane = started.await?.lock().await;
         let shell = shell(&plane).await?;
         shell
-            .run("helm list -A --no-headers | while read -r name namespace _; do helm uninstall $name -n $namespace --no-hooks; done")
+            .run("helm list -A --no-headers | while read -r name namespace _; do [[ -z $name ]] || helm uninstall $name -n $namespace --no-hooks; done")
             .await?;
         Ok(Self {
             namespace,
