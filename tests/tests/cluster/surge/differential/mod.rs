@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::Part;
 use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use self::scene::{Rollout, Rule, Scene};
 use self::twin::{Outcome, Twin};
@@ -24,6 +25,8 @@ const ABORT_AFTER: Duration = Duration::from_secs(30);
 const KUBECTL_QUIET: Duration = Duration::from_secs(20);
 const DRYDOCK_QUIET: Duration = Duration::from_secs(45);
 const CONCURRENT_SCENES: usize = 12;
+/// Scenes are set up a few at a time. Otherwise all drains begin at once, and measure how busy the machine is.
+static SETUP: Semaphore = Semaphore::const_new(2);
 
 /// The findings of `preflight`.
 struct Prediction(Vec<Value>);
@@ -110,6 +113,7 @@ fn is_predicted(scene: &Scene, drydock: &Outcome, prediction: &Prediction) -> Re
 }
 
 async fn compare(cluster: &Cluster, plugin: &Plugin, name: &str, scene: &Scene) -> Result<Outcome> {
+    let setup = SETUP.acquire().await?;
     let (theirs, ours) = tokio::try_join!(
         Box::pin(Twin::build(cluster, format!("{name}-kubectl"), scene)),
         Box::pin(Twin::build(cluster, format!("{name}-drydock"), scene)),
@@ -119,6 +123,7 @@ async fn compare(cluster: &Cluster, plugin: &Plugin, name: &str, scene: &Scene) 
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(errors.is_empty(), "preflight: {errors}");
     let prediction = Prediction(serde_json::from_slice(&output.stdout)?);
+    drop(setup);
     let by_kubectl = plugin.kubectl_command(&format!("drain -l {}", theirs.selector()));
     let by_drydock = plugin.command(&format!("drain -l {} --name {name} --wait", ours.selector()));
     let (kubectl, drydock) = tokio::try_join!(
