@@ -477,6 +477,7 @@ impl ControlPlane {
             .arg(flag("endpoint-reconciler-type", "none"))
             .arg(flag("service-cluster-ip-range", "10.96.0.0/16"))
             .arg(flag("authorization-mode", "Node,RBAC"))
+            .arg(flag("allow-privileged", true))
             .arg(flag("client-ca-file", self.file("cluster-ca.crt")))
             .arg(flag("tls-cert-file", self.file("serving.crt")))
             .arg(flag("tls-private-key-file", self.file("serving.key")))
