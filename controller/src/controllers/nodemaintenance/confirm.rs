@@ -18,6 +18,7 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use kube::Api;
+use kube::api::ListParams;
 
 use super::model::{
     Binding, ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy, is_drained,
@@ -276,14 +277,14 @@ impl Confirmer {
     async fn read_maintenance(&self, cached: &NodeMaintenance) -> Result<(), String> {
         let (cached, api) = (&cached.metadata, self.context.clients.drydock.clone());
         let name = cached.name.as_deref().unwrap_or_default();
-        let read = call(Api::<NodeMaintenance>::all(api).get_metadata(name)).await;
-        let current = read
-            .map_err(|error| format!("cannot read maintenance {name}: {error}"))?
-            .metadata;
-        if current.uid != cached.uid
-            || current.generation != cached.generation
-            || current.deletion_timestamp.is_some()
-        {
+        // Only the role for rollouts has `get`, and drains work without that role.
+        let params = ListParams::default().fields(&format!("metadata.name={name}"));
+        let read = call(Api::<NodeMaintenance>::all(api).list_metadata(&params)).await;
+        let listed = read.map_err(|error| format!("cannot read maintenance {name}: {error}"))?;
+        let mut current = listed.items.iter().map(|one| &one.metadata);
+        if !current.any(|one| {
+            one.uid == cached.uid && one.generation == cached.generation && one.deletion_timestamp.is_none()
+        }) {
             return Err(format!("maintenance {name} has changed"));
         }
         Ok(())

@@ -85,6 +85,10 @@ impl Api {
                 }
                 (200, json!({"metadata": {}, "items": items}))
             }
+            // The controller's role for drains may only list them.
+            ("GET", ..) if [NODES, MAINTENANCES].contains(&resource) => {
+                failure(403, "Forbidden", "no", json!({}))
+            }
             ("GET", _, Some(stored)) => (200, stored.clone()),
             // The JSON patch that follows a conflict: in these tests the fields that it tests have changed.
             ("PATCH", ..) if request.body.is_array() => failure(422, "Invalid", "test failed", json!({})),
