@@ -8,6 +8,9 @@
 //! deletion was reviewed, and the controller, which carries it out, has no right to maintain nodes. For the same reason, whoever may
 //! uncordon the node may complete a maintenance with `completeOnUncordon`, and deleting a completed one with a TTL is free.
 //!
+//! The annotation that binds a maintenance to a Node is an exception, and counts as part of the spec: it decides which node is
+//! selected, and makes the controller complete the maintenance. That completion needs the same right as one by an uncordon.
+//!
 //! For the maintenances of rollouts, the verb `coordinate` on `noderollouts` and `patch` on nodes stand for `maintain`.
 //!
 //! A grace period and escalation override what protects pods, so they also require `delete` on pods in all namespaces.
@@ -47,6 +50,8 @@ const CONCURRENT_REVIEWS: usize = 16;
 const NODES_NAMED: usize = 3;
 /// How many terms are compared with nodes for a warning, over all nodes. A selector above that gets none.
 const MAX_COMPARISONS: usize = 1_000_000;
+/// The annotation that binds a maintenance to the UID of a Node.
+const NODE_UID_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/node-uid";
 /// The label of control-plane nodes.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -97,13 +102,18 @@ fn listed(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     )
 }
 
-/// Whether the write changes the spec, or deletes the object.
+/// Whether the write changes the spec or the binding to a Node, or deletes the object.
 fn needs_right(write: &WriteAttributes<'_>) -> bool {
     let (Some(new), Some(old)) = (write.object, write.old) else {
         let deleted = write.old.and_then(spec);
         return !deleted
             .is_some_and(|spec| spec.stage == Stage::Complete && spec.ttl_seconds_after_complete.is_some());
     };
+    if metadata_entry(new, "annotations", NODE_UID_ANNOTATION)
+        != metadata_entry(old, "annotations", NODE_UID_ANNOTATION)
+    {
+        return true;
+    }
     if new.get("spec") == old.get("spec") {
         return false;
     }
@@ -184,10 +194,13 @@ impl NodeAccess {
     }
 
     async fn may_complete_by_uncordon(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
+        let is_bound = write
+            .old
+            .is_some_and(|old| metadata_entry(old, "annotations", NODE_UID_ANNOTATION).is_some());
         let Some(spec) = write
             .old
             .and_then(spec)
-            .filter(|spec| spec.complete_on_uncordon == Some(true))
+            .filter(|spec| is_bound || spec.complete_on_uncordon == Some(true))
         else {
             return Ok(false);
         };

@@ -598,6 +598,37 @@ async fn completion_by_uncordon_and_deletion_by_ttl_do_not_require_maintain() {
 }
 
 #[tokio::test]
+async fn binding_a_maintenance_to_a_node_requires_maintain_and_completing_it_does_not() {
+    let object = |(stage, uid): (&str, Option<&str>)| {
+        let mut object = of_nodes(&["a"]);
+        object["spec"]["stage"] = json!(stage);
+        if let Some(uid) = uid {
+            object["metadata"]["annotations"] = json!({"nodemaintenance.coordination.k8s.io/node-uid": uid});
+        }
+        object
+    };
+    let (unbound, bound) = (("Drain", None), ("Drain", Some("u")));
+    for (allowed, old, new, expected) in [
+        ("patch nodes//a", bound, ("Complete", Some("u")), true),
+        ("patch nodes//b", bound, ("Complete", Some("u")), false),
+        ("patch nodes//a", unbound, ("Complete", Some("u")), false),
+        ("patch nodes//a", unbound, bound, false),
+        ("patch nodes//a", bound, ("Drain", Some("other")), false),
+        ("patch nodes//a", bound, unbound, false),
+        ("maintain nodes//a", unbound, bound, true),
+    ] {
+        let write = Write::of(
+            MAINTENANCE,
+            Operation::Update,
+            Some(object(new)),
+            Some(object(old)),
+        );
+        let (outcome, _) = write.outcome(nodes(&[allowed])).await;
+        assert_eq!(outcome.is_ok(), expected, "{allowed}: {old:?} to {new:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_new_or_changed_gate_requires_permission_to_list_its_objects() {
     let rollout = |expression: &str| {
         let mut object = of_nodes(&["a"]);
