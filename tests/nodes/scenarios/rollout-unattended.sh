@@ -38,7 +38,7 @@ step "n1 returns during a change freeze"
 freeze true
 hosts on n1
 kubectl wait node/n1 --for=condition=Ready --timeout=3m
-waits_for 'change-freeze'
+waits_for default/change-freeze
 fails is_cordoned n2
 
 step "The freeze ends, and another upgrade begins during the drain"
