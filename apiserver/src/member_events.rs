@@ -110,7 +110,7 @@ mod tests {
     fn events_name_the_member_and_fit() {
         let found = event(&gone("https://a:2379", &"ä".repeat(2000)));
         assert!(found.warning && found.reason == "EtcdMemberGone");
-        let start = "the member of etcd at https://a:2379 does not serve: ä";
+        let start = "etcd member https://a:2379 is unavailable: ä";
         assert!(found.note.starts_with(start), "{}", found.note);
         assert!((NOTE_BYTES - 1..=NOTE_BYTES).contains(&found.note.len()));
         let back = EtcdNotice {
@@ -154,7 +154,7 @@ mod tests {
                 change,
             });
             assert_eq!((found.reason.as_str(), found.warning), (reason, warning));
-            assert_eq!(found.note, format!("the member of etcd at https://a:2379 {note}"));
+            assert_eq!(found.note, format!("etcd member https://a:2379 {note}"));
         }
     }
 

@@ -49,7 +49,7 @@ impl Encryption {
                         tracing::error!(
                             path = %configured.path.display(),
                             error = text,
-                            "the encryption configuration is not put into force: the one before stays"
+                            "cannot reload the encryption configuration: the previous one stays in use"
                         );
                     }
                     refused = Some(text);
