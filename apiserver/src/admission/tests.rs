@@ -205,7 +205,9 @@ impl Write {
         let recorded = annotations.get(TARGET_AUTHORIZATION).map(String::as_str);
         let lacks_right = |error: &ApiError| {
             let text = error.to_string();
-            text.contains("cannot delete resource \"pods\"") || text.contains("cannot maintain resource")
+            text.contains("cannot delete resource \"pods\"")
+                || text.contains("cannot maintain resource")
+                || text.contains("cannot list resource")
         };
         let is_forbidden = outcome.as_ref().is_err_and(lacks_right);
         assert_eq!(
