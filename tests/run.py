@@ -57,6 +57,9 @@ def run(suite: Suite, is_alone: bool) -> Result:
     # The test harness reports the time of each test only as an unstable option.
     command = [suite.executable, "-Zunstable-options", "--report-time", *sys.argv[1:]]
     environment = {**os.environ, "RUSTC_BOOTSTRAP": "1"}
+    if suite.name == "tests/cluster" and (threads := environment.get("RUST_TEST_THREADS")):
+        # A test that waits for an exclusive control plane occupies a thread.
+        environment["RUST_TEST_THREADS"] = str(2 * int(threads) - 1)
     started, lines = time.monotonic(), []
     with subprocess.Popen(
         command, cwd=suite.directory, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"

@@ -16,10 +16,15 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 #[group(skip)]
 pub struct Flags {
     /// A Prometheus that the gates of rollouts may name, and a file in kubeconfig format with its URL and credentials. Repeatable.
-    #[arg(long = "prometheus-source", value_name = "NAME=FILE", value_parser = parse_source)]
+    #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_delimiter = ',', value_name = "NAME=FILE", value_parser = parse_source)]
     prometheus_sources: Vec<(String, PathBuf)>,
     /// How long a Prometheus must have had data before a gate trusts an empty result.
-    #[arg(long, default_value = "3m", value_name = "DURATION")]
+    #[arg(
+        long,
+        env = "DRYDOCK_PROMETHEUS_WARM_UP",
+        default_value = "3m",
+        value_name = "DURATION"
+    )]
     prometheus_warm_up: GoDuration,
 }
 
