@@ -61,7 +61,7 @@ fn is_never_worse(
     );
     match (kubectl.duration, drydock.duration) {
         (Some(theirs), Some(ours)) => {
-            // Up to the last progress no wait was longer than DRYDOCK_QUIET, or the drain would count as blocked.
+            // The allowed delay counts from the last replacement that became ready.
             let rollout = ABORT_AFTER * u32::from(scene.rollout == Rollout::Broken);
             let progress = drydock.last_progress.max(rollout);
             ensure!(ours <= theirs + ALLOWED_DELAY + progress, "too late");
