@@ -6,6 +6,7 @@ use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
     FAILED_ANNOTATION, JobAction, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
 };
+use drydock_drain::agent::Agent;
 use drydock_drain::reboots;
 use drydock_drain::rollout::{Marks, Pool, holds_slot, is_deleting, is_restored, is_retried, until};
 use drydock_machinery::placement::is_node_ready;
@@ -14,7 +15,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::attempt::{Attempt, Step};
-use super::pass::{NeedsRead, Pass};
+use super::pass::{NeedsRead, Pass, Unmet};
+use super::quorum::Quorum;
 use super::trigger::has_recovered;
 use super::verify::{replacement, verifying};
 use crate::controllers::noderollout::children::{
@@ -106,6 +108,9 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
         return Ok(ended_early(attempt));
     }
+    if !is_drained && let Some(message) = endangered_quorum(attempt, node)? {
+        return Ok(attempt.abort(&NodeReason::ControlPlane, &message));
+    }
     let mut step = if is_drained {
         begin_action(attempt, node)?
     } else {
@@ -125,9 +130,29 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         .unwrap_or(Timeouts::DRAIN_SECONDS);
     if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
         let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
+        if may_be_acting && until(rollout) != Some(Until::Drained) {
+            // The other program does not wait for a quorum, so the node must stay cordoned.
+            return Ok(attempt.fail(&NodeReason::ActionTimeout, message.trim_end()));
+        }
         return Ok(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
     }
     Ok(step)
+}
+
+/// Why a drain that will stop the node's etcd must end. The check before the action would come too late for it.
+fn endangered_quorum(attempt: &Attempt<'_>, node: &Node) -> Result<Option<String>, NeedsRead> {
+    let etcd = format!("etcd-{}", name_of(node));
+    if !Agent::of(node, |_, _| true).is_some_and(|agent| agent.stops("kube-system", &etcd)) {
+        return Ok(None);
+    }
+    let (pass, pool) = (attempt.pass, attempt.pool);
+    pass.poll(1);
+    let activity = &pass.index.activity;
+    match (Quorum { pass, pool, activity }).check(node) {
+        Ok(()) => Ok(None),
+        Err(Unmet::Because(_, cause)) => Ok(Some(format!("The drain would stop this node's etcd. {cause}"))),
+        Err(_) => Err(NeedsRead),
+    }
 }
 
 /// What the drain waits for.

@@ -4,9 +4,8 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
-use drydock_drain::reboots;
 use drydock_drain::rollout::{Pool, holds_slot, is_restored, subject, until};
-
+use drydock_machinery::placement::is_node_ready;
 use serde_json::json;
 
 use super::attempt::Attempt;
@@ -14,8 +13,8 @@ use super::pass::{NeedsRead, Pass};
 use crate::controllers::noderollout::children::{self, drained_since, is_ended, is_holding, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
 
-/// How often the quorum is checked while an inhibitor delays a requested reboot, in seconds.
-const INHIBITOR_POLL: i32 = 2;
+/// How often the quorum is checked until a requested reboot begins, in seconds.
+const REBOOT_POLL: i32 = 2;
 
 /// The writes for a started node.
 pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -> Vec<Write> {
@@ -89,9 +88,9 @@ fn action(attempt: &Attempt<'_>) -> Result<Option<Write>, NeedsRead> {
     if !attempt.is_reboot_requested() {
         return Ok(confirmed_drain(attempt)?.map(|child| reboot(child, Some(&entry.boot_id))));
     }
-    // While the agent waits for an inhibitor, another member of a quorum may go down.
-    if attempt.node.and_then(reboots::blocker).is_some() {
-        pass.poll(INHIBITOR_POLL);
+    // While the agent waits for an inhibitor or restarts, another member of a quorum may go down.
+    if attempt.node.is_some_and(is_node_ready) {
+        pass.poll(REBOOT_POLL);
         if attempt.hold_action()?.is_some() {
             return Ok(attempt.child.map(|child| reboot(child, None)));
         }

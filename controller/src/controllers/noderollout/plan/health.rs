@@ -28,7 +28,7 @@ fn daemon_set(pod: &Pod) -> Option<String> {
 }
 
 /// The static pod behind a mirror pod, as `NAMESPACE/NAME`. The kubelet appends the node's name, which a replacement does not share.
-fn static_pod(pod: &Pod) -> Option<String> {
+pub(super) fn static_pod(pod: &Pod) -> Option<String> {
     let node = pod.spec.node_name.as_deref().unwrap_or_default();
     let stem = pod
         .name()

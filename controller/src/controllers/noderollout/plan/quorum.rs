@@ -6,7 +6,7 @@ use drydock_drain::pods;
 use drydock_drain::rollout::{Activity, Pool, Unavailable, entries, holds_slot, is_control_plane, subject};
 use k8s_openapi::api::core::v1::Node;
 
-use super::health::was_control_plane;
+use super::health::{static_pod, was_control_plane};
 use super::pass::{NeedsRead, Pass, Unmet};
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::plan::first_names;
@@ -18,6 +18,9 @@ use crate::controllers::noderollout::workloads::WorkloadKey;
 const MIN_STORE_MEMBERS: usize = 3;
 /// How often a node that waits is checked again, in seconds. Changes of the pods that it waits for queue no round.
 const POLL: i32 = 2;
+
+/// The static pod of a control-plane node that has a quorum.
+const ETCD: &str = "kube-system/etcd";
 
 type Check = Result<(), Unmet<BlockedReason>>;
 
@@ -98,7 +101,16 @@ impl Quorum<'_> {
             let is_broken = |pod: &&Pod| {
                 pod.is_mirror() && !pod.is_ready() && pod.status.phase.as_deref() != Some("Succeeded")
             };
-            if let Some(pod) = pods?.iter().find(is_broken) {
+            let pods = pods?;
+            // A failed action or a drain can have removed the manifest, and then there is no pod that could be unready.
+            if self.pool.exempt().contains(other)
+                && !has_etcd(pods)
+                && has_etcd(pass.pods(&PodScope::OnNode(name.to_owned()))?)
+            {
+                let message = format!("The skipped control-plane node {other} has no static pod {ETCD}.");
+                return Err(Unmet::Because(BlockedReason::ControlPlane, message));
+            }
+            if let Some(pod) = pods.iter().find(is_broken) {
                 let message = format!(
                     "Static pod {}/{} of control-plane node {other} is not ready.",
                     pod.namespace(),
@@ -165,4 +177,8 @@ impl Quorum<'_> {
             Some(None) => None,
         })
     }
+}
+
+fn has_etcd(pods: &[Pod]) -> bool {
+    pods.iter().any(|pod| static_pod(pod).as_deref() == Some(ETCD))
 }

@@ -1,6 +1,6 @@
 //! The control plane and Drydock's store keep their majority.
 
-use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION, STATIC_PODS_ANNOTATION};
 use drydock_client::noderollout::{COMPLETE, REBOOT_ANNOTATION};
 use drydock_drain::reboots::BLOCKED_ANNOTATION;
 use kube::ResourceExt;
@@ -213,4 +213,49 @@ fn a_reboot_that_waits_for_an_inhibitor_is_withdrawn_while_another_member_is_dow
     world.set_ready("n3", true);
     assert!(is_reboot_requested(world.settle(), "n1"));
     assert_eq!(world.blocked(), "");
+}
+
+#[test]
+fn a_reboot_is_also_withdrawn_while_the_agent_names_no_inhibitor() {
+    let mut world = store(3, &json!({"action": {"reboot": {}}}));
+    run_agent(&mut world, "n1");
+    assert!(is_reboot_requested(world.settle(), "n1"));
+    world.set_ready("n3", false);
+    assert!(!is_reboot_requested(world.settle(), "n1"));
+}
+
+#[test]
+fn a_skipped_control_plane_node_that_has_lost_its_etcd_holds_back_the_others() {
+    let mut world = control_plane("control-plane", &json!({"skippedNodes": ["n1"]}));
+    world.delete_pod("etcd-n1");
+    assert_eq!(
+        world.settle().blocked(),
+        "ControlPlane: The skipped control-plane node n1 has no static pod kube-system/etcd."
+    );
+    world.put_static_pod("n1", true);
+    assert_eq!(world.settle().state(), "n2=Acting");
+}
+
+#[test]
+fn a_node_that_another_program_may_be_working_on_stays_cordoned_after_the_drain_timeout() {
+    let mut world = control_plane("etcd", &json!({}));
+    world.stuck = vec!["n1".to_owned()];
+    world.settle().put_static_pod("n3", false);
+    world.stuck.clear();
+    assert_eq!(world.settle().state(), "n1=Draining/ControlPlane");
+    assert_eq!(world.pass(3601).state(), "n1=Failed/ActionTimeout");
+    assert_eq!(world.nodes_where(super::world::is_cordoned), "n1");
+}
+
+#[test]
+fn a_drain_that_would_stop_etcd_ends_when_another_member_fails() {
+    let mut world = control_plane("etcd", &json!({}));
+    run_agent(&mut world, "n1");
+    let annotations = json!({STATIC_PODS_ANNOTATION: "kube-system/etcd-n1"});
+    world.patch_node("n1", &json!({"metadata": {"annotations": annotations}}));
+    world.stuck = vec!["n1".to_owned()];
+    assert!(world.settle().state().starts_with("n1=Draining"));
+    world.put_static_pod("n3", false);
+    assert_eq!(world.settle().state(), "n1=Failed/ControlPlane");
+    assert_eq!(world.nodes_where(super::world::is_cordoned), "");
 }
