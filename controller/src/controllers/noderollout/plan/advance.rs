@@ -109,7 +109,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         return Ok(ended_early(attempt));
     }
     if !is_drained && let Some(message) = endangered_quorum(attempt, node)? {
-        return Ok(attempt.abort(&NodeReason::ControlPlane, &message));
+        return Ok(attempt.abort(&NodeReason::MaintenanceEnded, &message));
     }
     let mut step = if is_drained {
         begin_action(attempt, node)?

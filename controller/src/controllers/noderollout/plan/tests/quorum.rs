@@ -256,6 +256,6 @@ fn a_drain_that_would_stop_etcd_ends_when_another_member_fails() {
     world.stuck = vec!["n1".to_owned()];
     assert!(world.settle().state().starts_with("n1=Draining"));
     world.put_static_pod("n3", false);
-    assert_eq!(world.settle().state(), "n1=Failed/ControlPlane");
+    assert_eq!(world.settle().state(), "n1=Failed/MaintenanceEnded");
     assert_eq!(world.nodes_where(super::world::is_cordoned), "");
 }
