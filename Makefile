@@ -145,6 +145,9 @@ test-integrations: tools cluster-binaries neighbour-binaries ## Runs the slow te
 	@tests/clients/gitops/build.sh >/dev/null
 	@$(BUILD_TESTS) --lib --bins --tests | $(RUN_TESTS) --ignored
 	@tests/plugin-install.sh
+	@# The workspace turns the feature v0_2 on. Other programs may leave it off, or turn it on for the client alone.
+	@cargo check --locked -p drydock-machinery
+	@cargo check --locked -p drydock-machinery --features drydock-client/v0_2
 	@cargo package --locked --allow-dirty -p drydock-client
 
 .PHONY: test-all
