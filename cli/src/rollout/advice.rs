@@ -487,7 +487,7 @@ impl Adviser<'_> {
     /// How long a skip lasts, where that could surprise.
     fn how_long(&self) -> &'static str {
         if self.rollout.spec.continuous == Some(true) {
-            " until you remove it from spec.skippedNodes"
+            " (a skip lasts until you edit spec.skippedNodes)"
         } else {
             ""
         }
