@@ -21,12 +21,18 @@ use crate::fixture::{Cluster, eviction_request, requests_of, uid};
 const UIDS: u16 = 0x4a52;
 
 /// Metrics with a name of kube-apiserver's and another type or other labels, and why.
-const OTHER_LABELS: [(&str, &str); 3] = [
+const OTHER_LABELS: [(&str, &str); 6] = [
     (
         "authenticated_user_requests",
         "the library ends the names of counters in `_total`, so this one is a gauge",
     ),
     ("authentication_attempts", "the same"),
+    ("apiserver_admission_webhook_fail_open_count", "the same"),
+    ("apiserver_admission_webhook_rejection_count", "the same"),
+    (
+        "apiserver_mutating_admission_policy_check_total",
+        "it was released with the additional label `enforcement_action`",
+    ),
     ("kubernetes_build_info", "there is no build by Go"),
 ];
 
