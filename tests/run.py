@@ -3,8 +3,8 @@
 
     cargo build --tests --message-format=json-render-diagnostics | tests/run.py [ARGUMENT...]
 
-The arguments go to every executable. The cluster suite mostly waits, so it runs concurrently with the other suites. The real-node
-suite comes last and alone, because it counts failed requests and needs a quiet CPU. A filter that matches no test is an error.
+The arguments go to every executable, and a filter that matches no test is an error. Suites run one after another: on few cores
+they gain nothing by overlapping, and starve each other's etcd.
 """
 
 import json
@@ -13,10 +13,11 @@ import re
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+# These take longest, so they come last and print each result as it arrives.
+CLUSTER_SUITES = ("tests/cluster", "tests/nodes")
 TEST_LINE = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. (ok|FAILED) <([\d.]+)s>", re.MULTILINE)
 RESULT_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
 
@@ -50,10 +51,10 @@ def built_suites() -> list[Suite]:
             target = message["target"]
             name = f"{directory.name}/{'unit' if target['kind'] == ['lib'] else target['name']}"
             suites.append(Suite(name, message["executable"], directory))
-    return sorted(suites, key=lambda suite: suite.name)
+    return sorted(suites, key=lambda suite: (suite.name in CLUSTER_SUITES, suite.name))
 
 
-def run(suite: Suite, is_alone: bool) -> Result:
+def run(suite: Suite, is_live: bool) -> Result:
     # The test harness reports the time of each test only as an unstable option.
     command = [suite.executable, "-Zunstable-options", "--report-time", *sys.argv[1:]]
     environment = {**os.environ, "RUSTC_BOOTSTRAP": "1"}
@@ -66,17 +67,13 @@ def run(suite: Suite, is_alone: bool) -> Result:
     ) as process:
         for line in process.stdout or ():
             lines.append(line)
-            if is_alone:
+            if is_live:
                 print(line, end="", flush=True)
     result = Result(suite, time.monotonic() - started, process.returncode == 0, "".join(lines))
-    if not is_alone and (result.count() or not result.succeeded):
+    if not is_live and (result.count() or not result.succeeded):
         shown = (line for line in lines if line.strip() and " ... ok <" not in line and " ... ignored" not in line)
         print(f"== {suite.name}\n{''.join(shown)}", flush=True)
     return result
-
-
-def run_lane(suites: list[Suite], is_alone: bool) -> list[Result]:
-    return [run(suite, is_alone) for suite in suites]
 
 
 def report(results: list[Result], seconds: float) -> None:
@@ -98,13 +95,7 @@ def report(results: list[Result], seconds: float) -> None:
 def main() -> None:
     suites = built_suites()
     started = time.monotonic()
-    nodes = [suite for suite in suites if suite.name == "tests/nodes"]
-    cluster = [suite for suite in suites if suite.name == "tests/cluster"]
-    others = [suite for suite in suites if suite not in nodes + cluster]
-    with ThreadPoolExecutor() as pool:
-        lanes = [pool.submit(run_lane, lane, len(suites) == 1) for lane in (cluster, others)]
-        results = [result for lane in lanes for result in lane.result()]
-    results += run_lane(nodes, True)
+    results = [run(suite, len(suites) == 1 or suite.name in CLUSTER_SUITES) for suite in suites]
     report(results, time.monotonic() - started)
     if failed := [result.suite.name for result in results if not result.succeeded]:
         sys.exit(f"tests: failed suites: {', '.join(failed)}")

@@ -13,7 +13,7 @@ static SHARED: OnceCell<(Standalone, Etcd)> = OnceCell::const_new();
 
 async fn endpoint(rule: &str, suffix: &str, protocol: Protocol) -> Result<Endpoint> {
     let start = async || {
-        let etcd = Etcd::start(1, &[]).await?;
+        let etcd = Etcd::start(1, &["--unsafe-no-fsync"]).await?;
         anyhow::Ok((super::server(&etcd).await?, etcd))
     };
     let (standalone, _) = SHARED.get_or_try_init(start).await?;
