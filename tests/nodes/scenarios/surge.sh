@@ -32,10 +32,13 @@ prints abrupt marked
 
 step "The controller can change nothing else in a pod's status"
 pod=$(kubectl get pods -l app=abrupt -o name)
+# kubectl reads the status before it patches it.
+kubectl create role status-reader --verb get --resource pods/status
+kubectl create rolebinding status-reader --role status-reader --serviceaccount drydock-system:drydock-controller
 is_denied() {
   mentions "may only set" fails kubectl patch "$pod" --subresource status --patch "$1" --as system:serviceaccount:drydock-system:drydock-controller
 }
-is_denied '{"status": {"message": "changed"}}'
+eventually 30 is_denied '{"status": {"message": "changed"}}'
 is_denied '{"status": {"conditions": [{"type": "example.com/gate", "status": "True"}]}}'
 is_denied '{"metadata": {"labels": {"app": "other"}}, "status": {"conditions": [{"type": "Ready", "status": "False"}]}}'
 kubectl delete deployments,services,pods -l app=abrupt
