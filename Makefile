@@ -75,7 +75,7 @@ cluster-binaries: ## Builds etcd, Kubernetes and kwok from Go modules, once per 
 	@tests/cluster/build.sh $(KUBERNETES_VERSION) >/dev/null
 
 # The release of kubectl that the suite for the eviction bridge uses beside that of the control plane.
-OTHER_KUBECTL := $(if $(filter 1.34.4,$(KUBERNETES_VERSION)),1.37.2,1.34.4)
+OTHER_KUBECTL := $(if $(filter 1.34 1.34.%,$(KUBERNETES_VERSION)),1.37.2,1.34)
 
 .PHONY: neighbour-binaries
 neighbour-binaries: ## Builds programs that evict pods, for the tests, once per machine

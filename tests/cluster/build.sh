@@ -3,6 +3,7 @@
 # kwok's stage files (stages/).
 #
 #   build.sh [kubernetes version]   default: $DRYDOCK_KUBERNETES_VERSION, then 1.37.2
+#   build.sh 1.32 | 1.34            conda-forge's build of that minor release, if there is micromamba
 #   build.sh sample-apiserver       only an aggregated server in Go, for benchmarks
 #   build.sh etcd                   only etcd, etcdctl and etcdutl, for tests of the storage
 #   build.sh kubectl VERSION        only kubectl of a Kubernetes release
@@ -36,6 +37,18 @@ fail() { say "$*"; exit 1; }
 
 if [ "$only" = helm ] && "$here/../../.ci/prebuilt.sh" kubernetes-helm 4.2.0; then
   exit 0
+fi
+
+# conda-forge has other patch releases than the Go modules here.
+declare -A conda_releases=([1.32]=1.32.3 [1.34]=1.34.3)
+conda_client='' conda_server=''
+if conda_release=${conda_releases[$version]:-} && [ -n "$conda_release" ]; then
+  if conda_client=$("$here/../../.ci/prebuilt.sh" kubernetes-client "$conda_release"); then
+    [ "$only" != kubectl ] || { echo "$conda_client"; exit 0; }
+    conda_server=$("$here/../../.ci/prebuilt.sh" kubernetes-server "$conda_release") || true
+  fi
+  version=$(cd "$here/kubernetes" && echo "v$version".*)
+  version=${version#v}
 fi
 
 command -v go >/dev/null || fail "Go is missing: the test cluster is built from Go modules; install Go 1.26 or newer (https://go.dev/dl)"
@@ -185,6 +198,7 @@ if [ "$only" = kubectl ]; then
 fi
 
 kubernetes="$cache/kubernetes-$version-$(key "$here/kubernetes/v$version" "$kubernetes_ldflags")"
+[ -z "$conda_server" ] || kubernetes=$conda_server version=$conda_release
 kwok="$cache/kwok-0.8.0-$(key "$here/kwok" "")"
 cluster="$cache/v$version-$(printf '%s\n' "$kubernetes" "$etcd" "$kwok" | sha256sum | cut -c1-12)"
 
@@ -204,7 +218,7 @@ if [ ! -d "$cluster" ]; then
   work=$(mktemp -d "$cache/.build-XXXXXX")
   leftovers+=("$work")
   # Hard links: independent of the families' folders, without copies.
-  cp -al "$etcd/." "$kwok/." "$kubernetes/." "$work/"
+  cp -al "$etcd/." "$kwok/." "$kubernetes/." ${conda_server:+"$conda_client/kubectl"} "$work/"
   chmod a+rx "$work"
   mv -T "$work" "$cluster"
 fi

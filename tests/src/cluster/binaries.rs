@@ -78,7 +78,7 @@ pub(super) async fn sample_apiserver() -> Result<PathBuf> {
     Ok(folder.join("sample-apiserver"))
 }
 
-/// `kubectl` of a Kubernetes release such as `1.34.4`, built if this machine has none.
+/// `kubectl` of a Kubernetes release such as `1.34`, built if this machine has none.
 ///
 /// # Errors
 /// The build failed; the script's message is on standard error.

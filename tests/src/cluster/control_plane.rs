@@ -80,6 +80,7 @@ impl Options {
         let version = &self.kubernetes_version;
         version
             .rsplit_once('.')
+            .filter(|(release, _patch)| release.contains('.'))
             .map_or(version, |(release, _patch)| release)
     }
 }

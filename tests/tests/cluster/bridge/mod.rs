@@ -28,7 +28,7 @@ use crate::plugin::Plugin;
 pub(crate) const REQUESTER: &str = "eviction-bridge.drydock";
 const ASKED: &str = "evictionrequest.coordination.k8s.io/eviction-bridge";
 /// The older of the two releases.
-const OLDER: &str = "1.34.4";
+const OLDER: &str = "1.34";
 
 /// The label of namespaces whose evictions the bridge of this suite reviews.
 pub(crate) const BRIDGED: &str = "bridged";
@@ -188,7 +188,7 @@ async fn drains(cluster: &Cluster, binary: PathBuf, name: &str) -> Result<()> {
 async fn drains_by_kubectl_of_two_releases_wait_for_interceptors_and_budgets() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let own = cluster.control_plane().binaries().command("kubectl");
-    let (first, second) = match cluster.control_plane().options().kubernetes_version.as_str() {
+    let (first, second) = match cluster.control_plane().options().minor_release() {
         OLDER => (own, cluster::kubectl(DEFAULT_KUBERNETES_VERSION).await?),
         _ => (cluster::kubectl(OLDER).await?, own),
     };

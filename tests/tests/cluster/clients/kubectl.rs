@@ -423,7 +423,7 @@ async fn kubectl_of_another_release_changes_objects() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let other = match cluster.control_plane().options().minor_release() {
         "1.34" => DEFAULT_KUBERNETES_VERSION,
-        _ => "1.34.4",
+        _ => "1.34",
     };
     let kubectl = Kubectl {
         binary: cluster::kubectl(other).await?,
