@@ -82,17 +82,17 @@ impl Terminal {
     /// Columns and lines, asked anew each time: windows change.
     #[must_use]
     pub fn size() -> (usize, usize) {
-        match rustix::termios::tcgetwinsize(std::io::stdout()) {
-            Ok(size) if size.ws_col > 0 => (
-                usize::from(size.ws_col),
-                if size.ws_row == 0 {
-                    DEFAULT_HEIGHT
-                } else {
-                    usize::from(size.ws_row)
-                },
-            ),
-            _ => (DEFAULT_WIDTH, DEFAULT_HEIGHT),
+        #[cfg(unix)]
+        if let Ok(size) = rustix::termios::tcgetwinsize(std::io::stdout())
+            && size.ws_col > 0
+        {
+            let height = match size.ws_row {
+                0 => DEFAULT_HEIGHT,
+                rows => usize::from(rows),
+            };
+            return (usize::from(size.ws_col), height);
         }
+        (DEFAULT_WIDTH, DEFAULT_HEIGHT)
     }
 }
 

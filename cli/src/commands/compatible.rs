@@ -15,7 +15,6 @@ use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::follow::{Goal, is_transient, observe};
 use super::interrupt::{interruptible, within};
@@ -47,7 +46,11 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
         spec,
         unfinished: None,
     };
-    let mut terminated = signal(SignalKind::terminate()).map_err(|error| Error::io("signals", error))?;
+    #[cfg(unix)]
+    let terminated = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate());
+    #[cfg(windows)]
+    let terminated = tokio::signal::windows::ctrl_break();
+    let mut terminated = terminated.map_err(|error| Error::io("signals", error))?;
     let result = tokio::select! {
         result = interruptible(Box::pin(drain.all_nodes())) => result,
         _ = terminated.recv() => Err(Error::Interrupted),
