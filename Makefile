@@ -53,16 +53,54 @@ root:
 
 .PHONY: image-tools
 image-tools:
-	@.ci/tools.sh binutils ca-certificates skopeo umoci
+	@.ci/tools.sh binutils ca-certificates jq skopeo umoci
 
 .PHONY: images
 images: tools image-tools ## Writes the container images to dist/images, and the programs to bin/; PROFILE=dist for a release
 	$(build_programs)
 	@deploy/images/build.sh bin $(IMAGES)
 
+.PHONY: login
+login: image-tools ## Stores REGISTRY_USER and REGISTRY_PASSWORD of the environment where skopeo, Helm and cosign all find them
+	@printenv REGISTRY_PASSWORD | skopeo login --authfile "$$HOME/.docker/config.json" --username "$$REGISTRY_USER" --password-stdin \
+		$(LOGIN_FLAGS) "$(firstword $(subst /, ,$(REGISTRY)))"
+
 .PHONY: push
-push: image-tools ## Pushes the images of make images to REGISTRY
+# make release removes dist/images, so this is whichever was made last.
+push: IMAGES = $$([ -d dist/images ] && echo dist/images || echo dist)
+push: image-tools ## Pushes the images of make images, or the images and the chart of make release, to REGISTRY
 	@deploy/images/push.sh "$(IMAGES)" "$(REGISTRY)" $(PUSH_FLAGS)
+
+# Also darwin/arm64 and darwin/amd64, which need a Mac or its SDK.
+PLATFORMS ?= linux/amd64 linux/arm64 windows/amd64
+
+.PHONY: release
+release: release-programs release-files ## Writes images, chart, plugin archives, SBOMs and checksums for PLATFORMS to dist/
+
+.PHONY: release-programs
+release-programs: PROFILE := dist
+release-programs: ## The first half of release: compiles into bin/OS/ARCH
+	@for platform in $(PLATFORMS); do deploy/release/compile.sh "$$platform" $(PROFILE) "bin/$$platform" || exit; done
+
+.PHONY: release-files
+release-files: ## The second half of release: replaces dist/
+	@rm -rf dist
+	@deploy/release/pack.sh dist $(foreach platform,$(PLATFORMS),$(platform)=bin/$(platform))
+
+.PHONY: test-release
+test-release: ## Checks dist/, and runs the server of each architecture under qemu-user
+	@tests/releases/artifacts.sh dist $(PLATFORMS)
+
+.PHONY: sign
+sign: ## Signs what make push has pushed of a release, and its checksums, with cosign
+	@[ -s dist/.pushed ] || { echo "sign: nothing has been pushed: run make release push" >&2; exit 1; }
+	@xargs "$$(.ci/tool.sh cosign)" sign --yes $(SIGN_FLAGS) <dist/.pushed
+	@"$$(.ci/tool.sh cosign)" sign-blob --yes $(SIGN_FLAGS) --bundle dist/SHA256SUMS.sigstore.json dist/SHA256SUMS
+
+.PHONY: publish
+publish: ## Attaches dist/ to a draft of the GitHub release RELEASE_TAG
+	@.ci/tools.sh gh
+	@gh release create "$(RELEASE_TAG)" --draft --verify-tag --notes-file CHANGELOG.md dist/*
 
 GENERATE := HELM="$$(tests/cluster/build.sh helm)/helm" deploy/generate.sh
 
@@ -97,9 +135,10 @@ cluster-down: ## Stops the control plane of make cluster
 	@"$(CARGO_TARGET_DIR)"/debug/drydock-cluster down
 
 .PHONY: lint
-lint: tools ## Checks formatting, clippy, shell scripts, the chart and its manifests, and dependencies
+lint: tools ## Checks formatting, clippy, shell scripts, workflows, the chart and its manifests, and dependencies
 	@cargo fmt --check
 	@.ci/lint-scripts.sh
+	@"$$(.ci/tool.sh actionlint)"
 	@"$$(tests/cluster/build.sh helm)/helm" lint --strict --quiet deploy/chart
 	@$(GENERATE) --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
@@ -150,8 +189,16 @@ test-integrations: tools cluster-binaries neighbour-binaries ## Runs the slow te
 	@cargo check --locked -p drydock-machinery --features drydock-client/v0_2
 	@cargo package --locked --allow-dirty -p drydock-client
 
+.PHONY: test-api
+test-api: tools ## Compares the Rust API of the library crates with that of the last release
+	@tests/releases/api.sh
+
+.PHONY: test-oldest
+test-oldest: ## Runs the cluster suite on the oldest Kubernetes that the chart allows
+	@$(MAKE) --no-print-directory test-cluster KUBERNETES_VERSION=$(shell sed -n 's/^kubeVersion: ">=\(1\.[0-9]*\).*/\1/p' deploy/chart/Chart.yaml)
+
 .PHONY: test-all
-test-all: test test-integrations ## Runs test and test-integrations
+test-all: test test-integrations test-api test-oldest ## Runs test, test-integrations, test-api and test-oldest
 
 .PHONY: crash
 crash: tools ## Runs 1000 rounds of kill -9 against the storage engine

@@ -2,6 +2,8 @@
 # Writes an image archive without a daemon or a registry. The first program is the entrypoint.
 #
 #   pack.sh ARCHIVE NAME:TAG PROGRAM...
+#
+#   IMAGE_ARCHITECTURE   default: this machine's
 set -euo pipefail
 
 [ $# -ge 3 ] || { echo "usage: pack.sh ARCHIVE NAME:TAG PROGRAM..." >&2; exit 2; }
@@ -18,7 +20,8 @@ image=$work/layout:image
 umoci init --layout "$work/layout"
 umoci new --image "$image"
 umoci raw add-layer --image "$image" "$work/layer.tar"
-umoci config --image "$image" --config.user 65532:65532 --config.env PATH=/usr/local/bin \
+umoci config --image "$image" ${IMAGE_ARCHITECTURE:+--architecture "$IMAGE_ARCHITECTURE"} \
+  --config.user 65532:65532 --config.env PATH=/usr/local/bin \
   --config.entrypoint "/usr/local/bin/${1##*/}" \
   --config.label "org.opencontainers.image.title=${reference%:*}" \
   --config.label "org.opencontainers.image.version=${reference##*:}" \

@@ -2,6 +2,9 @@
 # Writes the file system of an image: stripped programs, the libraries they link, CA certificates and a non-root user.
 #
 #   rootfs.sh DIRECTORY PROGRAM...
+#
+#   IMAGE_BASE   a directory of base.sh, whose libraries are taken instead of this machine's
+#   STRIP        the strip for the programs' architecture
 set -euo pipefail
 umask 022
 
@@ -9,8 +12,10 @@ umask 022
 rootfs=$1
 shift
 install -d "$rootfs"/{etc/ssl/certs,usr/local/bin}
+[ -z "${IMAGE_BASE:-}" ] || cp -a "$IMAGE_BASE/." "$rootfs"
 for program in "$@"; do
-  install --strip "$program" "$rootfs/usr/local/bin/"
+  install --strip --strip-program="${STRIP:-strip}" "$program" "$rootfs/usr/local/bin/"
+  [ -z "${IMAGE_BASE:-}" ] || continue
   # ldd fails for a static program.
   { ldd "$program" 2>/dev/null || true; } | sed -n 's#^[^/]*\(/[^ ]*\) (0x.*#\1#p' | while read -r library; do
     install -D "$library" "$rootfs$library"

@@ -5,6 +5,8 @@
 # The crate's own build script compiles the same sources one file at a time and takes more than twice
 # as long; it stays the fallback: unset ROCKSDB_LIB_DIR and call cargo.
 #
+#   build.sh [GNU-TRIPLET OPT-LEVEL]   such as aarch64-linux-gnu 3, for another architecture
+#
 #   DRYDOCK_CACHE   where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 set -euo pipefail
 
@@ -26,7 +28,13 @@ options=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON -DCMAKE_UNITY_BUILD_B
   -DWITH_TESTS=OFF -DWITH_TOOLS=OFF -DWITH_CORE_TOOLS=OFF -DWITH_BENCHMARK_TOOLS=OFF
   -DWITH_TRACE_TOOLS=OFF -DWITH_GFLAGS=OFF -DROCKSDB_BUILD_SHARED=OFF -DUSE_RTTI=ON -DPORTABLE=1
   -DWITH_LIBURING=OFF -DFAIL_ON_WARNINGS=OFF)
-key=$(printf '%s\n' "$version" "${options[@]}" "$(c++ -dumpfullversion -dumpmachine)" | sha256sum | cut -c1-12)
+compiler=c++
+if [ $# -gt 0 ]; then
+  compiler=$1-g++
+  options+=(-DCMAKE_SYSTEM_NAME=Linux "-DCMAKE_SYSTEM_PROCESSOR=${1%%-*}" "-DCMAKE_C_COMPILER=$1-gcc" "-DCMAKE_CXX_COMPILER=$compiler"
+    "-DCMAKE_CXX_FLAGS_RELEASE=-O${2:?the optimisation level} -DNDEBUG")
+fi
+key=$(printf '%s\n' "$version" "${options[@]}" "$("$compiler" -dumpfullversion -dumpmachine)" | sha256sum | cut -c1-12)
 target="$cache/rocksdb/$version-$key"
 
 if [ -f "$target/librocksdb.a" ]; then
@@ -51,7 +59,7 @@ if [ ! -f "$target/librocksdb.a" ]; then
     | tee "$work/build.log" | grep --line-buffered -E '^rocksdb: \[|FAILED|error:' >&2 \
     || true
   [ -f "$work/librocksdb.a" ] || { tail -n 30 "$work/build.log" >&2; say "the build failed"; exit 1; }
-  strip --strip-debug "$work/librocksdb.a"
+  "${1:+$1-}strip" --strip-debug "$work/librocksdb.a"
   mkdir -p "$target"
   # The rename is what makes the archive visible: a build that was interrupted leaves none.
   mv "$work/librocksdb.a" "$target/.librocksdb.a" && mv "$target/.librocksdb.a" "$target/librocksdb.a"

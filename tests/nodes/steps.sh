@@ -41,11 +41,26 @@ mentions() {
 # Unlike `!`, this is subject to `set -e`.
 fails() { if "$@"; then echo "expected a failure of $*" >&2; return 1; fi; }
 
-install_drydock() { show helm install drydock deploy/chart -n drydock-system --create-namespace --wait "$@"; }
+install_drydock() { show helm install drydock "${CHART:-deploy/chart}" -n drydock-system --create-namespace --wait "$@"; }
 upgrade_drydock() { show helm upgrade drydock deploy/chart -n drydock-system --reuse-values --wait "$@"; }
 uninstall_drydock() { show helm uninstall drydock -n drydock-system --wait "$@"; }
 drain() { show kubectl drydock drain --wait --timeout 4m "$@"; }
 complete_drain() { show kubectl drydock complete --wait --timeout 3m "$@"; }
+
+# load_release DIRECTORY: the images of an earlier release get the tag `released`, since today's may still have its version.
+load_release() {
+  IMAGE_TAG=released deploy/images/build.sh "$1/bin" "$CLUSTER/released"
+  hosts load "$CLUSTER"/released/*.tar
+  rm -r "$CLUSTER/released"
+}
+runs_no_released_image() { kubectl get pods -A -o json | jq -e 'all(.items[].spec.containers[].image; endswith(":released") | not)'; }
+
+# Nodes pull from it as 10.77.0.1:5000.
+start_registry() {
+  echo "{version: 0.1, http: {addr: ':5000'}, storage: {filesystem: {rootdirectory: '$CLUSTER/registry'}}}" >"$CLUSTER/registry.yaml"
+  docker-registry serve "$CLUSTER/registry.yaml" &>"$CLUSTER/registry.log" &
+  eventually 30 request http://127.0.0.1:5000/v2/
+}
 
 server_node() { system get pod drydock-apiserver-0 -o 'jsonpath={.spec.nodeName}'; }
 server_uid() { system get pod drydock-apiserver-0 -o 'jsonpath={.metadata.uid}'; }

@@ -33,10 +33,7 @@ uninstall_drydock
 kubectl delete namespace drydock-system --timeout=2m
 
 step "No such image"
-cat >"$CLUSTER/registry.yaml" <<YAML
-{version: 0.1, http: {addr: ":5000"}, storage: {filesystem: {rootdirectory: "$CLUSTER/registry"}}}
-YAML
-docker-registry serve "$CLUSTER/registry.yaml" &>"$CLUSTER/registry.log" &
+start_registry
 helm install drydock deploy/chart -n drydock-system --create-namespace --set image.registry=$registry
 eventually 120 mentions "$registry/drydock-controller" fails kubectl drydock doctor
 namespace_can_be_deleted

@@ -1,18 +1,17 @@
 # shellcheck shell=bash
-# A drain of an earlier release continues under today's manifests, and then under Helm. The argument is from release.sh.
+# A drain of the last release continues under today's manifests, and then under Helm.
+# The argument is from tests/releases/build.sh.
 source tests/nodes/steps.sh
 
 release=$1
-version=$("$release/bin/drydock-apiserver" --version | cut -d ' ' -f 2)
-for program in drydock-apiserver drydock-controller; do
-  deploy/images/pack.sh "$CLUSTER/old/$program.tar" "$program:$version" "$release/bin/$program"
-done
-hosts load "$CLUSTER"/old/*.tar
+load_release "$release"
 rolled_out() { system rollout status statefulset/drydock-apiserver deployment/drydock-controller --timeout=4m; }
 maintenance_uid() { kubectl get nm -o 'jsonpath={.items[*].metadata.uid}'; }
 
-step "The earlier release, installed as its manual says, starts a drain"
-old=$release/deploy
+step "The last release, installed as its manual says, starts a drain"
+old=$CLUSTER/old
+cp -r "$release/deploy" "$old"
+sed -i -E 's/(image: "drydock-[a-z]+):[^"]+/\1:released/' "$old"/{apiserver,controller}/*.yaml
 kubectl apply -f "$old/namespace.yaml" -f "$old/rbac/"
 ca=$("$old/certificates/create.sh")
 kubectl apply -f "$old/apiserver/" -f "$old/controller/"
@@ -28,7 +27,7 @@ step "Today's manifests"
 show kubectl apply -f deploy/rbac/ -f deploy/apiserver/statefulset.yaml -f deploy/controller/
 rolled_out
 eventually 60 prints "$uid" maintenance_uid
-fails mentions ":$version" system get statefulset,deployment -o 'jsonpath={..image}'
+eventually 60 runs_no_released_image
 
 step "Helm adopts them"
 install_drydock --take-ownership --force-conflicts --set storage.accessMode=ReadWriteOncePod

@@ -157,6 +157,39 @@ async fn a_drain_continues_through_an_upgrade_and_adoption_by_helm() -> Result<(
     if is_skipped()? {
         return Ok(());
     }
-    let release = run(script("tests/nodes/release.sh").arg("8ed7d28")).await?;
+    let release = run(&mut script("tests/releases/build.sh")).await?;
     scenario("upgrade", 2, &[&release]).await
+}
+
+#[tokio::test]
+#[ignore = "needs a build of the last release: make test-all"]
+async fn a_rollout_and_its_surge_continue_through_an_upgrade() -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    let release = run(&mut script("tests/releases/build.sh")).await?;
+    scenario("upgrade-rollout", 3, &[&release]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_release_installs_from_a_registry() -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    let directory = tempfile::tempdir()?;
+    let dist = directory.path().join("dist").display().to_string();
+    let platform = if cfg!(target_arch = "aarch64") {
+        "linux/arm64"
+    } else {
+        "linux/amd64"
+    };
+    let programs = format!("{platform}={}", own_binaries().await?.display());
+    let mut pack = script("deploy/release/pack.sh");
+    run(pack
+        .args([&dist, &programs])
+        .env("REGISTRY", "10.77.0.1:5000/team"))
+    .await?;
+    run(script("tests/releases/artifacts.sh").args([&dist, platform])).await?;
+    scenario("registry", 2, &[&dist]).await
 }
