@@ -378,6 +378,7 @@ impl Base {
         let own_node = std::env::var(NODE_NAME).ok().filter(|name| !name.is_empty());
         let admission = admission::Chain::new(Arc::clone(host), Arc::clone(&authorizer), own_node)
             .checking_namespaces(plugins.enabled.has(PluginName::NamespaceLifecycle))
+            .limiting_hooks(plugins.hooks)
             .enforcing_owner_references(
                 plugins
                     .enabled

@@ -33,6 +33,10 @@ pub const IMPERATIVE_EVICTION: &str = "imperative-eviction.k8s.io";
 pub const NODE_MAINTENANCE_REQUESTER: &str = "nodemaintenance.k8s.io";
 /// The requester name of evictions by programs that know nothing of EvictionRequests, such as `kubectl drain`.
 pub const EVICTION_BRIDGE_REQUESTER: &str = "eviction-bridge.drydock";
+/// The requester name of pods that the scheduler preempts.
+pub const PREEMPTION_REQUESTER: &str = "preemption.drydock";
+/// The requester name of pods whose toleration of a `NoExecute` taint is about to end.
+pub const TAINT_REQUESTER: &str = "taint.drydock";
 /// The annotation of a request that says who asked the eviction bridge last, and until when the request lives: JSON with the
 /// members `by` and `until`.
 pub const EVICTION_BRIDGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/eviction-bridge";

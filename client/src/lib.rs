@@ -5,6 +5,8 @@
 
 #[cfg(feature = "sdk")]
 mod error;
+#[cfg(feature = "v0_2")]
+pub mod evictionhook;
 pub mod evictioninterceptor;
 pub mod evictionrequest;
 #[cfg(feature = "sdk")]

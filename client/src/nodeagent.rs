@@ -11,6 +11,9 @@ pub const POD_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-pod"
 pub const STATIC_PODS_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-static-pods";
 /// The annotation of a maintenance that an agent created for a shutdown: the boot ID that ends.
 pub const SHUTDOWN_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/shutdown";
+/// The annotation that binds a maintenance to one Node object: its UID. Such a maintenance selects no other Node, even
+/// of the same name, and the controller completes it when that Node is gone.
+pub const NODE_UID_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/node-uid";
 /// The condition of a Node while its agent delays a shutdown.
 pub const SHUTDOWN_CONDITION: &str = "GracefulNodeShutdownInProgress";
 /// The interceptor that stops static pods.

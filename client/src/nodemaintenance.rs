@@ -174,6 +174,11 @@ pub struct NodeMaintenanceSpec {
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<LoadBalancers>,
+    /// How many seconds at most the drain waits for a pod that can finish and is marked as not to be disrupted. If
+    /// unset, it does not wait.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub busy_pod_timeout_seconds: Option<i32>,
 }
 
 /// How a drained node leaves external load balancers.

@@ -188,6 +188,10 @@ pub struct MaintenanceTemplate {
     /// As in a NodeMaintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalation: Option<Escalation>,
+    /// As in a NodeMaintenance. The wait does not count against timeouts.drainSeconds.
+    #[cfg(feature = "v0_2")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub busy_pod_timeout_seconds: Option<i32>,
 }
 
 /// A weekly period in which nodes may start.

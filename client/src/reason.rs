@@ -1,25 +1,25 @@
 //! Why a pod or a drain is blocked.
 
 macro_rules! reasons {
-    (requests { $($(#[$doc:meta])* $name:ident,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident $(if $feature:literal)?,)+ }) => {
+    (requests { $($(#[$doc:meta])* $name:ident $(if $since:literal)?,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident $(if $feature:literal)?,)+ }) => {
         /// The reason of a request's condition `Blocked`, or of a maintenance's blocker.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
-            $($(#[$doc])* $name,)+
+            $($(#[$doc])* $(#[cfg(feature = $since)])? $name,)+
             $($(#[$own_doc])* $(#[cfg(feature = $feature)])? $own,)+
         }
 
         impl Reason {
             /// Every reason.
-            pub const ALL: &'static [Self] = &[$(Self::$name,)+ $($(#[cfg(feature = $feature)])? Self::$own,)+];
+            pub const ALL: &'static [Self] = &[$($(#[cfg(feature = $since)])? Self::$name,)+ $($(#[cfg(feature = $feature)])? Self::$own,)+];
             /// The reasons of the condition `Blocked`. The others occur only in blockers.
-            pub const OF_REQUESTS: &'static [Self] = &[$(Self::$name,)+];
+            pub const OF_REQUESTS: &'static [Self] = &[$($(#[cfg(feature = $since)])? Self::$name,)+];
 
             /// The reason as it is written.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
-                    $(Self::$name => stringify!($name),)+
+                    $($(#[cfg(feature = $since)])? Self::$name => stringify!($name),)+
                     $($(#[cfg(feature = $feature)])? Self::$own => stringify!($own),)+
                 }
             }
@@ -93,6 +93,15 @@ reasons! {
         /// The pod's replacement is not available yet.
         /// Check the replacement that the message names.
         ReplacementNotReady,
+        /// The group of an EvictionHook has no free slot.
+        /// Check the pods that the message names.
+        HookSlot if "v0_2",
+        /// The Job of an EvictionHook has no running pod.
+        /// Add capacity or quota, or correct the CronJob's template.
+        HookJobPending if "v0_2",
+        /// The action of an EvictionHook failed or timed out, and its `onFailure` is `Block`.
+        /// Read the message and the Job's log. The action is retried; deleting the hook releases the pod.
+        HookFailed if "v0_2",
     }
     maintenances {
         /// The server rejects the pod's request.
@@ -134,6 +143,12 @@ reasons! {
         /// The node's pods are gone, and external load balancers get time to stop sending to it.
         /// Wait for `spec.loadBalancers.delaySeconds`.
         LoadBalancer if "v0_2",
+        /// The pod can finish, and is marked as not to be disrupted.
+        /// Wait for it, remove its mark, or lower `spec.busyPodTimeoutSeconds`.
+        BusyPod if "v0_2",
+        /// The pod belongs to the Job of an EvictionHook that still runs.
+        /// Wait for the Job or the hook's timeout, or escalate the maintenance.
+        HookJob if "v0_2",
     }
 }
 

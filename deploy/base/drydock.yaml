@@ -228,14 +228,21 @@ rules:
   resources: [evictioninterceptors]
   verbs: [list, watch]
 - apiGroups: [coordination.k8s.io]
+  resources: [evictionhooks]
+  verbs: [get, list, watch]
+- apiGroups: [coordination.k8s.io]
+  resources: [evictionhooks/status]
+  verbs: [update, patch]
+- apiGroups: [coordination.k8s.io]
   resources: [evictionrequests/status, nodemaintenances/status, evictioninterceptors/status]
   verbs: [patch]
-# The interceptors that are part of the controller.
+# The interceptors that are part of the controller. hook.drydock stands for all EvictionHooks.
 - apiGroups: [coordination.k8s.io]
   resources: [evictioninterceptors]
   resourceNames:
   - daemonset.apps.k8s.io
   - deployment.apps.k8s.io
+  - hook.drydock
   - horizontalpodautoscaler.autoscaling.k8s.io
   - imperative-eviction.k8s.io
   - replicaset.apps.k8s.io
@@ -316,6 +323,24 @@ rules:
   resourceNames: [change-freeze]
   verbs: [list]
 ---
+# The Jobs of EvictionHooks. The administrator of a namespace binds it to the controller with a RoleBinding there.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-job-runner
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [batch]
+  resources: [cronjobs]
+  verbs: [get]
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [get, list, create, delete]
+# Only an Event says why a Job has no pod.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
+---
 # The Jobs of rollouts. Bind it to the controller with a RoleBinding in each namespace that runs them, never cluster-wide.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -335,7 +360,7 @@ rules:
   verbs: [list]
 ---
 # Roles for users and for other programs. The first is aggregated into the built-in roles view, edit and
-# admin; the others must be bound where they are needed.
+# admin, and the second into edit and admin; the others must be bound where they are needed.
 #
 # Writing an EvictionRequest also requires the right to delete the pod it names, and changing the spec of a
 # NodeMaintenance or NodeRollout the right to maintain nodes: all of them, or, where nodeSelector lists
@@ -358,7 +383,23 @@ rules:
   - evacuations/status
   - evictioninterceptors
   - evictioninterceptors/status
+  - evictionhooks
+  - evictionhooks/status
   verbs: [get, list, watch]
+---
+# Manages EvictionHooks. Their status stays the controller's, since it exempts Jobs from drains.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-edit
+  labels:
+    app.kubernetes.io/part-of: drydock
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+- apiGroups: [coordination.k8s.io]
+  resources: [evictionhooks]
+  verbs: [get, list, watch, create, update, patch, delete, deletecollection]
 ---
 # Creates EvictionRequests, or the same as Evacuations, and withdraws from them.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -450,6 +491,8 @@ rules:
   - nodemaintenances/status
   - noderollouts/status
   - evictioninterceptors/status
+  - evictionhooks
+  - evictionhooks/status
   - evictionrequests
   - evictionrequests/status
   - evacuations

@@ -1,6 +1,6 @@
 # Generated from deploy/chart by deploy/generate.sh.
 # Roles for users and for other programs. The first is aggregated into the built-in roles view, edit and
-# admin; the others must be bound where they are needed.
+# admin, and the second into edit and admin; the others must be bound where they are needed.
 #
 # Writing an EvictionRequest also requires the right to delete the pod it names, and changing the spec of a
 # NodeMaintenance or NodeRollout the right to maintain nodes: all of them, or, where nodeSelector lists
@@ -23,7 +23,23 @@ rules:
   - evacuations/status
   - evictioninterceptors
   - evictioninterceptors/status
+  - evictionhooks
+  - evictionhooks/status
   verbs: [get, list, watch]
+---
+# Manages EvictionHooks. Their status stays the controller's, since it exempts Jobs from drains.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-edit
+  labels:
+    app.kubernetes.io/part-of: drydock
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+- apiGroups: [coordination.k8s.io]
+  resources: [evictionhooks]
+  verbs: [get, list, watch, create, update, patch, delete, deletecollection]
 ---
 # Creates EvictionRequests, or the same as Evacuations, and withdraws from them.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -115,6 +131,8 @@ rules:
   - nodemaintenances/status
   - noderollouts/status
   - evictioninterceptors/status
+  - evictionhooks
+  - evictionhooks/status
   - evictionrequests
   - evictionrequests/status
   - evacuations

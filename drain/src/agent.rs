@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 
 use drydock_client::evictioninterceptor::CONTROLLER_PRIORITY;
 use drydock_client::evictionrequest::{EvictionRequest, IMPERATIVE_EVICTION};
+pub use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodeagent::{POD_ANNOTATION, STATIC_POD_INTERCEPTOR, STATIC_PODS_ANNOTATION};
 use drydock_machinery::interceptors::RuleSource;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::{pod_fields, pods};
-
-/// The annotation that binds a maintenance to one Node object: its UID. Such a maintenance selects no other Node, even
-/// of the same name, and the controller completes it when that Node is gone.
-pub const NODE_UID_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/node-uid";
 
 /// The interceptor of the static pods that an agent stops.
 pub const INTERCEPTOR: RuleSource<'static> = RuleSource {

@@ -45,6 +45,7 @@ pub fn of_pod(
             && Rule::compile(rule)?.conditions_hold(pod, namespace)?)
     };
     let mut declarations = Declarations::of_pod(pod);
+    declarations.keep_responders(|name| rules.iter().any(|rule| rule.spec.interceptor_name == name));
     declarations.built_in = built_in.to_vec();
     let mut unknown_rule = None;
     for rule in rules {

@@ -83,10 +83,21 @@ pub enum EvaluateError {
 #[derive(Debug)]
 pub struct Expression {
     program: Program,
+    dialect: Dialect,
 }
 
 /// The threads of conditions: they share none with policies of the cluster, whose cost others decide.
 static THREADS: Pool = Pool::new("cel", 2);
+/// The threads of hooks, so that the expressions of tenants delay no rule and no rollout.
+static HOOK_THREADS: Pool = Pool::new("cel-hooks", 2);
+
+fn threads(dialect: Dialect) -> &'static Pool {
+    if dialect == Dialect::Rule {
+        &THREADS
+    } else {
+        &HOOK_THREADS
+    }
+}
 
 impl Expression {
     /// Compiles a condition over `pod` and `namespace`. Blocks for milliseconds: cache the result.
@@ -99,6 +110,14 @@ impl Expression {
 
     /// Compiles a condition over other variables.
     pub(crate) fn compile_over(variables: &[&'static str], source: &str) -> Result<Self, CompileError> {
+        Self::compile_as(Dialect::Rule, variables, source)
+    }
+
+    pub(crate) fn compile_as(
+        dialect: Dialect,
+        variables: &[&'static str],
+        source: &str,
+    ) -> Result<Self, CompileError> {
         let source = reserved::replace(source);
         let variables: Vec<&str> = variables.iter().copied().map(reserved::stand_in).collect();
         let compile = move || {
@@ -106,13 +125,13 @@ impl Expression {
                 variables: &variables,
                 ..Declarations::default()
             };
-            let program = Program::compile_as(Dialect::Rule, &source, &declarations).map_err(rejection)?;
+            let program = Program::compile_as(dialect, &source, &declarations).map_err(rejection)?;
             if !program.may_be_boolean() {
                 return Err(CompileError::NotBoolean);
             }
-            Ok(Self { program })
+            Ok(Self { program, dialect })
         };
-        THREADS.run(compile).unwrap_or(Err(CompileError::Failed))
+        threads(dialect).run(compile).unwrap_or(Err(CompileError::Failed))
     }
 
     /// Evaluates the condition. Blocks until it is done, which includes waiting for other evaluations: call it where
@@ -134,7 +153,9 @@ impl Expression {
             Ok(_) => Err(EvaluateError::NotBoolean),
             Err(error) => Err(EvaluateError::Execution(one_line(&error))),
         };
-        THREADS.run(evaluate).unwrap_or(Err(EvaluateError::Failed))
+        threads(self.dialect)
+            .run(evaluate)
+            .unwrap_or(Err(EvaluateError::Failed))
     }
 }
 

@@ -8,7 +8,7 @@
 //! | `spec.evictionResponders` | by priority, ties by domain from the top level down |
 //! | annotation `evictionrequest.coordination.k8s.io/interceptors` | as listed, at priority 10000, after those |
 //! | annotations `…/priority_NAME` | by priority, ties by name |
-//! | EvictionInterceptor objects | by priority, ties by name |
+//! | EvictionInterceptor and EvictionHook objects | by priority, ties by name |
 //! | a DaemonSet that controls the pod | at priority 10000, after all others of that priority |
 //! | other built-in interceptors | by priority, unless their role is taken or the pod has 15 |
 //! | imperative eviction | always last |
@@ -20,6 +20,8 @@
 mod annotation;
 mod declarations;
 mod evacuators;
+#[cfg(feature = "v0_2")]
+pub mod hook;
 pub mod rule;
 
 use std::cmp::Reverse;
@@ -241,6 +243,13 @@ impl Collector<'_> {
             ));
             return None;
         }
+        #[cfg(feature = "v0_2")]
+        if drydock_client::evictionhook::is_reserved_name(&name) {
+            self.warnings.push(format!(
+                "{source}: {name} is reserved for EvictionHooks, which select their pods themselves, and is skipped"
+            ));
+            return None;
+        }
         // Imperative eviction is always last and is added at the end.
         (name != IMPERATIVE_EVICTION).then_some(name)
     }
@@ -307,6 +316,18 @@ impl Collector<'_> {
         let mut sorted: Vec<_> = rules.iter().collect();
         sorted.sort();
         for rule in sorted {
+            #[cfg(feature = "v0_2")]
+            if let Some(hook) = drydock_client::evictionhook::hook_name(rule.name) {
+                let source = format!("evictionhook/{hook}");
+                self.add(
+                    rule.priority,
+                    Rank::PriorityAnnotationOrRule,
+                    0,
+                    rule.name,
+                    source,
+                );
+                continue;
+            }
             // The name of the object is that of its interceptor, which may contain a slash.
             let source = format!("evictioninterceptor/{}", rule.name.replace('/', "."));
             let Some(name) = self.accept(rule.name, &source) else {

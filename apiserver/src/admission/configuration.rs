@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::enabled::{EnabledPlugins, PluginName};
+use super::hook_access::HookLimits;
 use super::webhook::WebhookCredentials;
 
 const API_VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
@@ -26,6 +27,8 @@ pub struct AdmissionSettings {
     pub mutating_webhooks: Arc<WebhookCredentials>,
     /// For validating webhooks.
     pub validating_webhooks: Arc<WebhookCredentials>,
+    /// The limits of EvictionHooks.
+    pub hooks: HookLimits,
     /// The entries of the file that have no effect.
     pub warnings: Vec<String>,
 }

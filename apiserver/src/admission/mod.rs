@@ -21,6 +21,7 @@
 //! - [`owner_references`], if it is switched on: owners that the user may not block or have the object deleted by;
 //! - [`node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
 //! - [`rollout_access`]: so does a NodeRollout, besides the permissions for its template and its Jobs;
+//! - [`hook_access`]: an EvictionHook requires the permissions for its action, and stays within the administrator's limits;
 //! - [`target_lookup`], last: an EvictionRequest or Evacuation that is created in `v1alpha1` names an existing pod, and gets
 //!   its interceptors ([`pod_interceptors`], from [`stored_rules`]).
 
@@ -33,6 +34,7 @@ mod configuration;
 #[cfg(test)]
 mod creation;
 mod enabled;
+mod hook_access;
 pub mod matching;
 mod namespace_lifecycle;
 mod node_access;
@@ -58,6 +60,8 @@ use self::agent_access::{AgentAccess, Remaining};
 use self::cluster_policy::ClusterPolicy;
 pub use self::configuration::{AdmissionFileError, AdmissionSettings};
 pub use self::enabled::{EnabledPlugins, PluginName};
+use self::hook_access::HookAccess;
+pub use self::hook_access::HookLimits;
 pub use self::pod_interceptors::InterceptorRules;
 use self::rule::{Access, Rule};
 pub use self::stored_rules::StoredRules;
@@ -76,6 +80,7 @@ pub struct Chain {
     host: Arc<dyn Host>,
     agents: AgentAccess,
     rules: Vec<Box<dyn Rule>>,
+    hooks: HookAccess,
     lookup: target_lookup::TargetLookup,
     authorizer: Arc<Authorizer>,
     checks_namespaces: bool,
@@ -104,6 +109,10 @@ impl Chain {
             Box::new(rollout_access::RolloutAccess { nodes }),
         ];
         Self {
+            hooks: HookAccess {
+                access: access.clone(),
+                limits: HookLimits::default(),
+            },
             agents: AgentAccess {
                 access,
                 host: Arc::clone(&host),
@@ -127,6 +136,13 @@ impl Chain {
             policy: Some(policy),
             ..self
         }
+    }
+
+    /// Limits hooks by other values than the defaults.
+    #[must_use]
+    pub fn limiting_hooks(mut self, limits: HookLimits) -> Self {
+        self.hooks.limits = limits;
+        self
     }
 
     /// Whether new objects in namespaces that are missing or being deleted are rejected. They are unless this is called.
@@ -226,6 +242,7 @@ impl Admission for Chain {
                     rule.admit(write).await?;
                 }
             }
+            self.hooks.check(write, self.lookup.rules.get()).await?;
             self.lookup.complete(write).await
         }
         .boxed()

@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::{
     Escalation, NodeMaintenanceSpec, NodeSelector, NodeSelectorTerm, Stage,
 };
@@ -50,8 +51,6 @@ const CONCURRENT_REVIEWS: usize = 16;
 const NODES_NAMED: usize = 3;
 /// How many terms are compared with nodes for a warning, over all nodes. A selector above that gets none.
 const MAX_COMPARISONS: usize = 1_000_000;
-/// The annotation that binds a maintenance to the UID of a Node.
-const NODE_UID_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/node-uid";
 /// The label of control-plane nodes.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 

@@ -8,7 +8,9 @@ mod compiled;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
+use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::Rule;
 use drydock_machinery::interceptors::{Declarations, RuleSource, resolve};
 use drydock_machinery::names::AllowedNames;
@@ -34,6 +36,12 @@ pub trait InterceptorRules: Send + Sync {
     /// # Errors
     /// They cannot be read.
     fn all(&self) -> BoxFuture<'_, Result<Vec<EvictionInterceptor>, ApiError>>;
+
+    /// The EvictionHook objects of a namespace.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn hooks(&self, namespace: &str) -> BoxFuture<'_, Result<Vec<EvictionHook>, ApiError>>;
 
     /// The reserved names that interceptors may have.
     fn names(&self) -> &AllowedNames;
@@ -63,13 +71,20 @@ pub(super) async fn order(
     if is_grouped(pod) {
         return Ok(None);
     }
-    let Some(matching) = matching(host, rules, namespace, pod).await? else {
+    let all = rules.all().await?;
+    let mut declarations = Declarations::of_pod(pod);
+    declarations.keep_responders(|name| all.iter().any(|rule| rule.spec.interceptor_name == name));
+    let Some(matching) = matching(host, all, namespace, pod).await? else {
         return Ok(None);
     };
-    let declarations = Declarations {
-        rules: matching.iter().map(RuleSource::from).collect(),
-        ..Declarations::of_pod(pod)
+    let hooks = rules.hooks(namespace).await?;
+    let Ok(hooks) = hooks.iter().map(Selection::of).collect::<Result<Vec<_>, _>>() else {
+        return Ok(None);
     };
+    let labels = strings(pod, "/metadata/labels");
+    let selecting = hooks.iter().filter(|hook| hook.selects(&labels));
+    let registered = matching.iter().map(RuleSource::from);
+    declarations.rules = registered.chain(selecting.map(Selection::source)).collect();
     let order = resolve(&declarations, rules.names());
     if order.excess.is_some() || !order.unreadable.is_empty() {
         return Ok(None);
@@ -100,14 +115,14 @@ pub(super) fn warning_event(pod: &Value, warning: &str) -> HostEvent {
 /// The objects whose rules match the pod; `None` if that cannot be told of one.
 async fn matching(
     host: &dyn Host,
-    rules: &dyn InterceptorRules,
+    all: Vec<EvictionInterceptor>,
     namespace: &str,
     pod: &Value,
 ) -> Result<Option<Vec<EvictionInterceptor>>, ApiError> {
     let labels = strings(pod, "/metadata/labels");
     let mut selected = Vec::new();
     let mut known = None;
-    for object in rules.all().await? {
+    for object in all {
         if known.is_none() {
             known = Some(labelled_namespace(host, namespace).await?);
         }

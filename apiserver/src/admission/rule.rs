@@ -35,6 +35,7 @@ pub(super) struct Right<'a> {
     /// Empty for core.
     pub(super) group: &'a str,
     pub(super) version: &'a str,
+    /// With a subresource, as in `pods/proxy`.
     pub(super) resource: &'a str,
     /// Empty for cluster-scoped resources.
     pub(super) namespace: &'a str,
@@ -121,13 +122,15 @@ impl Access {
         write: &WriteAttributes<'_>,
         right: Right<'_>,
     ) -> Result<Decision, ApiError> {
+        let (resource, subresource) = right.resource.split_once('/').unwrap_or((right.resource, ""));
         let review = AccessReview {
             user: Arc::clone(write.caller.user),
             attributes: Attributes::Resource(ResourceAttributes {
                 verb: right.verb.to_owned(),
                 group: right.group.to_owned(),
                 version: right.version.to_owned(),
-                resource: right.resource.to_owned(),
+                resource: resource.to_owned(),
+                subresource: subresource.to_owned(),
                 namespace: right.namespace.to_owned(),
                 name: right.name.to_owned(),
                 ..ResourceAttributes::default()

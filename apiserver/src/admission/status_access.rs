@@ -3,7 +3,7 @@
 //! The model is the `signers` rights of certificates:
 //!
 //! - what interceptor X reports (start, heartbeats, expected finish), and the cancellation policy while X is active: the verb
-//!   `intercept` on `evictioninterceptors` with X as the resource name, `/` written as `.`;
+//!   `intercept` on `evictioninterceptors` with X as the resource name, `/` written as `.`, and one name for all hooks;
 //! - everything that decides about the request (order, turns, activation, `Evicted`, `Canceled`, `Blocked`, counters): the
 //!   verb `coordinate` on `evictionrequests`;
 //! - message and completion of X, by which a coordinator also ends the turn of a silent interceptor, and conditions of other
@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_client::evictionhook::{INTERCEPTOR_DOMAIN, hook_name};
 use drydock_client::evictionrequest::{CANCELED, EVICTED, EvictionRequestStatus, InterceptorStatus};
 use drydock_machinery::field_error::quoted;
 use drydock_proto::kinds::{GROUP, evictioninterceptor, evictionrequest};
@@ -208,6 +209,9 @@ fn intercept<'a>(write: &WriteAttributes<'a>, name: &'a str) -> Right<'a> {
 
 /// The name of an interceptor as a resource name, which cannot contain slashes.
 fn resource_name(interceptor: &str) -> String {
+    if hook_name(interceptor).is_some() {
+        return INTERCEPTOR_DOMAIN.to_owned();
+    }
     interceptor.replace('/', ".")
 }
 

@@ -1,32 +1,40 @@
-//! The EvictionInterceptor objects that this server stores, for admission.
+//! The EvictionInterceptor and EvictionHook objects that this server stores, for admission.
 
 use std::sync::Arc;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::names::AllowedNames;
-use drydock_proto::kinds::evictioninterceptor::KIND;
+use drydock_proto::kinds::{Kind, evictionhook, evictioninterceptor};
 use drydock_storage::Store;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 use super::pod_interceptors::InterceptorRules;
+use crate::cache::Scope;
 use crate::error::ApiError;
 use crate::registry::store::ResourceStore;
 
 /// The stored objects, and the names that interceptors may have.
 pub struct StoredRules<S: Store> {
-    store: Arc<ResourceStore<S>>,
+    interceptors: Arc<ResourceStore<S>>,
+    hooks: Arc<ResourceStore<S>>,
     names: AllowedNames,
 }
 
 impl<S: Store> StoredRules<S> {
-    /// `None` if the server does not serve the kind.
+    /// `None` if the server does not serve both kinds.
     #[must_use]
     pub fn of(stores: &[Arc<ResourceStore<S>>], names: AllowedNames) -> Option<Self> {
-        let mut stores = stores.iter();
-        let store = stores.find(|store| store.resource.plural == KIND.plural)?;
+        let of = |kind: &Kind| {
+            stores
+                .iter()
+                .find(|store| store.resource.plural == kind.plural)
+                .cloned()
+        };
         Some(Self {
-            store: Arc::clone(store),
+            interceptors: of(&evictioninterceptor::KIND)?,
+            hooks: of(&evictionhook::KIND)?,
             names,
         })
     }
@@ -34,7 +42,11 @@ impl<S: Store> StoredRules<S> {
 
 impl<S: Store> InterceptorRules for StoredRules<S> {
     fn all(&self) -> BoxFuture<'_, Result<Vec<EvictionInterceptor>, ApiError>> {
-        self.store.objects().boxed()
+        self.interceptors.objects(Scope::All).boxed()
+    }
+
+    fn hooks(&self, namespace: &str) -> BoxFuture<'_, Result<Vec<EvictionHook>, ApiError>> {
+        self.hooks.objects(Scope::Namespace(namespace.into())).boxed()
     }
 
     fn names(&self) -> &AllowedNames {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::error::ConfigError;
-use crate::admission::{AdmissionSettings, EnabledPlugins, PluginName};
+use crate::admission::{AdmissionSettings, EnabledPlugins, HookLimits, PluginName};
 
 /// Flags of admission plugins.
 #[derive(Debug, Args)]
@@ -31,6 +31,18 @@ pub(super) struct AdmissionFlags {
     /// File with an `AdmissionConfiguration` of `apiserver.config.k8s.io/v1`: the credentials for webhooks that ask for them.
     #[arg(long, env = "DRYDOCK_ADMISSION_CONTROL_CONFIG_FILE", value_name = "FILE")]
     admission_control_config_file: Option<PathBuf>,
+    /// How many EvictionHooks a namespace may have. 0 rejects all new ones.
+    #[arg(long, env = "DRYDOCK_MAX_HOOKS_PER_NAMESPACE", value_name = "N", default_value_t = HookLimits::default().per_namespace)]
+    max_hooks_per_namespace: usize,
+    /// The largest timeout of an EvictionHook. Stored hooks keep theirs.
+    #[arg(
+        long,
+        env = "DRYDOCK_MAX_HOOK_TIMEOUT_SECONDS",
+        value_name = "SECONDS",
+        value_parser = clap::value_parser!(i32).range(1..),
+        default_value_t = HookLimits::default().timeout_seconds
+    )]
+    max_hook_timeout_seconds: i32,
 }
 
 impl AdmissionFlags {
@@ -40,13 +52,18 @@ impl AdmissionFlags {
             let text = format!("{both} is named by --enable-admission-plugins too");
             ConfigError::value("--disable-admission-plugins", text)
         })?;
-        let Some(path) = self.admission_control_config_file else {
-            return Ok(AdmissionSettings {
+        let mut settings = match self.admission_control_config_file {
+            None => AdmissionSettings {
                 enabled,
                 ..AdmissionSettings::default()
-            });
+            },
+            Some(path) => AdmissionSettings::read(enabled, &path)
+                .map_err(|error| ConfigError::value("--admission-control-config-file", error.to_string()))?,
         };
-        AdmissionSettings::read(enabled, &path)
-            .map_err(|error| ConfigError::value("--admission-control-config-file", error.to_string()))
+        settings.hooks = HookLimits {
+            per_namespace: self.max_hooks_per_namespace,
+            timeout_seconds: self.max_hook_timeout_seconds,
+        };
+        Ok(settings)
     }
 }

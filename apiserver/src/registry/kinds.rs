@@ -1,4 +1,4 @@
-//! The list of our kinds: one [`Registration`] for each kind of [`drydock_proto::for_each_kind`].
+//! The list of our kinds: one [`Registration`] for each kind of [`drydock_proto::for_each_served_kind`].
 //!
 //! `docs/development/adding-a-kind.md` shows how to add a kind.
 
@@ -16,7 +16,7 @@ macro_rules! registrations {
     };
 }
 
-drydock_proto::for_each_kind!(registrations);
+drydock_proto::for_each_served_kind!(registrations);
 
 /// The resources of every kind, in the order of discovery.
 ///

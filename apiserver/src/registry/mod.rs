@@ -3,8 +3,8 @@
 //!
 //! - [`resource`], [`face`], [`endpoint`], [`catalog`]: what is served: names, versions with their schemas, and the
 //!   conversion between a version and the stored form.
-//! - [`kinds`]: the list of our kinds, each with a [`registration`]. [`evictionrequest`], [`nodemaintenance`], [`noderollout`]
-//!   and [`evictioninterceptor`] have the same files: `strategy` (which rules run in which hook), `validation` (field by
+//! - [`kinds`]: the list of our kinds, each with a [`registration`]. [`evictionrequest`], [`nodemaintenance`], [`noderollout`],
+//!   [`evictionhook`] and [`evictioninterceptor`] have the same files: `strategy` (which rules run in which hook), `validation` (field by
 //!   field), `transitions` (which changes are allowed), `columns` (what `kubectl get` prints).
 //! - [`strategy`]: the hooks that a kind implements. [`part`]: whether a write changes the object or its status.
 //! - [`admission`]: what the registry requires of admission control, which is in `crate::admission`.
@@ -22,6 +22,7 @@ pub mod catalog;
 mod conditions;
 pub mod deletion;
 pub mod endpoint;
+pub mod evictionhook;
 pub mod evictioninterceptor;
 pub mod evictionrequest;
 pub mod face;

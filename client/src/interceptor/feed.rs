@@ -27,6 +27,7 @@ pub(super) fn key_of(request: &EvictionRequest) -> Key {
 #[derive(Debug, Clone)]
 pub struct Feed {
     name: Arc<str>,
+    is_suffix: bool,
     turns: Arc<Mutex<Turns>>,
     added: Arc<Notify>,
 }
@@ -53,9 +54,30 @@ impl Feed {
     pub fn new(name: &str) -> Self {
         Self {
             name: name.into(),
+            is_suffix: false,
             turns: Arc::default(),
             added: Arc::default(),
         }
+    }
+
+    /// All interceptors whose names end with `suffix`. [`Turn::interceptor`] tells them apart.
+    #[must_use]
+    pub fn with_suffix(suffix: &str) -> Self {
+        Self {
+            is_suffix: true,
+            ..Self::new(suffix)
+        }
+    }
+
+    /// The state of a turn that begins, if one of this feed's interceptors is to act on the request.
+    fn begin(&self, request: &Arc<EvictionRequest>) -> Option<watch::Sender<State>> {
+        let name = if self.is_suffix {
+            let mut active = request.status.as_ref()?.active_interceptors.iter();
+            active.find(|name| name.ends_with(&*self.name))?.as_str()
+        } else {
+            &self.name
+        };
+        is_turn_of(request, name).then(|| watch::Sender::new(State::new(name.into(), Arc::clone(request))))
     }
 
     /// Takes a request that was listed, created or changed. Does not block.
@@ -73,9 +95,8 @@ impl Feed {
             }
             turns.remove(&key);
         }
-        if is_turn_of(request, &self.name) {
-            let state = State::new(Arc::clone(&self.name), Arc::clone(request));
-            turns.all.insert(key.clone(), watch::Sender::new(state));
+        if let Some(state) = self.begin(request) {
+            turns.all.insert(key.clone(), state);
             turns.without_task.insert(key);
             self.added.notify_one();
         }
@@ -116,7 +137,7 @@ impl Feed {
             for state in self.take_new() {
                 let turn = Turn::new(&state, Arc::clone(&server));
                 let (namespace, pod) = (turn.namespace(), turn.pod_name());
-                let span = tracing::warn_span!("turn", interceptor = &*self.name, namespace, pod);
+                let span = tracing::warn_span!("turn", interceptor = &*turn.interceptor(), namespace, pod);
                 tasks.spawn(Driver(turn).run(Arc::clone(&intercept)).instrument(span));
             }
             tokio::select! {
@@ -132,8 +153,8 @@ impl Feed {
         for (key, state) in all {
             state.send_modify(|state| state.finish(End::Stopped));
             let request = Arc::clone(&state.borrow().request);
-            if is_turn_of(&request, &self.name) {
-                *state = watch::Sender::new(State::new(Arc::clone(&self.name), request));
+            if let Some(begun) = self.begin(&request) {
+                *state = begun;
                 without_task.insert(key.clone());
             }
         }

@@ -38,6 +38,12 @@ impl Turn {
         }
     }
 
+    /// The name of the interceptor.
+    #[must_use]
+    pub fn interceptor(&self) -> Arc<str> {
+        Arc::clone(&self.state.borrow().interceptor)
+    }
+
     /// The newest known version of the request.
     #[must_use]
     pub fn request(&self) -> Arc<EvictionRequest> {

@@ -149,6 +149,10 @@ impl Case<'_> {
             ),
             Reason::UnmanagedPod | Reason::EmptyDirPod => std::iter::once(self.evict("Save its data, then evict this pod:")).chain(self.consent()).collect(),
             Reason::LoadBalancer => vec![says("Wait: the node counts as drained when spec.loadBalancers.delaySeconds has passed.")],
+            Reason::HookSlot | Reason::HookJobPending | Reason::HookFailed | Reason::HookJob => {
+                vec![does("See what the hook waits for:", format!("kubectl describe evictionhooks -n {namespace}"))]
+            }
+            Reason::BusyPod => vec![says("Wait for the pod, remove its mark, or lower spec.busyPodTimeoutSeconds.")],
             Reason::PodGroup => vec![does("Unblock the member of its group that must stay:", format!("kubectl get pods -n {namespace} -o wide"))],
             Reason::CancellationForbidden => vec![self.sources("Wait until the interceptor allows the cancellation, or the pod is gone. See who it is:")],
         }

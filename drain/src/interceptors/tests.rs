@@ -16,6 +16,12 @@ fn order(declared: &Declared) -> Vec<String> {
         .collect()
 }
 
+/// An EvictionInterceptor that selects no pod.
+fn registered(name: &str) -> EvictionInterceptor {
+    let spec = json!({"interceptorName": name, "podSelector": {"matchLabels": {"no": "pod"}}});
+    serde_json::from_value(json!({"spec": spec})).unwrap()
+}
+
 fn annotated(key: &str, value: &str) -> Value {
     json!({"metadata": {"annotations": {key: value}}})
 }
@@ -66,7 +72,19 @@ fn responders_are_ordered_by_priority_then_from_the_top_level_domain_down() {
         "listed.io=10000",
         "a.io/low=1000",
     ];
-    assert_eq!(order(&declared(&pod, &[], &[])), expected);
+    let rules = ["a.io/low", "a.org/x", "z.com/x"].map(registered);
+    assert_eq!(order(&declared(&pod, &rules, &[])), expected);
+}
+
+#[test]
+fn responders_of_kubernetes_own_api_are_not_waited_for() {
+    let names = ["foreign.io/x", "known.io/x", "deployment.apps.k8s.io"];
+    let pod = json!({"spec": {"evictionResponders": names.map(|name| json!({"name": name}))}});
+    let found = declared(&pod, &[registered("known.io/x")], &[]);
+    assert_eq!(
+        order(&found),
+        ["known.io/x=10000", "deployment.apps.k8s.io=10000"]
+    );
 }
 
 #[test]
@@ -80,7 +98,7 @@ fn built_in_interceptors_yield_to_the_role_the_limit_and_their_own_name() {
             }
         });
     let of = |pod: Value| {
-        let found = declared(&pod, &[], &built_in);
+        let found = declared(&pod, &[registered("own.io/x")], &built_in);
         assert!(found.warnings.is_empty() && found.excess.is_none(), "{found:?}");
         order(&found)
     };

@@ -126,6 +126,11 @@ impl<'a> Requests<'a> {
             | R::EmptyDirPod
             | R::PodGroup
             | R::LoadBalancer
+            | R::HookSlot
+            | R::HookJobPending
+            | R::HookFailed
+            | R::HookJob
+            | R::BusyPod
             | R::CancellationForbidden => return None,
         };
         let finding = severity.finding(

@@ -2,9 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::evictionrequest::{
+    DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR,
+    STATEFUL_SET_INTERCEPTOR,
+};
 use serde_json::Value;
 
 use super::RuleSource;
+
+/// The interceptors that are part of the controller.
+const BUILT_IN: [&str; 5] = [
+    DAEMON_SET_INTERCEPTOR,
+    DEPLOYMENT_INTERCEPTOR,
+    HPA_INTERCEPTOR,
+    REPLICA_SET_INTERCEPTOR,
+    STATEFUL_SET_INTERCEPTOR,
+];
 
 /// What declares interceptors for a pod.
 #[derive(Debug, Clone, Default)]
@@ -15,7 +28,7 @@ pub struct Declarations<'a> {
     pub eviction_responders: Vec<(&'a str, Option<i32>)>,
     /// The pod's annotations.
     pub annotations: BTreeMap<&'a str, &'a str>,
-    /// The EvictionInterceptor objects that match the pod.
+    /// The EvictionInterceptor and EvictionHook objects that match the pod.
     pub rules: Vec<RuleSource<'a>>,
     /// Built-in interceptors that apply to the pod without being named.
     pub built_in: Vec<RuleSource<'a>>,
@@ -64,6 +77,13 @@ impl<'a> Declarations<'a> {
             annotations,
             ..Self::default()
         }
+    }
+
+    /// Keeps only the responders that act on Drydock's requests: built-in interceptors, and those for which
+    /// `is_registered` finds an EvictionInterceptor of that name. The others watch Kubernetes' own API, and would never answer.
+    pub fn keep_responders(&mut self, is_registered: impl Fn(&str) -> bool) {
+        self.eviction_responders
+            .retain(|(name, _)| BUILT_IN.contains(name) || is_registered(name));
     }
 
     /// Whether the pod's spec or annotations name this interceptor.

@@ -8,6 +8,9 @@ pub(crate) enum Dialect {
     /// An interceptor rule. Stored rules were written for the `cel` crate, and a changed result would drop an interceptor
     /// silently. So rules have that crate's pattern syntax and its conversions from and to strings.
     Rule,
+    /// An EvictionHook: as a policy, with a lower cost limit, since every tenant can write one.
+    #[cfg(feature = "v0_2")]
+    Hook,
 }
 
 impl Dialect {
@@ -16,6 +19,8 @@ impl Dialect {
         match self {
             Self::Policy => 1_000_000,
             Self::Rule => 10_000_000,
+            #[cfg(feature = "v0_2")]
+            Self::Hook => 100_000,
         }
     }
 
@@ -24,6 +29,8 @@ impl Dialect {
         match self {
             Self::Policy => 15_000,
             Self::Rule => 5_000,
+            #[cfg(feature = "v0_2")]
+            Self::Hook => 15_000,
         }
     }
 

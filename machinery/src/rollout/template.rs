@@ -43,6 +43,8 @@ pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenance
             .or(Some(VOLUME_DETACH_TIMEOUT_SECONDS)),
         grace_period_seconds: template.grace_period_seconds,
         escalation: template.escalation,
+        #[cfg(feature = "v0_2")]
+        busy_pod_timeout_seconds: template.busy_pod_timeout_seconds,
         ..NodeMaintenanceSpec::default()
     }
 }
@@ -74,6 +76,15 @@ mod tests {
             child(&json!({})),
             json!({"nodeSelector": {"nodeSelectorTerms": [{"matchFields": [name]}]}, "stage": "Drain",
                 "daemonSetPods": "Ignore", "entryTimeoutSeconds": 30, "volumeDetachTimeoutSeconds": 300})
+        );
+    }
+
+    #[cfg(feature = "v0_2")]
+    #[test]
+    fn the_wait_for_busy_pods_reaches_the_child() {
+        assert_eq!(
+            child(&json!({"busyPodTimeoutSeconds": 4}))["busyPodTimeoutSeconds"],
+            4
         );
     }
 

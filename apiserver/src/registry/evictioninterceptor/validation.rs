@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drydock_client::evictionhook::{INTERCEPTOR_DOMAIN, is_reserved_name};
 use drydock_client::evictioninterceptor::{
     CONTROLLER_PRIORITY, EvictionInterceptorSpec, InterceptorRole, MAX_MATCH_CONDITIONS, MatchCondition,
     PRIORITIES,
@@ -16,11 +17,13 @@ use crate::registry::numbers::range_error;
 
 /// All errors of the interceptor's name and of the object's name, which must be the same with `/` replaced by `.`.
 pub(super) fn validate_names(name: &str, spec: &EvictionInterceptorSpec, names: &AllowedNames) -> ErrorList {
-    let mut errors = names.validate(
-        &FieldPath::new("spec").child("interceptorName"),
-        &spec.interceptor_name,
-    );
+    let path = FieldPath::new("spec").child("interceptorName");
+    let mut errors = names.validate(&path, &spec.interceptor_name);
     let expected = spec.interceptor_name.replace('/', ".");
+    if is_reserved_name(&expected) {
+        let detail = format!("names under {INTERCEPTOR_DOMAIN} are reserved for EvictionHooks");
+        errors.push(FieldError::forbidden(&path, &detail));
+    }
     // The rules of metadata reject what is not a name.
     if errors.is_empty() && name != expected && dns_subdomain_errors(name).is_empty() {
         let detail = format!(

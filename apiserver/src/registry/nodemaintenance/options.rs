@@ -53,6 +53,7 @@ pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
             "volumeDetachTimeoutSeconds",
             spec.volume_detach_timeout_seconds,
         ),
+        (&path, "busyPodTimeoutSeconds", spec.busy_pod_timeout_seconds),
         (&path, "ttlSecondsAfterComplete", spec.ttl_seconds_after_complete),
         (
             &below,

@@ -301,14 +301,14 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// All objects as of now, for the server itself.
+    /// The objects of a scope as of now, for the server itself.
     ///
     /// # Errors
     /// The errors of the cache, and 500 for an object that cannot be decoded.
-    pub async fn objects<T: DeserializeOwned>(&self) -> Result<Vec<T>, ApiError> {
+    pub async fn objects<T: DeserializeOwned>(&self, scope: Scope) -> Result<Vec<T>, ApiError> {
         let (group, plural) = self.resource.key_prefix();
         let query = Query {
-            selection: Selection::new(group, plural, Scope::All, None, None),
+            selection: Selection::new(group, plural, scope, None, None),
             start: None,
             limit: 0,
         };

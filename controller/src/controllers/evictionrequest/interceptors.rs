@@ -103,7 +103,15 @@ impl Orders {
                     priority: rule.priority,
                     is_controller: rule.is_controller,
                 });
-                self.merge(pod, rules.collect(), allowed)
+                let mut declared = Declarations {
+                    rules: rules.collect(),
+                    ..declarations(pod)
+                };
+                declared.keep_responders(|name| {
+                    let all = stores.interceptors.all();
+                    all.iter().any(|rule| rule.spec.interceptor_name == name)
+                });
+                self.merge(pod, declared, allowed)
             }
         })
     }
@@ -111,13 +119,9 @@ impl Orders {
     fn merge(
         &self,
         pod: &Pod,
-        rules: Vec<RuleSource<'_>>,
+        mut declared: Declarations<'_>,
         allowed: &AllowedNames,
     ) -> Result<InterceptorOrder, NoOrder> {
-        let mut declared = Declarations {
-            rules,
-            ..declarations(pod)
-        };
         let sources = lock(&self.built_in).clone();
         for source in sources {
             if !declared.names(source.declaration().name) && source.applies_to(pod) {
@@ -184,7 +188,10 @@ mod tests {
                 priority: 20_000,
                 is_controller: false,
             };
-            Orders::default().merge(&pod(object), vec![rule], &AllowedNames::default())
+            let pod = pod(object);
+            let mut declared = declarations(&pod);
+            declared.rules.push(rule);
+            Orders::default().merge(&pod, declared, &AllowedNames::default())
         };
         let found = order(&all).unwrap();
         let expected = [
@@ -236,7 +243,7 @@ mod tests {
             assert!(!orders.is_off(HPA_INTERCEPTOR));
             let length = |list: &str| {
                 let pod = pod(&json!({"metadata": {"annotations": {LIST_ANNOTATION: list}}}));
-                let order = orders.merge(&pod, Vec::new(), &AllowedNames::default());
+                let order = orders.merge(&pod, declarations(&pod), &AllowedNames::default());
                 order.ok().map(|order| order.names.len())
             };
             assert_eq!((length(""), length(HPA_INTERCEPTOR)), (count, Some(2)));

@@ -65,14 +65,21 @@ rules:
   resources: [evictioninterceptors]
   verbs: [list, watch]
 - apiGroups: [coordination.k8s.io]
+  resources: [evictionhooks]
+  verbs: [get, list, watch]
+- apiGroups: [coordination.k8s.io]
+  resources: [evictionhooks/status]
+  verbs: [update, patch]
+- apiGroups: [coordination.k8s.io]
   resources: [evictionrequests/status, nodemaintenances/status, evictioninterceptors/status]
   verbs: [patch]
-# The interceptors that are part of the controller.
+# The interceptors that are part of the controller. hook.drydock stands for all EvictionHooks.
 - apiGroups: [coordination.k8s.io]
   resources: [evictioninterceptors]
   resourceNames:
   - daemonset.apps.k8s.io
   - deployment.apps.k8s.io
+  - hook.drydock
   - horizontalpodautoscaler.autoscaling.k8s.io
   - imperative-eviction.k8s.io
   - replicaset.apps.k8s.io
@@ -283,6 +290,24 @@ rules:
 {{- range (.Values.rollouts).gateRules }}
 - {{ merge (dict "verbs" (list "list")) . | toJson }}
 {{- end }}
+---
+# The Jobs of EvictionHooks. The administrator of a namespace binds it to the controller with a RoleBinding there.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-job-runner
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [batch]
+  resources: [cronjobs]
+  verbs: [get]
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [get, list, create, delete]
+# Only an Event says why a Job has no pod.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 ---
 # The Jobs of rollouts. Bind it to the controller with a RoleBinding in each namespace that runs them, never cluster-wide.
 apiVersion: rbac.authorization.k8s.io/v1

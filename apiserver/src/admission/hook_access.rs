@@ -1,0 +1,132 @@
+//! Writing the spec of an EvictionHook requires what its author would need to run the action by hand, since the controller
+//! runs it with its own permissions. That holds for every change: a new selector or condition points the action at other pods.
+
+use std::sync::Arc;
+
+use drydock_client::evictionhook::EvictionHookSpec;
+use drydock_machinery::field_error::{FieldError, FieldPath};
+use drydock_proto::kinds::evictionhook::KIND;
+use serde::Deserialize as _;
+
+use super::pod_interceptors::InterceptorRules;
+use super::rule::{Access, Right, is_of};
+use crate::error::ApiError;
+use crate::registry::admission::WriteAttributes;
+
+/// The administrator's limits. A hook that was stored under higher ones stays valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HookLimits {
+    /// How many hooks a namespace may have.
+    pub per_namespace: usize,
+    /// The largest `spec.timeoutSeconds`.
+    pub timeout_seconds: i32,
+}
+
+impl Default for HookLimits {
+    fn default() -> Self {
+        Self {
+            per_namespace: 100,
+            timeout_seconds: 86_400,
+        }
+    }
+}
+
+pub(super) struct HookAccess {
+    pub(super) access: Access,
+    pub(super) limits: HookLimits,
+}
+
+impl HookAccess {
+    /// Allows or rejects the write. `stored` is absent until the server has its stores.
+    pub(super) async fn check(
+        &self,
+        write: &WriteAttributes<'_>,
+        stored: Option<&Arc<dyn InterceptorRules>>,
+    ) -> Result<(), ApiError> {
+        let [new, old] = [write.object, write.old].map(|object| object?.get("spec"));
+        let Some(new) = new.filter(|_| is_of(write, &KIND) && new != old) else {
+            return Ok(());
+        };
+        let spec =
+            EvictionHookSpec::deserialize(new).map_err(|_| ApiError::internal("the spec cannot be read"))?;
+        write.record_target_authorization(self.check_author(write, &spec).await)?;
+        let before = old.and_then(|old| old.get("timeoutSeconds")?.as_i64());
+        self.check_timeout(write, spec.timeout_seconds.unwrap_or_default(), before)?;
+        match stored {
+            Some(stored) if old.is_none() => self.check_count(write, &**stored).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn check_author(
+        &self,
+        write: &WriteAttributes<'_>,
+        spec: &EvictionHookSpec,
+    ) -> Result<(), ApiError> {
+        if spec.job.is_some() {
+            let right = Right {
+                group: "batch",
+                ..Right::core("create", "jobs", write.namespace)
+            };
+            self.access
+                .require(write, right, "spec.job requires this permission")
+                .await?;
+        }
+        if spec.http.is_some() {
+            // The verbs of POST and DELETE.
+            for verb in ["create", "delete"] {
+                let right = Right::core(verb, "pods/proxy", write.namespace);
+                self.access
+                    .require(write, right, "spec.http requires this permission")
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_timeout(
+        &self,
+        write: &WriteAttributes<'_>,
+        seconds: i32,
+        before: Option<i64>,
+    ) -> Result<(), ApiError> {
+        let limit = self.limits.timeout_seconds;
+        if seconds <= limit || before.is_some_and(|before| i64::from(seconds) <= before) {
+            return Ok(());
+        }
+        let detail =
+            format!("must be less than or equal to {limit}, the server's --max-hook-timeout-seconds");
+        let error = FieldError::invalid(&FieldPath::new("spec").child("timeoutSeconds"), seconds, &detail);
+        Err(ApiError::invalid_fields(
+            write.endpoint.group_kind(),
+            &write.shown_name(),
+            &error.into(),
+        ))
+    }
+
+    /// Concurrent creates do not see each other, so together they can pass the limit.
+    async fn check_count(
+        &self,
+        write: &WriteAttributes<'_>,
+        stored: &dyn InterceptorRules,
+    ) -> Result<(), ApiError> {
+        let limit = self.limits.per_namespace;
+        let hooks = stored.hooks(write.namespace).await?;
+        // A name that is taken gets AlreadyExists, which clients handle.
+        if hooks.len() < limit
+            || hooks
+                .iter()
+                .any(|hook| hook.metadata.name.as_deref() == Some(write.name))
+        {
+            return Ok(());
+        }
+        let why = format!(
+            "a namespace may have at most {limit} EvictionHooks, the server's --max-hooks-per-namespace"
+        );
+        Err(ApiError::forbidden(
+            write.endpoint.group_resource(),
+            &write.shown_name(),
+            why,
+        ))
+    }
+}

@@ -1,0 +1,50 @@
+//! The strategy of EvictionHook: which rules run for which write.
+
+use drydock_client::evictionhook::EvictionHookSpec;
+use drydock_machinery::field_error::ErrorList;
+use serde_json::Value;
+
+use super::validation;
+use crate::registry::strategy::{Strategy, WriteContext};
+use crate::registry::view::{part, text};
+
+/// The rules of EvictionHook.
+#[derive(Debug, Clone, Copy)]
+pub struct EvictionHookStrategy;
+
+impl Strategy for EvictionHookStrategy {
+    /// Expressions are compiled.
+    fn is_heavy(&self) -> bool {
+        true
+    }
+
+    fn validate(&self, object: &Value, _: &WriteContext) -> ErrorList {
+        let name = text(object, "/metadata/name");
+        part(object, "spec").map_or_else(|errors| errors, |spec| validation::validate(name, &spec))
+    }
+
+    fn validate_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {
+        let errors = || {
+            Ok(validation::validate_change(
+                &part(new, "spec")?,
+                &part(old, "spec")?,
+            ))
+        };
+        errors().unwrap_or_else(|errors| errors)
+    }
+
+    fn validate_status_update(&self, new: &Value, _: &Value, _: &WriteContext) -> ErrorList {
+        part(new, "status").map_or_else(|errors| errors, |status| validation::validate_status(&status))
+    }
+
+    fn warnings_on_create(&self, object: &Value) -> Vec<String> {
+        let spec: EvictionHookSpec = part(object, "spec").unwrap_or_default();
+        let is_unused = !spec.when.is_empty() && spec.action_name().is_none();
+        let warning = is_unused.then(|| "spec.when has no effect without wait, http or job".to_owned());
+        warning.into_iter().collect()
+    }
+
+    fn warnings_on_update(&self, new: &Value, _: &Value) -> Vec<String> {
+        self.warnings_on_create(new)
+    }
+}

@@ -1,0 +1,247 @@
+//! Validation of an eviction hook, field by field. The administrator's limits are checked at admission.
+
+use std::collections::BTreeSet;
+
+use drydock_client::evictionhook::{
+    EvictionHookSpec, EvictionHookStatus, FailurePolicy, Group, HttpAction, MAX_NAME_LENGTH,
+    MAX_SLOT_MESSAGE_BYTES, MAX_SLOTS, Phase,
+};
+use drydock_client::evictioninterceptor::{CONTROLLER_PRIORITY, PRIORITIES};
+use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
+use drydock_machinery::interceptors::hook::compile_expression;
+use drydock_machinery::names::{dns_label_errors, dns_subdomain_errors, label_key_errors};
+use drydock_machinery::rollout::max_unavailable;
+use drydock_machinery::selector::label::validate_label_selector;
+use serde_json::json;
+
+use crate::registry::conditions::validate_conditions;
+use crate::registry::numbers::{negative_error, range_error};
+
+/// The maximum length of the name of a container port.
+const MAX_PORT_NAME_BYTES: usize = 15;
+/// The maximum length of `spec.http.path`.
+const MAX_PATH_BYTES: usize = 1024;
+
+fn field(name: &str) -> FieldPath {
+    FieldPath::new("spec").child(name)
+}
+
+/// All errors of a new hook.
+pub(super) fn validate(name: &str, spec: &EvictionHookSpec) -> ErrorList {
+    let mut errors = ErrorList::new();
+    if name.len() > MAX_NAME_LENGTH {
+        errors.push(FieldError::too_long(
+            &FieldPath::new("metadata").child("name"),
+            MAX_NAME_LENGTH,
+        ));
+    }
+    let priority = spec.effective_priority();
+    if priority == CONTROLLER_PRIORITY {
+        let detail = "10000 is reserved for the controller of the pod";
+        errors.push(FieldError::invalid(&field("priority"), priority, detail));
+    }
+    errors.extend(range_error(&field("priority"), priority, &PRIORITIES));
+    errors.extend(mutable_errors(spec, &EvictionHookSpec::default()));
+    errors
+}
+
+/// All errors of a change of the spec.
+pub(super) fn validate_change(new: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList {
+    let mut errors = ErrorList::new();
+    // Requests keep their order, and two that meet two hooks in opposite orders would wait for each other's slots.
+    if new.effective_priority() != old.effective_priority() {
+        errors.push(FieldError::invalid(
+            &field("priority"),
+            new.effective_priority(),
+            "field is immutable",
+        ));
+    }
+    errors.extend(mutable_errors(new, old));
+    errors
+}
+
+/// Expressions that `old` has are not compiled again: another release may have accepted what this one rejects.
+fn mutable_errors(spec: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList {
+    let mut errors = ErrorList::new();
+    match &spec.pod_selector {
+        None => errors.push(FieldError::required(
+            &field("podSelector"),
+            "use {} for all pods of the namespace",
+        )),
+        Some(selector) => errors.extend(validate_label_selector(selector, &field("podSelector"))),
+    }
+    errors.extend(expression_error(&field("when"), &spec.when, &old.when));
+    errors.extend(match spec.timeout_seconds {
+        None => Some(FieldError::required(&field("timeoutSeconds"), "")),
+        Some(seconds) => range_error(&field("timeoutSeconds"), seconds, &(1..=i32::MAX)),
+    });
+    if let Some(FailurePolicy::Other(other)) = &spec.on_failure {
+        errors.push(FieldError::not_supported(
+            &field("onFailure"),
+            other.as_str(),
+            FailurePolicy::KNOWN,
+        ));
+    }
+    errors.extend(union_errors(spec));
+    if let Some(wait) = &spec.wait {
+        let known = old.wait.as_ref().map_or("", |wait| &wait.until);
+        errors.extend(expression_error(
+            &field("wait").child("until"),
+            &wait.until,
+            known,
+        ));
+    }
+    if let Some(http) = &spec.http {
+        errors.extend(http_errors(http, &field("http")));
+    }
+    if let Some(job) = &spec.job {
+        let (path, name) = (field("job").child("fromCronJob"), job.from_cron_job.as_str());
+        if name.is_empty() {
+            errors.push(FieldError::required(&path, ""));
+        } else {
+            errors.extend(invalid(&path, name, &dns_subdomain_errors(name)));
+        }
+    }
+    if let Some(group) = &spec.group {
+        errors.extend(group_errors(group, &field("group")));
+    }
+    errors
+}
+
+fn invalid(path: &FieldPath, value: &str, details: &[String]) -> ErrorList {
+    details
+        .iter()
+        .map(|detail| FieldError::invalid(path, value, detail))
+        .collect()
+}
+
+fn expression_error(path: &FieldPath, source: &str, known: &str) -> Option<FieldError> {
+    if source.is_empty() || source == known {
+        return None;
+    }
+    let error = compile_expression(source).err()?;
+    Some(FieldError::invalid(path, source, &error.to_string()))
+}
+
+fn union_errors(spec: &EvictionHookSpec) -> ErrorList {
+    let Some(first) = spec.action_name() else {
+        let detail = "one of wait, http, job and group must be set";
+        let error = spec
+            .group
+            .is_none()
+            .then(|| FieldError::required(&FieldPath::new("spec"), detail));
+        return error.into_iter().collect();
+    };
+    let detail = format!("may not be set together with spec.{first}");
+    [("http", spec.http.is_some()), ("job", spec.job.is_some())]
+        .into_iter()
+        .filter(|(name, is_set)| *is_set && *name != first)
+        .map(|(name, _)| FieldError::forbidden(&field(name), &detail))
+        .collect()
+}
+
+fn http_errors(http: &HttpAction, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    let port = http.port.as_str();
+    if port.is_empty() {
+        errors.push(FieldError::required(&path.child("port"), ""));
+    } else if !is_port_name(port) {
+        let detail = "must be the name of a container port: at most 15 lowercase letters, digits and '-', with at least one letter";
+        errors.push(FieldError::invalid(&path.child("port"), port, detail));
+    }
+    if http.path.len() > MAX_PATH_BYTES {
+        errors.push(FieldError::too_long(&path.child("path"), MAX_PATH_BYTES));
+    } else if !is_path_and_query(&http.path) {
+        let detail = "must be a URL path that starts with one '/', with an optional query; percent-encode other characters";
+        errors.push(FieldError::invalid(
+            &path.child("path"),
+            http.path.as_str(),
+            detail,
+        ));
+    }
+    errors
+}
+
+fn is_port_name(name: &str) -> bool {
+    name.len() <= MAX_PORT_NAME_BYTES
+        && dns_label_errors(name).is_empty()
+        && !name.contains("--")
+        && name.bytes().any(|byte| byte.is_ascii_lowercase())
+}
+
+/// Whether the text can follow the pod's address in a URL without changing the host.
+fn is_path_and_query(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/?-._~%!$&'()*+,;=:@".contains(&byte);
+    text.starts_with('/') && !text.starts_with("//") && text.bytes().all(is_allowed)
+}
+
+fn group_errors(group: &Group, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    if let Err(error) = max_unavailable(group.max_unavailable.as_ref(), 1) {
+        let value = json!(group.max_unavailable);
+        errors.push(FieldError::invalid(
+            &path.child("maxUnavailable"),
+            value,
+            &error.to_string(),
+        ));
+    }
+    let key = group.topology_key.as_str();
+    if !key.is_empty() {
+        errors.extend(invalid(&path.child("topologyKey"), key, &label_key_errors(key)));
+    }
+    if let Some(last) = &group.last {
+        errors.extend(validate_label_selector(last, &path.child("last")));
+    }
+    errors
+}
+
+/// All errors of a status.
+pub(super) fn validate_status(status: &EvictionHookStatus) -> ErrorList {
+    let path = FieldPath::new("status");
+    let mut errors = validate_conditions(&status.conditions, &path.child("conditions"));
+    for (name, number) in [
+        ("observedGeneration", status.observed_generation),
+        ("matchedPods", status.matched_pods.map(i64::from)),
+        ("waitingPods", status.waiting_pods.map(i64::from)),
+    ] {
+        errors.extend(negative_error(&path.child(name), number.unwrap_or_default()));
+    }
+    let path = path.child("slots");
+    if status.slots.len() > MAX_SLOTS {
+        errors.push(FieldError::too_many(&path, status.slots.len(), MAX_SLOTS));
+        return errors;
+    }
+    let mut seen = BTreeSet::new();
+    for (index, slot) in status.slots.iter().enumerate() {
+        let path = path.index(index);
+        if slot.pod.is_empty() {
+            errors.push(FieldError::required(&path.child("pod"), ""));
+        }
+        if slot.uid.is_empty() {
+            errors.push(FieldError::required(&path.child("uid"), ""));
+        } else if !seen.insert(&slot.uid) {
+            errors.push(FieldError::duplicate(&path.child("uid"), slot.uid.as_str()));
+        }
+        if let Phase::Other(other) = &slot.phase {
+            errors.push(FieldError::not_supported(
+                &path.child("phase"),
+                other.as_str(),
+                Phase::KNOWN,
+            ));
+        }
+        errors.extend(negative_error(
+            &path.child("attempt"),
+            slot.attempt.unwrap_or_default(),
+        ));
+        if let Some(http) = &slot.http {
+            errors.extend(http_errors(http, &path.child("http")));
+        }
+        if slot.message.len() > MAX_SLOT_MESSAGE_BYTES {
+            errors.push(FieldError::too_long(
+                &path.child("message"),
+                MAX_SLOT_MESSAGE_BYTES,
+            ));
+        }
+    }
+    errors
+}

@@ -1,0 +1,381 @@
+//! EvictionHook: an interceptor without code. It waits, calls the pod or runs a Job before a selected pod is evicted.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::evictioninterceptor::DEFAULT_PRIORITY;
+use crate::kubernetes_resource;
+use crate::metadata::lean;
+use crate::string_enum::string_enum;
+
+/// Condition type: the hook can work. Otherwise its reason is an [`AcceptedReason`] that says why not.
+pub const ACCEPTED: &str = "Accepted";
+/// Condition type: a PodDisruptionBudget selects the pods of the hook's group, so that direct evictions are limited too.
+pub const PROTECTED: &str = "Protected";
+/// Condition type of an EvictionRequest: it cannot be canceled because the Job of a hook runs.
+pub const JOB_RUNNING: &str = "HookJobRunning";
+/// The domain of the interceptor names of hooks. The permission to act as this name covers all hooks.
+pub const INTERCEPTOR_DOMAIN: &str = "hook.drydock";
+/// The label of a hook's Jobs and their pods: the hook's name. No hook selects a pod that has it.
+pub const NAME_LABEL: &str = "evictionhook.coordination.k8s.io/name";
+/// The label of a hook's Jobs and their pods: the hook's UID.
+pub const UID_LABEL: &str = "evictionhook.coordination.k8s.io/uid";
+/// The label of a hook's Jobs and their pods: the UID of the EvictionRequest.
+pub const REQUEST_UID_LABEL: &str = "evictionhook.coordination.k8s.io/request-uid";
+/// The annotation of a hook's Jobs and their pods: the name of the pod that is to be evicted.
+pub const POD_ANNOTATION: &str = "evictionhook.coordination.k8s.io/pod";
+
+/// The maximum length of a hook's name, which is the value of a label.
+pub const MAX_NAME_LENGTH: usize = 63;
+/// The maximum number of entries in `status.slots`.
+pub const MAX_SLOTS: usize = 500;
+/// The maximum length of the message of an entry in `status.slots`, in bytes.
+pub const MAX_SLOT_MESSAGE_BYTES: usize = 1024;
+
+/// The name under which a hook appears among the interceptors of a request.
+#[must_use]
+pub fn interceptor_name(hook: &str) -> String {
+    format!("{hook}.{INTERCEPTOR_DOMAIN}")
+}
+
+/// The name of the hook that an interceptor name stands for; `None` for other interceptors.
+#[must_use]
+pub fn hook_name(interceptor: &str) -> Option<&str> {
+    let hook = interceptor.strip_suffix(INTERCEPTOR_DOMAIN)?.strip_suffix('.')?;
+    (!hook.is_empty() && !hook.contains('/')).then_some(hook)
+}
+
+/// Whether an interceptor name is reserved for hooks, so that no pod and no EvictionInterceptor may declare it.
+#[must_use]
+pub fn is_reserved_name(interceptor: &str) -> bool {
+    interceptor == INTERCEPTOR_DOMAIN || hook_name(interceptor).is_some()
+}
+
+/// Waits, calls the pod or runs a Job before a selected pod of its namespace is evicted.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct EvictionHook {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// The pods and the action.
+    #[serde(default)]
+    pub spec: EvictionHookSpec,
+    /// The observed state.
+    #[serde(default)]
+    pub status: Option<EvictionHookStatus>,
+}
+
+kubernetes_resource!(EvictionHook, NamespaceResourceScope, "evictionhooks");
+lean!(EvictionHook);
+
+string_enum! {
+    /// What follows a failed action or its timeout.
+    #[non_exhaustive]
+    FailurePolicy {
+        /// The pod stays, and the action is retried with backoff.
+        Block = "Block",
+        /// The eviction continues.
+        Continue = "Continue",
+    }
+}
+
+/// The pods of a hook, and what happens before their eviction.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct EvictionHookSpec {
+    /// Selects pods in the hook's namespace. An empty selector selects all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::label_selector", extend("required" = true))]
+    pub pod_selector: Option<LabelSelector>,
+    /// From 0 to 100000, except 10000. The interceptor with the highest priority becomes active first. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("default" = 20000))]
+    pub priority: Option<i32>,
+    /// A CEL expression over `pod`, evaluated when the pod's turn comes. If it is false, the action is skipped. An error
+    /// counts as a failure.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub when: String,
+    /// How many seconds one attempt of the action may take. The wait for a slot of the group does not count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("required" = true))]
+    pub timeout_seconds: Option<i32>,
+    /// What follows a failure or the timeout: Block keeps the pod and retries, Continue evicts it. If unset, Continue for
+    /// wait, and Block otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<FailurePolicy>,
+    /// Waits for the pod. At most one of wait, http and job may be set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait: Option<WaitAction>,
+    /// Sends POST to the pod until it answers 200. Requires permission to create and delete pods/proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<HttpAction>,
+    /// Runs a Job. Requires permission to create Jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobAction>,
+    /// Limits and orders the evictions of the selected pods. If unset, http and job take one pod at a time, and wait has
+    /// no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<Group>,
+}
+
+impl EvictionHookSpec {
+    /// The priority, with its default.
+    #[must_use]
+    pub fn effective_priority(&self) -> i32 {
+        self.priority.unwrap_or(DEFAULT_PRIORITY)
+    }
+
+    /// Whether a failure keeps the pod. A policy that this release does not know does.
+    #[must_use]
+    pub fn blocks_on_failure(&self) -> bool {
+        match &self.on_failure {
+            Some(policy) => *policy != FailurePolicy::Continue,
+            None => self.wait.is_none(),
+        }
+    }
+
+    /// The group, with the default of the action; `None` if there is no limit.
+    #[must_use]
+    pub fn effective_group(&self) -> Option<Group> {
+        let is_implied = self.http.is_some() || self.job.is_some();
+        self.group.clone().or_else(|| is_implied.then(Group::default))
+    }
+
+    /// The name of the action's field; `None` for a hook that has only a group.
+    #[must_use]
+    pub fn action_name(&self) -> Option<&'static str> {
+        let wait = self.wait.as_ref().map(|_| "wait");
+        wait.or(self.http.as_ref().map(|_| "http"))
+            .or(self.job.as_ref().map(|_| "job"))
+    }
+}
+
+/// Waits for the pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WaitAction {
+    /// A CEL expression over `pod` that ends the wait when it is true. If empty, the wait ends with the pod.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub until: String,
+}
+
+/// Calls the pod at its own IP address.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct HttpAction {
+    /// The name of a container port of the pod.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub port: String,
+    /// The path, with an optional query.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(extend("default" = "/"))]
+    pub path: String,
+}
+
+/// Runs a Job for each pod and attempt.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct JobAction {
+    /// The name of a suspended CronJob in the hook's namespace, whose Job template is copied.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub from_cron_job: String,
+}
+
+/// The limit and the order of evictions among the selected pods.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Group {
+    /// How many selected pods may be unavailable, for whatever reason: a number, or a percentage that is rounded down
+    /// and is at least 1. Defaults to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::int_or_string")]
+    pub max_unavailable: Option<IntOrString>,
+    /// A node label. Pods are evicted in one value of it at a time, and maxUnavailable applies within that value.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub topology_key: String,
+    /// Among the pods whose eviction is requested, those that match go last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::label_selector")]
+    pub last: Option<LabelSelector>,
+}
+
+string_enum! {
+    /// The reason of the condition [`ACCEPTED`].
+    #[non_exhaustive]
+    AcceptedReason {
+        /// The hook can work.
+        Accepted = "Accepted",
+        /// A selector or an expression does not compile.
+        Invalid = "Invalid",
+        /// The CronJob does not exist.
+        CronJobNotFound = "CronJobNotFound",
+        /// The CronJob is not suspended.
+        CronJobNotSuspended = "CronJobNotSuspended",
+        /// The labels of the CronJob's pods match the hook's selector, or its template cannot be used for another reason.
+        InvalidJobTemplate = "InvalidJobTemplate",
+        /// The controller may not read the CronJob or create Jobs in the namespace.
+        Forbidden = "Forbidden",
+        /// A selected pod has no container port of that name.
+        PortNotFound = "PortNotFound",
+        /// A selected pod uses the host's network, or has an address that is not called.
+        AddressRefused = "AddressRefused",
+    }
+}
+
+string_enum! {
+    /// How far a hook is with a pod.
+    #[derive(Default)]
+    #[non_exhaustive]
+    Phase {
+        /// The pod has its slot. The action has not started, for example because its PodDisruptionBudget has no room.
+        #[default]
+        Pending = "Pending",
+        /// The action runs.
+        Running = "Running",
+        /// The last attempt failed, and the action is retried.
+        Failed = "Failed",
+        /// The attempt timed out or the eviction was canceled, and the action is being ended.
+        Canceling = "Canceling",
+        /// The action has ended or was skipped, and the pod may be evicted.
+        Evicting = "Evicting",
+        /// The pod is gone, and its replacement is not ready.
+        Replacing = "Replacing",
+    }
+}
+
+/// The observed state of a hook.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct EvictionHookStatus {
+    /// The generation most recently processed by the controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The number of pods that the hook selects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub matched_pods: Option<i32>,
+    /// The number of pods that wait for a slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_pods: Option<i32>,
+    /// The pods that hold a slot of the group. At most 500.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub slots: Vec<Slot>,
+    /// Accepted is False while the hook cannot work. Protected is False while no PodDisruptionBudget selects the pods of
+    /// its group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "crate::schema::conditions")]
+    pub conditions: Vec<Condition>,
+}
+
+/// A pod that holds a slot. It is stored before the action starts, so that a restarted controller continues from it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Slot {
+    /// The name of the pod.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub pod: String,
+    /// The UID of the pod, which is the name of its EvictionRequest.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub uid: String,
+    /// The UID of the EvictionRequest.
+    #[serde(default, rename = "requestUID", skip_serializing_if = "String::is_empty")]
+    pub request_uid: String,
+    /// The UID of the pod's controller, which is to replace it.
+    #[serde(default, rename = "ownerUID", skip_serializing_if = "String::is_empty")]
+    pub owner_uid: String,
+    /// How many pods that controller had when the slot was taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner_pods: Option<i32>,
+    /// The node of the pod.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// The node's value of the group's topologyKey.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
+    /// Pending, Running, Failed, Canceling, Evicting or Replacing.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub phase: Phase,
+    /// When the slot was taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub start_time: Option<Time>,
+    /// When the phase began. Replacing keeps the time of Evicting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub since: Option<Time>,
+    /// The number of the current or last attempt, from 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<i32>,
+    /// The name of that attempt's Job.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
+    /// What was called. DELETE goes there after a cancellation, even if the hook has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<HttpAction>,
+    /// When the attempt, or the wait for a replacement, times out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub deadline: Option<Time>,
+    /// When the failed action is retried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub next_attempt_time: Option<Time>,
+    /// What the hook waits for, or why the attempt failed. At most 1024 bytes.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_names_under_the_domain_stand_for_hooks() {
+        assert_eq!(hook_name(&interceptor_name("db.leader")), Some("db.leader"));
+        for other in [
+            "hook.drydock",
+            ".hook.drydock",
+            "webhook.drydock",
+            "a.io/b.hook.drydock",
+        ] {
+            assert_eq!(hook_name(other), None, "{other}");
+        }
+        assert!(is_reserved_name("hook.drydock") && !is_reserved_name("webhook.drydock"));
+    }
+
+    #[test]
+    fn defaults_depend_on_the_action() {
+        let defaults = |spec: Value| {
+            let spec: EvictionHookSpec = from_value(spec).unwrap();
+            (spec.blocks_on_failure(), spec.effective_group().is_some())
+        };
+        assert_eq!(defaults(json!({"wait": {}})), (false, false));
+        assert_eq!(defaults(json!({"http": {}})), (true, true));
+        assert_eq!(
+            defaults(json!({"job": {}, "onFailure": "Continue"})),
+            (false, true)
+        );
+        assert_eq!(
+            defaults(json!({"wait": {}, "onFailure": "New", "group": {}})),
+            (true, true)
+        );
+    }
+}

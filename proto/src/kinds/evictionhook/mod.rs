@@ -1,0 +1,23 @@
+//! EvictionHook: an interceptor without code.
+
+pub mod v1alpha3;
+
+pub use drydock_client::evictionhook::*;
+
+use super::{Face, Kind, Scope};
+
+/// The names, scope and faces of the kind.
+pub const KIND: Kind = Kind {
+    kind: "EvictionHook",
+    plural: "evictionhooks",
+    singular: "evictionhook",
+    short_names: &["eh"],
+    categories: &["drydock"],
+    scope: Scope::Namespaced,
+    description: "EvictionHook waits, calls the pod or runs a Job before a selected pod is evicted.",
+    faces: &[Face::stored(
+        "v1alpha3",
+        v1alpha3::spec_schema,
+        v1alpha3::status_schema,
+    )],
+};
