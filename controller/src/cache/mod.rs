@@ -1,6 +1,7 @@
 //! What is kept of watched objects.
 
 pub mod context;
+pub(crate) mod index;
 pub mod node_state;
 pub mod pod;
 pub mod pod_groups;

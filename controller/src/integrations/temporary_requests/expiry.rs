@@ -1,6 +1,5 @@
 //! Withdraws parties whose time is over. Acts in the leader.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,17 +44,7 @@ impl Controller {
         if self.context.clock.now() < until {
             return Outcome::Wait(Some(until));
         }
-        let pod = request.spec.target.pod.clone().unwrap_or_default();
-        let known = self.context.stores.pods.get(&key.0, &pod.name);
-        let target = match known.filter(|known| known.uid() == pod.uid) {
-            Some(known) => Target::of(&known, &self.context.labels),
-            None => Target {
-                namespace: key.0.clone(),
-                name: pod.name,
-                uid: pod.uid,
-                labels: BTreeMap::new(),
-            },
-        };
+        let target = Target::of_request(&self.context, &request);
         match self
             .party
             .withdraw(&self.context.clients.drydock, &request, &target)

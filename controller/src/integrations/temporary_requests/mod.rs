@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{EvictionRequest, Requester};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Preconditions;
 use kube::{Api, Client, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::request_labels::{self, RequestLabels};
 use crate::runtime::api::{self, Error};
@@ -60,6 +62,23 @@ impl Target {
         }
     }
 
+    /// The pod of a request, which may be gone.
+    #[must_use]
+    pub fn of_request(context: &Context, request: &EvictionRequest) -> Self {
+        let namespace = request.metadata.namespace.clone().unwrap_or_default();
+        let pod = request.spec.target.pod.clone().unwrap_or_default();
+        let known = context.stores.pods.get(&namespace, &pod.name);
+        match known.filter(|known| known.uid() == pod.uid) {
+            Some(known) => Self::of(&known, &context.labels),
+            None => Self {
+                namespace,
+                name: pod.name,
+                uid: pod.uid,
+                labels: BTreeMap::new(),
+            },
+        }
+    }
+
     /// What a request says about it.
     fn reference(&self) -> Value {
         json!({ "pod": { "name": self.name, "uid": self.uid } })
@@ -80,19 +99,32 @@ pub struct Asked {
     /// The grace period of the eviction. It is stored in the party's entry among the requesters.
     #[serde(skip)]
     pub grace_period_seconds: Option<i64>,
+    /// When the remaining interceptors are skipped. It is stored there too.
+    #[serde(skip)]
+    pub deadline: Option<Timestamp>,
+    /// From when PDBs are bypassed. It is stored there too.
+    #[serde(skip)]
+    pub ignore_budgets_after: Option<Timestamp>,
 }
 
 impl Asked {
     /// A user asks now.
     #[must_use]
     pub fn now(user: &str, now: Timestamp, lifetime: Duration) -> Self {
-        let until = now.checked_add(lifetime).unwrap_or(Timestamp::MAX);
+        Self::until(user, now.checked_add(lifetime).unwrap_or(Timestamp::MAX))
+    }
+
+    /// A user asks until this time.
+    #[must_use]
+    pub fn until(user: &str, until: Timestamp) -> Self {
         Self {
             user: recorded_name(user).to_owned(),
             // Whole seconds are enough, and short.
             until: Timestamp::from_second(until.as_second()).unwrap_or(until),
             by_name: Vec::new(),
             grace_period_seconds: None,
+            deadline: None,
+            ignore_budgets_after: None,
         }
     }
 
@@ -107,6 +139,8 @@ impl Asked {
             .find(|entry| entry.name == party.requester);
         Some(Self {
             grace_period_seconds: entry.and_then(|entry| entry.grace_period_seconds),
+            deadline: entry.and_then(|entry| Some(entry.deadline.as_ref()?.0)),
+            ignore_budgets_after: entry.and_then(|entry| Some(entry.ignore_budgets_after.as_ref()?.0)),
             ..serde_json::from_str(annotations.get(party.annotation)?).ok()?
         })
     }
@@ -168,6 +202,8 @@ impl Party {
         let who = (self.annotation.to_owned(), json!(asked).to_string());
         let entry = Requester {
             grace_period_seconds: asked.grace_period_seconds,
+            deadline: asked.deadline.map(Time),
+            ignore_budgets_after: asked.ignore_budgets_after.map(Time),
             ..Requester::named(self.requester)
         };
         let spec = if existing.is_some_and(|request| self.is_locked_out(request)) {

@@ -11,10 +11,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
-use super::index::{Index, Key};
 use super::model::Timer;
 use super::objects::{Autoscaler, Facts, ReplicaSet, Slim, StatefulSet};
 use crate::cache::context::Context;
+use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;
 use crate::cache::stores::is_ready;
 use crate::registry::Registry;

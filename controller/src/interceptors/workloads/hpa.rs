@@ -9,11 +9,11 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::cluster::Cluster;
-use super::index::Key;
 use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
 use super::objects::{Autoscaler, Slim};
 use super::reconciler::{Interceptor, Plan, Workload};
 use super::write::{Change, Write};
+use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call};
 

@@ -6,7 +6,6 @@
 mod cluster;
 mod deployment;
 mod hpa;
-mod index;
 mod model;
 mod node_autoscalers;
 mod objects;

@@ -14,7 +14,7 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-use super::index::Key;
+use crate::cache::index::Key;
 use crate::cache::stores::Cached;
 
 /// What is read of a kind.

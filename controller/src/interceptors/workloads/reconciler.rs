@@ -14,11 +14,11 @@ use kube::api::ObjectMeta;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
-use super::index::Key;
 use super::model::{Member, Stage, Verdict, Verdicts};
 use super::node_autoscalers;
 use super::ticket::Ticket;
 use super::write::Write;
+use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::interceptors::turns::pod_of;
 use crate::runtime::api::Error;

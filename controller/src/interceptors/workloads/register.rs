@@ -7,11 +7,11 @@ use drydock_drain::surge::{MODE_ANNOTATION, MaxSurge, Mode, Raise};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
-use super::index::Key;
 use super::objects::{Autoscaler, Slim};
 use super::reconciler::{Interceptor, Reconciler};
 use super::source::Source;
 use super::{deployment, hpa, replicaset, statefulset};
+use crate::cache::index::Key;
 use crate::controllers::evictionrequest::interceptors::Orders;
 use crate::interceptors::turns::Turns;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};

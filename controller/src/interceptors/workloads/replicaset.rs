@@ -6,11 +6,11 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{REPLICA_SET_INTERCEPTOR, deletion_cost};
 
 use super::cluster::Cluster;
-use super::index::Key;
 use super::model::{Stage, Verdict};
 use super::objects::{ReplicaSet, Slim};
 use super::reconciler::{Interceptor, Plan, Workload};
 use super::write::{Change, Write};
+use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 
 pub(super) static INTERCEPTOR: Interceptor = Interceptor {

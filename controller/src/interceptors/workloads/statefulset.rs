@@ -7,10 +7,10 @@ use drydock_drain::surge::{STATEFUL_SET_INTERCEPTOR, Skip};
 use jiff::SignedDuration;
 
 use super::cluster::Cluster;
-use super::index::Key;
 use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts};
 use super::objects::StatefulSet;
 use super::reconciler::{Interceptor, Plan, Workload};
+use crate::cache::index::Key;
 
 /// The requests of one drain arrive in any order. A pod waits this long for those of higher ordinals.
 const GATHER: SignedDuration = SignedDuration::from_secs(2);

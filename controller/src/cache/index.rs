@@ -11,14 +11,14 @@ use crate::runtime::sync::lock;
 
 /// Names an object of any kind.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Key {
-    pub(super) namespace: String,
-    pub(super) kind: String,
-    pub(super) name: String,
+pub(crate) struct Key {
+    pub(crate) namespace: String,
+    pub(crate) kind: String,
+    pub(crate) name: String,
 }
 
 impl Key {
-    pub(super) fn new(namespace: &str, kind: &str, name: &str) -> Self {
+    pub(crate) fn new(namespace: &str, kind: &str, name: &str) -> Self {
         Self {
             namespace: namespace.to_owned(),
             kind: kind.to_owned(),
@@ -26,7 +26,7 @@ impl Key {
         }
     }
 
-    pub(super) fn of<K: Resource<DynamicType = ()>>(object: &K) -> Self {
+    pub(crate) fn of<K: Resource<DynamicType = ()>>(object: &K) -> Self {
         Self {
             namespace: object.namespace().unwrap_or_default(),
             kind: K::kind(&()).into_owned(),
@@ -34,7 +34,7 @@ impl Key {
         }
     }
 
-    pub(super) fn of_controller<K: Resource>(object: &K) -> Option<Self> {
+    pub(crate) fn of_controller<K: Resource>(object: &K) -> Option<Self> {
         let owner = controller(object.meta())?;
         Some(Self::new(
             object.meta().namespace.as_ref()?,
@@ -48,11 +48,11 @@ impl Key {
 type Groups<K> = HashMap<Key, BTreeMap<String, Arc<K>>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Index<K>(Arc<Mutex<Groups<K>>>);
+pub(crate) struct Index<K>(Arc<Mutex<Groups<K>>>);
 
 impl<K: Resource> Index<K> {
     /// The informer handler that fills the index. Objects without a key are left out.
-    pub(super) fn by(&self, key: fn(&K) -> Option<Key>) -> impl Fn(&Change<K>) + use<K> {
+    pub(crate) fn by(&self, key: fn(&K) -> Option<Key>) -> impl Fn(&Change<K>) + use<K> {
         let groups = Arc::clone(&self.0);
         move |change| {
             let mut groups = lock(&groups);
@@ -77,14 +77,14 @@ impl<K: Resource> Index<K> {
     }
 
     /// One snapshot of these groups: an object that moves between them is in it once.
-    pub(super) fn get<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> Vec<Arc<K>> {
+    pub(crate) fn get<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> Vec<Arc<K>> {
         let groups = lock(&self.0);
         let found = keys.into_iter().filter_map(|key| groups.get(key));
         found.flat_map(BTreeMap::values).cloned().collect()
     }
 
     /// Reads a large group without copying it. The informer waits meanwhile.
-    pub(super) fn scan<T>(&self, key: &Key, read: impl FnOnce(&mut dyn Iterator<Item = &Arc<K>>) -> T) -> T {
+    pub(crate) fn scan<T>(&self, key: &Key, read: impl FnOnce(&mut dyn Iterator<Item = &Arc<K>>) -> T) -> T {
         let groups = lock(&self.0);
         read(&mut groups.get(key).into_iter().flat_map(BTreeMap::values))
     }
