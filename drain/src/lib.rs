@@ -15,5 +15,6 @@ pub mod reboots;
 pub mod rollout;
 pub mod shell;
 pub mod surge;
+pub mod taints;
 pub mod times;
 pub mod workloads;

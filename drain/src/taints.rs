@@ -1,0 +1,18 @@
+//! Requests for pods that tolerate a `NoExecute` taint for a limited time.
+
+use drydock_client::evictionrequest::EvictionRequest;
+use serde_json::Value;
+
+/// The annotation of such a request: JSON with the taint's key in `by`, and the end of the toleration in `until`.
+pub const TAINT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/taint";
+
+/// The taints of a node that may be back soon. Pods tolerate them in order to stay, so they never lead to a request.
+pub const OUTAGE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+
+/// The key of the taint for which the pod was requested.
+#[must_use]
+pub fn noticed_key(request: &EvictionRequest) -> Option<String> {
+    let annotations = request.metadata.annotations.as_ref()?;
+    let asked: Value = serde_json::from_str(annotations.get(TAINT_ANNOTATION)?).ok()?;
+    Some(asked.get("by")?.as_str()?.to_owned())
+}
