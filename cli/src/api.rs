@@ -128,6 +128,15 @@ impl Session {
         response.map_err(|error| Error::of_call(&error, path == DRYDOCK))
     }
 
+    /// The discovery document at [`DRYDOCK`], if a server has sent it.
+    pub(crate) async fn discovery(&self) -> Result<Value, Error> {
+        let document = self.get_path(DRYDOCK).await?;
+        if drydock_drain::stand_in::has_answered(&document) {
+            return Err(Error::NotAvailable("the stand-in answers for it".to_owned()));
+        }
+        Ok(document)
+    }
+
     /// Reads an object.
     pub(crate) async fn get<K: Kind>(&self, namespace: Option<&str>, name: &str) -> Result<K, Error> {
         self.get_as::<K, K>(namespace, name).await

@@ -12,7 +12,7 @@ pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
 pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe";
 /// What an own pod that stays means for the work on its node.
 pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot it, but while it is down \
-    Drydock may be unavailable, and then no namespace can be deleted. Do not delete the node.";
+    Drydock may be unavailable. Do not delete the node.";
 
 /// A sentence and a command for a blocker of a maintenance.
 #[must_use]

@@ -14,6 +14,7 @@ pub mod preflight;
 pub mod reboots;
 pub mod rollout;
 pub mod shell;
+pub mod stand_in;
 pub mod surge;
 pub mod taints;
 pub mod times;

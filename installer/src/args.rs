@@ -64,7 +64,16 @@ pub(crate) struct RunFlags {
     /// How long a new registration may be unavailable before it is withdrawn; also the first backoff.
     #[arg(long, default_value = "30s", value_parser = duration::<1>)]
     pub(crate) registration_timeout: SignedDuration,
-    /// The port of /livez and /readyz (plain HTTP, IPv4 and IPv6).
+    /// Answer for the API on this port (HTTPS) while no server does, so that namespaces can be deleted. Default: no stand-in.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) stand_in_port: Option<u16>,
+    /// The port of the Service drydock-stand-in.
+    #[arg(long, default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) stand_in_service_port: u16,
+    /// The name of this pod, which it labels to join that Service.
+    #[arg(long, env = "POD_NAME")]
+    pub(crate) pod_name: Option<String>,
+    /// The port of /livez, /readyz and /metrics (plain HTTP, IPv4 and IPv6).
     #[arg(long, default_value_t = 8081)]
     pub(crate) health_port: u16,
 }

@@ -28,9 +28,25 @@ pub enum Error {
     /// An operator has to act; the message says how.
     #[error("{0}")]
     Blocked(String),
+    /// The stand-in answers for the API.
+    #[error("{0}")]
+    StandInActive(String),
+    /// The stand-in could not answer. This is a warning: Drydock works without it.
+    #[error("{0}")]
+    StandInDisabled(String),
 }
 
 impl Error {
+    /// The reason of the Event that reports it, if it needs attention.
+    pub(crate) fn event_reason(&self) -> Option<&'static str> {
+        match self {
+            Self::Blocked(_) => Some("InstallationBlocked"),
+            Self::StandInActive(_) => Some("StandInActive"),
+            Self::StandInDisabled(_) => Some("StandInDisabled"),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Api { code: Some(404), .. })
     }

@@ -1,15 +1,19 @@
-//! What manifests cannot do for an installation: issue and rotate certificates, register the API once it works, and clean up.
+//! What manifests cannot do for an installation: issue and rotate certificates, register the API once it works, stand in for it
+//! during an outage, and clean up.
 //!
 //! It is a program of its own so that neither the server nor the controller has permissions on Secrets or API registration.
 
 mod args;
 mod certificates;
 mod error;
+mod failover;
 mod health;
 mod host;
+mod listener;
 mod registered;
 mod registration;
 mod run;
+mod stand_in;
 mod uninstall;
 
 pub use self::args::Arguments;
@@ -18,7 +22,7 @@ pub use self::error::Error;
 use self::host::Host;
 
 // The names of the workloads, and of their Services and Lease.
-const SERVER: &str = "drydock-apiserver";
+const SERVER: &str = drydock_drain::stand_in::SERVER_SERVICE;
 const CONTROLLER: &str = "drydock-controller";
 const INSTALLER: &str = "drydock-installer";
 

@@ -1,9 +1,11 @@
 //! Finds the objects that point kube-apiserver at this installation: its `APIService`s and its webhook.
 
+use drydock_drain::stand_in;
 use drydock_proto::kinds::GROUP;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 
+use crate::failover::Target;
 use crate::host::{self, Host};
 use crate::{CONTROLLER, Error, SERVER};
 
@@ -23,7 +25,21 @@ pub(crate) fn other_server(service: &APIService, own_namespace: &str) -> Option<
     };
     let namespace = target.namespace.as_deref().unwrap_or_default();
     let name = target.name.as_deref().unwrap_or_default();
-    ((namespace, name) != (own_namespace, SERVER)).then(|| format!("the Service {namespace}/{name}"))
+    ((namespace, stand_in::server_service(name)) != (own_namespace, SERVER))
+        .then(|| format!("the Service {namespace}/{name}"))
+}
+
+/// Whom one of this installation's `APIService`s names.
+pub(crate) fn target(service: &APIService) -> Target {
+    let name = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.service.as_ref()?.name.as_deref());
+    if name == Some(stand_in::SERVICE) {
+        Target::StandIn
+    } else {
+        Target::Server
+    }
 }
 
 /// Whether somebody else serves Drydock's kinds.

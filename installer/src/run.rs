@@ -13,38 +13,63 @@ use tokio::sync::watch;
 
 use crate::args::RunFlags;
 use crate::certificates::Rotation;
+use crate::health::Health;
 use crate::host::{self, Host};
-use crate::registration::Registration;
-use crate::{Error, INSTALLER, health, registered, uninstall};
+use crate::registration::{self, Registration};
+use crate::stand_in::StandIn;
+use crate::{Error, INSTALLER, listener, registered, uninstall};
 
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the stand-in answers after it has left its Service, until kube-apiserver and kube-proxy know.
+const SHUTDOWN_DELAY: Duration = Duration::from_secs(2);
 /// The limit of the events API.
 const MAX_NOTE_BYTES: usize = 1024;
 
 pub(crate) async fn run(host: &Host, flags: &RunFlags) -> Result<(), Error> {
     let mut terminate =
         signal(SignalKind::terminate()).map_err(|error| Error::System("handle SIGTERM", error))?;
-    let listener = health::listen(flags.health_port)
+    let socket = listener::listen(flags.health_port)
         .await
         .map_err(|error| Error::System("listen on --health-port", error))?;
-    let (problems, receiver) = watch::channel(vec!["starting".to_owned()]);
-    tokio::spawn(health::serve(listener, receiver));
+    let (health, receiver) = watch::channel(Health {
+        problems: vec!["starting".to_owned()],
+        is_standing_in: false,
+    });
+    tokio::spawn(listener::serve(socket, None, move |request| {
+        receiver.borrow().respond(request.uri.path())
+    }));
+    let stand_in = StandIn::start(host, flags).await?;
     tokio::select! {
-        () = Box::pin(reconcile_for_ever(host, flags, &problems)) => {}
+        () = Box::pin(reconcile_for_ever(host, flags, &stand_in, &health)) => {}
+        () = Box::pin(stand_in.keep_endpoint()) => {}
         _ = terminate.recv() => {}
     }
     // Deleting the namespace leaves the ClusterRole, and the APIServices would then block that very deletion.
     let namespace = host::get(&host.all::<Namespace>(), &host.namespace).await?;
     if namespace.is_some_and(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
-        registered::unregister(host).await?;
+        return registered::unregister(host).await;
+    }
+    if !stand_in.leave().await {
+        // The next installer may be of a release that does not know the stand-in, or none may come.
+        return registration::hand_back(host, flags).await;
+    }
+    let is_standing_in = health.borrow().is_standing_in;
+    if is_standing_in {
+        tokio::time::sleep(SHUTDOWN_DELAY).await;
     }
     Ok(())
 }
 
-async fn reconcile_for_ever(host: &Host, flags: &RunFlags, problems: &watch::Sender<Vec<String>>) {
+async fn reconcile_for_ever(
+    host: &Host,
+    flags: &RunFlags,
+    stand_in: &StandIn<'_>,
+    health: &watch::Sender<Health>,
+) {
     let mut rotations = Rotation::all(flags);
     let mut registrations = Registration::all();
+    let mut reported = Vec::new();
     let idle = rotations
         .iter()
         .map(Rotation::max_interval)
@@ -52,7 +77,15 @@ async fn reconcile_for_ever(host: &Host, flags: &RunFlags, problems: &watch::Sen
     loop {
         let now = SystemClock.now();
         let mut outcomes = join_all(rotations.iter_mut().map(|it| it.reconcile(host, now))).await;
-        let versions = join_all(registrations.iter_mut().map(|it| it.reconcile(host, flags))).await;
+        let warning = stand_in.load_certificate().await.err();
+        let can_stand_in = stand_in.can_serve();
+        let versions = join_all(
+            registrations
+                .iter_mut()
+                .map(|it| it.reconcile(host, flags, can_stand_in)),
+        )
+        .await;
+        stand_in.observe(registrations.iter().any(|it| it.is_failing));
         if versions.iter().all(Result::is_ok) {
             outcomes.push(uninstall::finish_earlier(host).await);
         }
@@ -61,20 +94,26 @@ async fn reconcile_for_ever(host: &Host, flags: &RunFlags, problems: &watch::Sen
             .chain(versions)
             .filter_map(Result::err)
             .collect();
-        report(host, &errors, problems).await;
+        let before = health.send_replace(Health {
+            problems: errors.iter().map(Error::to_string).collect(),
+            is_standing_in: registrations.iter().any(|it| it.is_standing_in),
+        });
+        if errors.is_empty() && !before.problems.is_empty() {
+            tracing::info!("Drydock's API is available");
+        }
+        reported = report(host, errors.iter().chain(&warning), &reported).await;
         tokio::time::sleep(if errors.is_empty() { idle } else { BUSY_INTERVAL }).await;
     }
 }
 
-/// Sets readiness, and reports each problem when it appears.
-async fn report(host: &Host, errors: &[Error], problems: &watch::Sender<Vec<String>>) {
-    let mut known = problems.send_replace(errors.iter().map(Error::to_string).collect());
-    if errors.is_empty() && !known.is_empty() {
-        tracing::info!("Drydock's API is available");
-    }
+/// Reports each problem that is not `known`, and returns the messages of all.
+async fn report(host: &Host, errors: impl Iterator<Item = &Error>, known: &[String]) -> Vec<String> {
+    let mut messages = Vec::new();
     for error in errors {
         let message = error.to_string();
-        if known.contains(&message) {
+        let is_new = !known.contains(&message) && !messages.contains(&message);
+        messages.push(message.clone());
+        if !is_new {
             continue;
         }
         if error.is_conflict() || matches!(error, Error::Waiting(_)) {
@@ -82,23 +121,23 @@ async fn report(host: &Host, errors: &[Error], problems: &watch::Sender<Vec<Stri
         } else {
             tracing::warn!("{message}");
         }
-        if matches!(error, Error::Blocked(_))
-            && let Err(error) = record_event(host, message.clone()).await
+        if let Some(reason) = error.event_reason()
+            && let Err(error) = record_event(host, reason, message).await
         {
             tracing::warn!("{error}");
         }
-        known.push(message);
     }
+    messages
 }
 
-async fn record_event(host: &Host, mut note: String) -> Result<(), Error> {
+async fn record_event(host: &Host, reason: &str, mut note: String) -> Result<(), Error> {
     let Some(deployment) = host::get(&host.own::<Deployment>(), INSTALLER).await? else {
         return Ok(());
     };
     note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES));
     let event = Event {
         type_: EventType::Warning,
-        reason: "InstallationBlocked".to_owned(),
+        reason: reason.to_owned(),
         note: Some(note),
         action: "Reconcile".to_owned(),
         secondary: None,

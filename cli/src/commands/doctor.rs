@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::installation;
-use crate::api::{DRYDOCK, Kind, Session, optional};
+use crate::api::{Kind, Session, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::controller::CONTROLLER;
 use crate::doctor::permissions::{OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
@@ -71,7 +71,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     }
     // Concurrently, since each waits for its deadline when the server's node is off.
     let (api, maintenances, rollouts) =
-        tokio::join!(session.get_path(DRYDOCK), session.all(None), session.all(None));
+        tokio::join!(session.discovery(), session.all(None), session.all(None));
     let workloads = workloads(session, namespace).await;
     let mut secrets = BTreeMap::new();
     for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {

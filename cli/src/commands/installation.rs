@@ -1,6 +1,6 @@
 //! Finds Drydock in the cluster, with the host's API alone.
 
-use drydock_drain::pod_fields;
+use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -15,11 +15,16 @@ use crate::controller::{CONTROLLER, Liveness};
 use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
 
-/// The namespace and name of the Service behind the `APIService`.
+/// The namespace and name of the servers' Service, by the `APIService`.
 pub(super) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
     let found: Option<APIService> = session.find(None, API_SERVICE).await?;
     let service = found.and_then(|found| found.spec?.service);
-    Ok(service.and_then(|service| service.namespace.zip(service.name)))
+    Ok(service.and_then(|service| {
+        Some((
+            service.namespace?,
+            stand_in::server_service(&service.name?).to_owned(),
+        ))
+    }))
 }
 
 /// The `SubjectAccessReview` that asks whether a service account has a permission.

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::explain::{Subject, explain_subject};
 use super::installation;
-use crate::api::{DRYDOCK, Session, is_served};
+use crate::api::{Session, is_served};
 use crate::controller::DOCTOR;
 use crate::error::Error;
 use crate::output::print;
@@ -108,7 +108,7 @@ async fn details(
 async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
     loop {
         let mut health = Health::default();
-        match session.get_path(DRYDOCK).await {
+        match session.discovery().await {
             Err(error) if !error.is_forbidden() => health.unreachable = Some(error.to_string()),
             discovery => {
                 health.lacks_rollouts = discovery.is_ok_and(|found| !is_served::<NodeRollout>(&found));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use drydock_drain::stand_in;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use rustls::RootCertStore;
@@ -69,6 +70,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             }
         }
     }
+    findings.extend(stand_in_name(facts));
     let webhooks = facts
         .webhook
         .iter()
@@ -88,6 +90,23 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         findings.push(trust(facts, &bundle));
     }
     findings
+}
+
+/// A warning if the stand-in is enabled, and the server's certificate is not valid for it.
+fn stand_in_name(facts: &Facts) -> Option<Finding> {
+    components::flag(&facts.workload(INSTALLER)?.spec.template, "--stand-in-port")?;
+    let (_, name) = facts
+        .workload(SERVER)?
+        .secrets()
+        .find(|(volume, _)| *volume == "serving")?;
+    let chain = parse(&facts.secrets.get(name)?.as_ref().ok()?.as_ref()?.data.chain);
+    let host = format!("{}.{}.svc", stand_in::SERVICE, facts.namespace);
+    let leaf = ParsedCertificate::try_from(chain.first()?).ok()?;
+    verify_server_name(&leaf, &ServerName::try_from(host.as_str()).ok()?).err()?;
+    Some(CHECK.warning(
+        format!("Secret {name} lacks the DNS name {host}. The stand-in is off, so an outage blocks namespace deletion."),
+        Fix::advice("Add that name to the certificate: see docs/install/certificates.md."),
+    ))
 }
 
 fn parse(pem: &ByteString) -> Vec<CertificateDer<'static>> {

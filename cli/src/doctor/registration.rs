@@ -1,10 +1,10 @@
 //! What is registered with kube-apiserver: the `APIService` objects, and the webhook of the eviction bridge.
 
-use drydock_drain::pod_fields;
+use drydock_drain::{pod_fields, stand_in};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 
-use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK};
+use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK, workloads};
 use crate::components;
 use crate::controller::CONTROLLER;
 use crate::error::Error;
@@ -100,6 +100,18 @@ fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
         .find(|one| one.type_ == "Available")
         .cloned()
         .unwrap_or_default();
+    let target = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.service.as_ref()?.name.as_deref());
+    if target == Some(stand_in::SERVICE) {
+        return standing_in(
+            facts,
+            name,
+            available.status == "True",
+            &available.message.unwrap_or_default(),
+        );
+    }
     if available.status == "True" {
         return CHECK.ok(format!("{name} is available."));
     }
@@ -111,6 +123,31 @@ fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
     let why = available.message.unwrap_or_default();
     CHECK.failed(
         format!("{name} is unavailable, so no namespace can be deleted: {why}"),
+        fix,
+    )
+}
+
+fn standing_in(facts: &Facts, name: &str, is_available: bool, why: &str) -> Finding {
+    if is_available {
+        return CHECK.failed(
+            format!("{name} has no server. The stand-in answers, so namespaces can be deleted."),
+            repair(facts),
+        );
+    }
+    let is_abandoned = ready(facts, SERVER).next().is_some() && !workloads::is_running(facts, INSTALLER);
+    let fix = if is_abandoned {
+        Fix::new(
+            "A server is ready, but no installer runs to hand back to it. Do that yourself:",
+            format!(r#"kubectl patch apiservice {name} -p '{{"spec":{{"service":{{"name":"{SERVER}"}}}}}}'"#),
+        )
+    } else {
+        facts.kubectl(
+            "Fix the findings above, and let kube-apiserver reach the stand-in too (firewall, NetworkPolicy):",
+            &format!("get endpointslices -l kubernetes.io/service-name={}", stand_in::SERVICE),
+        )
+    };
+    CHECK.failed(
+        format!("The stand-in for {name} is unavailable, so no namespace can be deleted: {why}"),
         fix,
     )
 }

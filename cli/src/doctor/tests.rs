@@ -289,6 +289,48 @@ fn a_server_that_is_locked_out_is_reported() {
     golden::check("doctor.txt", &text::render(&diagnose(&facts), 120, Colour::Off));
 }
 
+fn stand_in(facts: &mut Facts, available: &str) {
+    facts.api = Err(Error::NotAvailable("the stand-in answers for it".to_owned()));
+    facts.secrets.clear();
+    for service in facts.api_services.iter_mut().flat_map(|(_, read)| read).flatten() {
+        service.spec.as_mut().unwrap().service = typed(json!({"name": "drydock-stand-in"}));
+        service.status = typed(json!({"conditions": [{"type": "Available", "status": available}]}));
+    }
+}
+
+#[test]
+fn the_stand_in_is_not_taken_for_a_server() {
+    check(
+        Failed,
+        "The stand-in answers, so namespaces can be deleted",
+        |facts| stand_in(facts, "True"),
+    );
+    check(
+        Failed,
+        r#"-p '{"spec":{"service":{"name":"drydock-apiserver"}}}'"#,
+        |facts| stand_in(facts, "False"),
+    );
+    check(Failed, "service-name=drydock-stand-in", |facts| {
+        stand_in(facts, "False");
+        let running = json!({"name": "main", "state": {"running": {}}});
+        let installer = &mut facts.pods.as_mut().unwrap()[2];
+        installer.status.as_mut().unwrap().container_statuses = typed(json!([running]));
+    });
+}
+
+#[test]
+fn a_certificate_without_the_name_of_the_stand_in_is_a_warning() {
+    let enable = |facts: &mut Facts| {
+        let installer = facts.workloads.as_mut().unwrap()[2].spec.template.spec.as_mut();
+        installer.unwrap().containers[0].args = Some(vec!["--stand-in-port=8443".to_owned()]);
+    };
+    check(Warning, "lacks the DNS name drydock-stand-in.ops.svc", enable);
+    check(Status::Ok, "is healthy.", |facts| {
+        *facts = installed(issue("*.ops.svc", 2036));
+        enable(facts);
+    });
+}
+
 #[test]
 fn a_controller_without_pods_has_no_log_to_read() {
     check(Failed, "describe deployment/drydock-controller", |facts| {

@@ -1,5 +1,6 @@
 //! The trust domains: which certificates each CA signs, and who trusts it.
 
+use drydock_drain::stand_in;
 use jiff::SignedDuration;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 
@@ -50,10 +51,13 @@ pub(super) struct Domain {
 impl Domain {
     pub(super) fn all(flags: &RunFlags) -> Vec<Self> {
         let namespace = &flags.namespace;
-        let serving = |purpose, ca_secret, secret, service: &'static str| {
+        let serving = |purpose, ca_secret, secret, service: &'static str, alias: Option<&str>| {
+            let services = std::iter::once(service).chain(alias);
             let subject = Subject {
                 common_name: service,
-                dns_names: vec![format!("{service}.{namespace}.svc")],
+                dns_names: services
+                    .map(|service| format!("{service}.{namespace}.svc"))
+                    .collect(),
                 usages: vec![ServerAuth],
             };
             Self {
@@ -64,13 +68,20 @@ impl Domain {
                 ca_lifetime: flags.ca_lifetime,
             }
         };
-        let mut domains = vec![serving(Purpose::Server, SERVER_CA, SERVER_SECRET, SERVER)];
+        let mut domains = vec![serving(
+            Purpose::Server,
+            SERVER_CA,
+            SERVER_SECRET,
+            SERVER,
+            Some(stand_in::SERVICE),
+        )];
         if flags.bridge {
             domains.push(serving(
                 Purpose::Bridge,
                 CONTROLLER_CA,
                 CONTROLLER_SECRET,
                 CONTROLLER,
+                None,
             ));
         }
         if flags.etcd_members > 0 && flags.certificates == Mode::SelfManaged {

@@ -20,7 +20,7 @@ pub(crate) use self::domain::SERVER_SECRET;
 use self::domain::{Domain, Purpose};
 use self::plan::{State, Step, Timer};
 use self::secrets::{CA, PREVIOUS, TLS};
-pub(crate) use self::secrets::{ca_bundle, delete_generated};
+pub(crate) use self::secrets::{ca_bundle, delete_generated, key_pair};
 use self::x509::{Certificate, Credential};
 use crate::Error;
 use crate::args::{Mode, RunFlags};

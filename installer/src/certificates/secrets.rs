@@ -23,6 +23,11 @@ fn value<'a>(secret: Option<&'a Secret>, key: &str) -> &'a [u8] {
         .map_or(&[], |value| &value.0)
 }
 
+/// The certificate chain and its key, in PEM.
+pub(crate) fn key_pair(secret: &Secret) -> [&[u8]; 2] {
+    TLS.map(|key| value(Some(secret), key))
+}
+
 fn credential(secret: Option<&Secret>, [certificate, key]: [&str; 2]) -> Option<Credential> {
     Credential::parse(value(secret, certificate), value(secret, key))
 }

@@ -69,7 +69,7 @@ const NAMED_ONLY_UNDER: &[(&str, &[&str])] = &[
             "cli/src/ui/server.rs",
             "connect/src",
             "controller/src",
-            "installer/src/health.rs",
+            "installer/src/listener.rs",
             "storage/src/etcd/clocks.rs",
         ],
     ),

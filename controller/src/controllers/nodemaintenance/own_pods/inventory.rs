@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drydock_drain::stand_in::server_service;
 use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_machinery::placement::{Placement, Volumes, claims};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
@@ -166,7 +167,7 @@ impl Lookup {
         let services: Api<Service> = Api::namespaced(self.host.clone(), &namespace);
         scope.namespaces.retain(|known, _| *known == namespace);
         let selector = scope.namespaces.entry(namespace).or_default();
-        *selector = call(services.get(&name))
+        *selector = call(services.get(server_service(&name)))
             .await?
             .spec
             .and_then(|spec| spec.selector)
