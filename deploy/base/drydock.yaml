@@ -106,7 +106,8 @@ rules:
 - apiGroups: [""]
   resources: [nodes/status]
   verbs: [patch]
-# It removes the bridge's annotations. Deleting an EvictionRequest requires permission to delete its pod.
+# It labels its own pods for the stand-in's Service, and removes the bridge's annotations.
+# Deleting an EvictionRequest requires permission to delete its pod.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, patch, delete]
@@ -831,6 +832,21 @@ spec:
     port: 443
     targetPort: https
 ---
+# While no server is available, the installers point the APIServices at this Service, so that namespaces can be deleted.
+apiVersion: v1
+kind: Service
+metadata:
+  name: drydock-stand-in
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-stand-in, app.kubernetes.io/part-of: drydock}
+spec:
+  # The installers are unready then. Those that run keep the second label on their pods, and remove it from the others.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: drydock-installer, installer.drydock.local/stand-in: "true"}
+  ports:
+  - {name: https, port: 443, targetPort: stand-in}
+  - {name: metrics, port: 8081, targetPort: health}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -939,7 +955,7 @@ metadata:
   labels: {app.kubernetes.io/name: drydock-installer, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.1.1"}
   annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
 spec:
-  replicas: 1
+  replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: drydock-installer}
   template:
@@ -961,6 +977,15 @@ spec:
       tolerations:
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      # The stand-in must outlast any one node. Nodes that are cordoned or down do not count, so no pod stays Pending for this.
+      topologySpreadConstraints:
+      - maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: DoNotSchedule
+        nodeTaintsPolicy: Honor
+        matchLabelKeys: [pod-template-hash]
+        labelSelector:
+          matchLabels: {app.kubernetes.io/name: drydock-installer}
       containers:
       - name: drydock-installer
         image: "drydock-controller:0.1.1"
@@ -970,9 +995,14 @@ spec:
         - --namespace=drydock-system
         - --certificates=self-managed
         - --owner-cluster-role=drydock-installer
+        - --stand-in-port=8443
         - --health-port=8081
+        env:
+        - name: POD_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
         ports:
         - {name: health, containerPort: 8081}
+        - {name: stand-in, containerPort: 8443}
         livenessProbe:
           httpGet: {path: /livez, port: health}
           periodSeconds: 10

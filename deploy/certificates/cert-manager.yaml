@@ -21,6 +21,7 @@ spec:
   secretName: drydock-apiserver-serving
   dnsNames:
   - drydock-apiserver.drydock-system.svc
+  - drydock-stand-in.drydock-system.svc
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   issuerRef: {kind: Issuer, name: drydock-ca}
 ---

@@ -11,6 +11,8 @@ set -euo pipefail
 days=${1:-365}
 workload=${2:-drydock-apiserver}
 name=$workload.drydock-system.svc
+names=DNS:$name
+[[ $workload != drydock-apiserver ]] || names+=,DNS:drydock-stand-in.drydock-system.svc
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
@@ -21,7 +23,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 
 openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj "/CN=$name" \
   -keyout tls.key -out tls.csr 2>/dev/null
 openssl x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days "$days" -out tls.crt \
-  -extfile <(printf 'subjectAltName=DNS:%s\nextendedKeyUsage=serverAuth\n' "$name") 2>/dev/null
+  -extfile <(printf 'subjectAltName=%s\nextendedKeyUsage=serverAuth\n' "$names") 2>/dev/null
 kubectl -n drydock-system create secret generic "$workload-serving" --type=kubernetes.io/tls \
   --from-file=tls.crt --from-file=tls.key --from-file=ca.crt --dry-run=client -o yaml | kubectl apply --server-side -f - >&2
 base64 <ca.crt | tr -d '\n'

@@ -202,6 +202,16 @@ controller:
     limits: {memory: 6Gi}
 
 installer:
+  # On different nodes, where there are several.
+  replicas: 2
+  # Answer for the API while no server does, so that namespaces can be deleted: docs/install/high-availability.md.
+  standIn: true
+  # Of the stand-in. The control plane must reach it. Default: apiserver.port.
+  port: null
+  # For probes and metrics.
+  healthPort: 8081
+  # Set it if the server needs it, with a port of its own. Each replica then needs a node of its own.
+  hostNetwork: false
   # Further flags.
   extraArgs: []
   # Replaces the top-level nodeSelector.

@@ -10,6 +10,15 @@ groups:
       runbook_url: docs/operations/alerts.md#drydockserverdown
       summary: No drydock-apiserver can be scraped
       description: Requests for its kinds fail with 503, and drains pause. `kubectl drydock doctor` names the cause.
+  - alert: DrydockStandInActive
+    # The range bridges the attempts to hand back to a server that cannot be reached.
+    expr: max(max_over_time(drydock_installer_stand_in_active{job="drydock-stand-in"}[2m])) == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydockstandinactive
+      summary: The stand-in answers for Drydock's API
+      description: No server is ready, or kube-apiserver reaches none. Requests for Drydock's kinds fail with 503.
   - alert: DrydockStorageUnhealthy
     expr: max by (instance) (drydock_storage_health{job="drydock-apiserver"}) > 0
     for: 1m

@@ -17,3 +17,8 @@ scrape_configs:
   relabel_configs:
   - {source_labels: [__meta_kubernetes_pod_container_name], regex: drydock-controller, action: keep}
   - {source_labels: [__meta_kubernetes_pod_name], target_label: pod}
+- job_name: drydock-stand-in
+  kubernetes_sd_configs: [{role: endpointslice, namespaces: {names: [drydock-system]}}]
+  relabel_configs:
+  - {source_labels: [__meta_kubernetes_service_name, __meta_kubernetes_endpointslice_port_name], regex: drydock-stand-in;metrics, action: keep}
+  - {source_labels: [__meta_kubernetes_pod_name], target_label: pod}

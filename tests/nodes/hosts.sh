@@ -62,6 +62,17 @@ IP
   start kube-scheduler kube-scheduler --kubeconfig=admin.conf --leader-elect=false --secure-port=0
 }
 
+# restart PROGRAM [FLAG...]: kills a program of the control plane, and starts it with these further flags.
+restart() {
+  local pid command
+  cd "$CLUSTER"
+  pid=$(cat "$1.pid")
+  mapfile -d '' command <"/proc/$pid/cmdline"
+  kill -KILL "$pid"
+  eventually 30 test ! -e "/proc/$pid/exe"
+  start "$1" "${command[@]}" "${@:2}"
+}
+
 # volume NAME CLASS NODE-REQUIREMENT: prints a PersistentVolume.
 volume() {
   mkdir -p "volumes/$1"

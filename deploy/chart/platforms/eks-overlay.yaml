@@ -4,3 +4,7 @@ apiserver:
 controller:
   hostNetwork: true
   port: 9443
+installer:
+  hostNetwork: true
+  port: 4443
+  healthPort: 18081

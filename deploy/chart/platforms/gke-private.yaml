@@ -3,3 +3,5 @@ apiserver:
   port: 10250
 controller:
   port: 10250
+installer:
+  port: 10250

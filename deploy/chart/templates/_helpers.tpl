@@ -25,6 +25,9 @@ nodeSelector: {{- toYaml (merge (dict) (last .) $platform) | nindent 2 }}
 {{/* The defaults of newer values are repeated here, since helm upgrade --reuse-values leaves them out. */}}
 {{- define "drydock.serverPort" }}{{ .Values.apiserver.port | default 8443 | int }}{{ end }}
 {{- define "drydock.controllerPort" }}{{ .Values.controller.port | default 10258 | int }}{{ end }}
+{{- define "drydock.standInPort" }}{{ .Values.installer.port | default (include "drydock.serverPort" .) | int }}{{ end }}
+{{- define "drydock.installerHealthPort" }}{{ .Values.installer.healthPort | default 8081 | int }}{{ end }}
+{{- define "drydock.hasStandIn" }}{{ if dig "standIn" true .Values.installer }}true{{ end }}{{ end }}
 
 {{/* What all pod specs share. Takes a dict: root, component (its values), and the options stateless and onDrainedNodes. */}}
 {{- define "drydock.pod" -}}
@@ -142,5 +145,27 @@ volumeClaimTemplates:
     {{- end }}
     ports:
     - {protocol: TCP, port: {{ last . }}}
+{{- end }}
+{{- end }}
+
+{{/* The same for Cilium, as a document of its own. Takes (list ROOT WORKLOAD PORT). */}}
+{{- define "drydock.ciliumFromControlPlane" -}}
+{{- if (first .).Values.networkPolicy.controlPlane.cilium }}
+---
+# Cilium matches no ipBlock against nodes. A tunnelled call of kube-apiserver has the identity of its node.
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata:
+  name: {{ index . 1 }}
+  namespace: {{ (first .).Release.Namespace | quote }}
+  labels: {app.kubernetes.io/part-of: drydock}
+spec:
+  endpointSelector:
+    matchLabels: {app.kubernetes.io/name: {{ index . 1 }}}
+  ingress:
+  - fromEntities: [kube-apiserver, host, remote-node]
+    toPorts:
+    - ports:
+      - {protocol: TCP, port: {{ quote (last .) }}}
 {{- end }}
 {{- end }}

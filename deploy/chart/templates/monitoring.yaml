@@ -41,6 +41,20 @@ spec:
       insecureSkipVerify: true
       {{- end }}
 {{- end }}
+{{- if include "drydock.hasStandIn" . }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: drydock-stand-in
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: drydock-stand-in}
+  endpoints:
+  - port: metrics
+{{- end }}
 {{- with .Values.monitoring.serviceAccount }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -16,15 +16,25 @@
     {{- fail "set cidrs, konnectivity or cilium in networkPolicy.controlPlane: otherwise kube-apiserver cannot reach Drydock" }}
   {{- end }}
 {{- end }}
-{{- if and .Values.networkPolicy.enabled (or .Values.apiserver.hostNetwork .Values.controller.hostNetwork) }}
-  {{- fail "networkPolicy.enabled excludes hostNetwork: a NetworkPolicy can neither select nor admit a pod in the host's network" }}
+{{- $ports := dict "apiserver.port" (include "drydock.serverPort" .) "controller.port" (include "drydock.controllerPort" .) }}
+{{- $_ := set $ports "installer.healthPort" (include "drydock.installerHealthPort" .) }}
+{{- if include "drydock.hasStandIn" . }}
+  {{- $_ := set $ports "installer.port" (include "drydock.standInPort" .) }}
+  {{- if eq (get $ports "installer.port") (get $ports "installer.healthPort") }}
+    {{- fail "installer.port, which defaults to apiserver.port, and installer.healthPort must differ" }}
+  {{- end }}
 {{- end }}
-{{- if and .Values.apiserver.hostNetwork .Values.controller.hostNetwork (eq (include "drydock.serverPort" .) (include "drydock.controllerPort" .)) }}
-  {{- fail "with hostNetwork, apiserver.port and controller.port must differ" }}
-{{- end }}
-{{- range $name, $component := pick .Values.AsMap "apiserver" "controller" }}
-  {{- if and $component.hostNetwork (eq (int $component.port) 10250) }}
-    {{- fail (printf "with hostNetwork, %s.port cannot be 10250: the kubelet listens there" $name) }}
+{{- $taken := dict }}
+{{- range $name, $port := $ports }}
+  {{- if (get $.Values.AsMap (splitList "." $name | first)).hostNetwork }}
+    {{- if $.Values.networkPolicy.enabled }}
+      {{- fail "networkPolicy.enabled excludes hostNetwork: a NetworkPolicy can neither select nor admit a pod in the host's network" }}
+    {{- else if eq $port "10250" }}
+      {{- fail (printf "with hostNetwork, %s cannot be 10250: the kubelet listens there" $name) }}
+    {{- else if hasKey $taken $port }}
+      {{- fail (printf "with hostNetwork, %s and %s must differ" (get $taken $port) $name) }}
+    {{- end }}
+    {{- $_ := set $taken $port $name }}
   {{- end }}
 {{- end }}
 {{- with .Values.certificates }}

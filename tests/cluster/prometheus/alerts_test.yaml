@@ -23,6 +23,21 @@ tests:
   - {eval_time: 20m, alertname: DrydockHistoryTooShort, exp_alerts: []}
   - {eval_time: 20m, alertname: DrydockControllerHasNoLeader, exp_alerts: []}
   - {eval_time: 20m, alertname: DrydockNodesHeldByVanishedMaintenance, exp_alerts: []}
+- name: the stand-in raises an alert although the server can be scraped, unless it soon hands back
+  interval: 1m
+  input_series:
+  - {series: 'up{job="drydock-apiserver", instance="a"}', values: '1x30'}
+  - {series: 'drydock_installer_stand_in_active{job="drydock-stand-in", instance="d"}', values: '0 1 1 0x10 1 1 0 1 1 1 0 1x10'}
+  alert_rule_test:
+  - {eval_time: 7m, alertname: DrydockStandInActive, exp_alerts: []}
+  - eval_time: 20m
+    alertname: DrydockStandInActive
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations:
+        runbook_url: docs/operations/alerts.md#drydockstandinactive
+        summary: The stand-in answers for Drydock's API
+        description: No server is ready, or kube-apiserver reaches none. Requests for Drydock's kinds fail with 503.
 - name: causes
   interval: 1m
   input_series:

@@ -82,6 +82,29 @@ async fn a_pinned_server_survives_its_drain_and_a_power_cut() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn an_outage_of_the_servers_node_blocks_no_namespace_deletion() -> Result<()> {
+    scenario("outage", 3, &[]).await?;
+    scenario("outage", 3, &["cluster-ips"]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_lost_quorum_blocks_no_namespace_deletion() -> Result<()> {
+    scenario("outage-quorum", 3, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "needs a build of an earlier release: make test-all"]
+async fn an_upgrade_adds_the_stand_in_and_a_rollback_removes_it_during_an_outage() -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    let release = run(script("tests/nodes/release.sh").arg("0909cdd")).await?;
+    scenario("outage-upgrade", 2, &[&release]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_movable_server_moves_unless_all_nodes_are_drained() -> Result<()> {
     scenario("movable-volume", 2, &[]).await
 }

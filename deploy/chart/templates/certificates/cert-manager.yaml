@@ -38,6 +38,7 @@ spec:
   secretName: drydock-apiserver-serving
   dnsNames:
   - drydock-apiserver.{{ .Release.Namespace }}.svc
+  - drydock-stand-in.{{ .Release.Namespace }}.svc
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   issuerRef: {kind: Issuer, name: drydock-ca}
 {{- end }}

@@ -26,7 +26,7 @@ spec:
     spec:
       serviceAccountName: drydock-installer
       restartPolicy: Never
-      {{- include "drydock.pod" (dict "root" .root "component" .root.Values.installer "onDrainedNodes" true) | nindent 6 }}
+      {{- include "drydock.pod" (dict "root" .root "component" (omit .root.Values.installer "hostNetwork") "onDrainedNodes" true) | nindent 6 }}
       containers:
       - name: drydock-installer
         image: {{ include "drydock.image" (list .root "drydock-controller") }}

@@ -8,7 +8,12 @@ metadata:
   labels: {{ include "drydock.labels" (list . "drydock-installer") }}
   annotations: {evictionrequest.coordination.k8s.io/surge: "false"}
 spec:
-  replicas: 1
+  replicas: {{ dig "replicas" 2 .Values.installer }}
+  {{- if .Values.installer.hostNetwork }}
+  strategy:
+    # An additional pod would need a further node on which the ports are free.
+    rollingUpdate: {maxUnavailable: 1, maxSurge: 0}
+  {{- end }}
   selector:
     matchLabels: {app.kubernetes.io/name: drydock-installer}
   template:
@@ -17,6 +22,15 @@ spec:
     spec:
       serviceAccountName: drydock-installer
       {{- include "drydock.pod" (dict "root" . "component" .Values.installer "stateless" true) | nindent 6 }}
+      # The stand-in must outlast any one node. Nodes that are cordoned or down do not count, so no pod stays Pending for this.
+      topologySpreadConstraints:
+      - maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: DoNotSchedule
+        nodeTaintsPolicy: Honor
+        matchLabelKeys: [pod-template-hash]
+        labelSelector:
+          matchLabels: {app.kubernetes.io/name: drydock-installer}
       containers:
       - name: drydock-installer
         image: {{ include "drydock.image" (list . "drydock-controller") }}
@@ -38,10 +52,19 @@ spec:
         - --etcd-members={{ .Values.etcd.members }}
         {{- end }}
         - --owner-cluster-role=drydock-installer
-        - --health-port=8081
+        {{- if include "drydock.hasStandIn" . }}
+        - --stand-in-port={{ include "drydock.standInPort" . }}
+        {{- end }}
+        - --health-port={{ include "drydock.installerHealthPort" . }}
         {{- with .Values.installer.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
+        env:
+        - name: POD_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
         ports:
-        - {name: health, containerPort: 8081}
+        - {name: health, containerPort: {{ include "drydock.installerHealthPort" . }}}
+        {{- if include "drydock.hasStandIn" . }}
+        - {name: stand-in, containerPort: {{ include "drydock.standInPort" . }}}
+        {{- end }}
         livenessProbe:
           httpGet: {path: /livez, port: health}
           periodSeconds: 10

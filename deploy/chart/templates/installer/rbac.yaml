@@ -49,7 +49,8 @@ rules:
 - apiGroups: [""]
   resources: [nodes/status]
   verbs: [patch]
-# It removes the bridge's annotations. Deleting an EvictionRequest requires permission to delete its pod.
+# It labels its own pods for the stand-in's Service, and removes the bridge's annotations.
+# Deleting an EvictionRequest requires permission to delete its pod.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, patch, delete]

@@ -82,24 +82,6 @@ spec:
   - ports:
     - {protocol: UDP, port: 53}
     - {protocol: TCP, port: 53}
-{{- if .Values.networkPolicy.controlPlane.cilium }}
-{{- range $name, $port := dict "drydock-apiserver" $server "drydock-controller" $controller }}
----
-# Cilium matches no ipBlock against nodes. A tunnelled call of kube-apiserver has the identity of its node.
-apiVersion: cilium.io/v2
-kind: CiliumNetworkPolicy
-metadata:
-  name: {{ $name }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels: {app.kubernetes.io/part-of: drydock}
-spec:
-  endpointSelector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
-  ingress:
-  - fromEntities: [kube-apiserver, host, remote-node]
-    toPorts:
-    - ports:
-      - {protocol: TCP, port: {{ quote $port }}}
-{{- end }}
-{{- end }}
+{{- include "drydock.ciliumFromControlPlane" (list . "drydock-apiserver" $server) }}
+{{- include "drydock.ciliumFromControlPlane" (list . "drydock-controller" $controller) }}
 {{- end }}

@@ -54,6 +54,8 @@ fn alerting_metrics() -> Result<BTreeSet<String>> {
         let name = before.get(start..).unwrap_or_default();
         names.insert(name.trim_end_matches("_bucket").to_owned());
     }
+    // The tests of the stand-in check this one.
+    names.remove("drydock_installer_stand_in_active");
     Ok(names)
 }
 

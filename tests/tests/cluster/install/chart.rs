@@ -59,6 +59,14 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["runbook_url: https://example.com/alerts#drydockserverdown"],
         &["runbook_url: docs/"],
     ),
+    // As after --reuse-values from a release without the stand-in.
+    (
+        "{installer: {replicas: null, standIn: null, healthPort: null, hostNetwork: null}, apiserver: {port: 7443},
+          networkPolicy: {enabled: true, controlPlane: {cilium: true}}}",
+        &["name: drydock-stand-in", "--stand-in-port=7443", "--health-port=8081", "CiliumNetworkPolicy\nmetadata:\n  name: drydock-installer"],
+        &[],
+    ),
+    ("{installer: {standIn: false}, monitoring: {enabled: true}}", &[], &["name: drydock-stand-in", "--stand-in-port"]),
     ("{nodeAgent: null}", &[], &["hostPath"]),
     (
         "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true}}, admissionPolicies: {enabled: false}}",
@@ -126,6 +134,11 @@ const BAD_VALUES: &[(&str, &str)] = &[
         "hostNetwork",
     ),
     ("networkPolicy.enabled=true", "networkPolicy.controlPlane"),
+    (
+        "apiserver.hostNetwork=true,installer.hostNetwork=true",
+        "apiserver.port and installer.port",
+    ),
+    ("installer.port=8081", "installer.healthPort"),
 ];
 
 pub(super) async fn shell(plane: &ControlPlane) -> Result<Shell> {

@@ -24,12 +24,12 @@ use crate::fixture::{
 };
 
 const INSTALLER: &str = "drydock-installer";
-const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
-const OLDER: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.coordination.k8s.io";
+pub(super) const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
+pub(super) const OLDER: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.coordination.k8s.io";
 const WEBHOOK: &str =
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
 const SECRETS: &str = "/api/v1/namespaces/drydock-system/secrets";
-const SERVING: &str = "/api/v1/namespaces/drydock-system/secrets/drydock-apiserver-serving";
+pub(super) const SERVING: &str = "/api/v1/namespaces/drydock-system/secrets/drydock-apiserver-serving";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/drydock-system/leases/drydock-controller";
 const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/drydock-system/deployments/drydock-installer";
 const NODE: &str = "/api/v1/nodes/worker";
@@ -38,19 +38,19 @@ const ROLLOUT: &str = "/apis/coordination.k8s.io/v1alpha3/noderollouts/pool";
 const AGENT: &str = "/apis/apps/v1/namespaces/default/daemonsets/drydock-node-agent";
 
 /// A Drydock that was installed without the installer: its Secret has a certificate whose CA key is not in the cluster.
-struct Installation<'a> {
-    drydock: Drydock<'a>,
+pub(super) struct Installation<'a> {
+    pub(super) drydock: Drydock<'a>,
     api: Api,
     program: PathBuf,
     kubeconfig: PathBuf,
 }
 
-struct Installer {
+pub(super) struct Installer {
     process: Process,
     port: u16,
 }
 
-async fn with_cluster(test: impl AsyncFnOnce(&Installation<'_>) -> Result<()>) -> Result<()> {
+pub(super) async fn with_cluster(test: impl AsyncFnOnce(&Installation<'_>) -> Result<()>) -> Result<()> {
     let plane = BarePlane::take().await?;
     let drydock = Drydock::start(&*plane).await?;
     for document in page("deploy/base/drydock.yaml")?.split("\n---\n") {
@@ -96,11 +96,15 @@ fn decoded(value: &Value) -> Result<String> {
 }
 
 impl Installer {
-    async fn reports(&self, expected: &str) -> Result<()> {
+    pub(super) async fn reports(&self, expected: &str) -> Result<()> {
+        self.responds("/readyz", expected).await
+    }
+
+    pub(super) async fn responds(&self, path: &str, expected: &str) -> Result<()> {
         eventually(expected, TIMEOUT, async || {
             let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
             stream
-                .write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                .write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
                 .await?;
             let mut response = String::new();
             stream.read_to_string(&mut response).await?;
@@ -111,8 +115,12 @@ impl Installer {
     }
 
     /// Waits until it is ready, then stops it.
-    async fn finish(self) -> Result<()> {
+    pub(super) async fn finish(self) -> Result<()> {
         self.reports("200 OK").await?;
+        self.stop().await
+    }
+
+    pub(super) async fn stop(self) -> Result<()> {
         ensure!(self.process.terminate(TIMEOUT).await?.success());
         Ok(())
     }
@@ -136,7 +144,7 @@ impl Installation<'_> {
         command
     }
 
-    fn run(&self, flags: &str) -> Result<Installer> {
+    pub(super) fn run(&self, flags: &str) -> Result<Installer> {
         let port = Ports::reserve(1)?.take()?.port();
         let flags = format!(
             "{flags} --health-port={port} --service-port={}",
@@ -152,7 +160,7 @@ impl Installation<'_> {
         Ok(Installer { process, port })
     }
 
-    async fn uninstall(&self, flags: &str, code: i32, expected: &str) -> Result<()> {
+    pub(super) async fn uninstall(&self, flags: &str, code: i32, expected: &str) -> Result<()> {
         let output = tokio::process::Command::from(self.command("uninstall", flags))
             .output()
             .await?;
@@ -173,7 +181,7 @@ impl Installation<'_> {
     }
 
     /// Only the installer reads the endpoint: the aggregator follows the `ExternalName` of the Service.
-    async fn set_server_ready(&self, ready: bool) -> Result<()> {
+    pub(super) async fn set_server_ready(&self, ready: bool) -> Result<()> {
         let slice = json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",

@@ -260,16 +260,20 @@ async fn each_platform_file_moves_the_ports_to_open_ones() -> Result<()> {
         let flags =
             format!("--reset-values -f deploy/chart/platforms/{file}.yaml --set image.architecture=amd64");
         release.upgrade(&flags).await?;
-        for workload in ["statefulset/drydock-apiserver", "deployment/drydock-controller"] {
+        for (workload, index, flag) in [
+            ("statefulset/drydock-apiserver", 0, "secure-port"),
+            ("deployment/drydock-controller", 0, "secure-port"),
+            ("deployment/drydock-installer", 1, "stand-in-port"),
+        ] {
             let workload = release.get(workload).await?;
             let pod = &workload["spec"]["template"]["spec"];
             let container = &pod["containers"][0];
-            let port = container["ports"][0]["containerPort"]
+            let port = container["ports"][index]["containerPort"]
                 .as_i64()
                 .context("a port")?;
             let listens = container["args"]
                 .to_string()
-                .contains(&format!("--secure-port={port}"));
+                .contains(&format!("--{flag}={port}"));
             ensure!(open.contains(&port) && listens, "{file}: {pod}");
             assert_eq!(pod["hostNetwork"] == true, on_host, "{file}: {pod}");
         }

@@ -7,3 +7,4 @@ mod managed;
 mod manifests;
 mod pages;
 mod policies;
+mod stand_in;
