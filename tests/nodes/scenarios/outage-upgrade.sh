@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# An upgrade from a release without the stand-in, and a rollback to it while the stand-in answers. The argument is from release.sh.
+# An upgrade from the last release, and a rollback to it while the stand-in answers. The argument is from tests/releases/build.sh.
 source tests/nodes/steps.sh
 source tests/nodes/outages.sh
 
@@ -10,7 +10,6 @@ hosts load "$CLUSTER"/old/*.tar
 names() { system get secret drydock-apiserver-serving -o json | jq -r '.data["tls.crt"] | @base64d' | openssl x509 -noout -ext subjectAltName; }
 
 helm install drydock "$release/deploy/chart" -n drydock-system --create-namespace --wait --set image.tag=old
-fails mentions drydock-stand-in names
 before=$(generations)
 
 step "With the old values, the upgrade adds the stand-in and its name, and switches nothing"

@@ -29,6 +29,10 @@ async fn prepare(cluster: &Installation<'_>) -> Result<[u16; 2]> {
             |_| true,
         )
         .await?;
+    let unrestricted = json!({ "metadata": { "labels": { "pod-security.kubernetes.io/enforce": null } } });
+    cluster
+        .patch("/api/v1/namespaces/drydock-system", unrestricted)
+        .await?;
     for name in ["one", "two", "dead"] {
         let labels = json!({ "app.kubernetes.io/name": "drydock-installer", LABEL: (name == "dead").then_some("true") });
         let created = cluster.create(pod(name).namespace(NAMESPACE)).await?;
