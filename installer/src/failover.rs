@@ -12,8 +12,9 @@ use tokio::time::Instant;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The same while several servers are ready. Kubernetes needs about 55 s to notice a dead node, and the others then serve.
 const PATIENCE_WITH_REPLICAS: Duration = Duration::from_secs(75);
-/// When a server that has been ready throughout is tried again. By then one on a dead node is no longer ready.
-const FIRST_RETRY: Duration = Duration::from_mins(1);
+/// When a server that has been ready throughout is tried again. By then one on a dead node is no longer ready, even if the
+/// controller manager has restarted meanwhile, and so has begun its 50 s anew.
+const FIRST_RETRY: Duration = Duration::from_mins(2);
 const MAX_RETRY: Duration = Duration::from_mins(4);
 
 /// Whom an `APIService` names.
@@ -177,11 +178,11 @@ mod tests {
             (0, "a", Passed),
             (10, "a", Failed),
             (15, "a", Unavailable),
-            (65, "", Unavailable),
+            (110, "", Unavailable),
             (300, "a", Passed),
         ];
         check(&phases, &[30, 300]);
-        assert_eq!(switches(&[0, 95], &phases), [30, 300]);
+        assert_eq!(switches(&[0, 140], &phases), [30, 300]);
     }
 
     #[test]
@@ -229,7 +230,7 @@ mod tests {
         let firewall = [(0, "a", Passed), (10, "a", Unavailable), (400, "a", Passed)];
         let seconds = switches(&[0], &firewall);
         let periods: Vec<u64> = seconds.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        assert_eq!((seconds[0], periods), (30, vec![61, 21, 121, 21, 241]));
+        assert_eq!((seconds[0], periods), (30, vec![121, 21, 241]));
         assert_eq!(switches(&[0, 0], &firewall).len(), seconds.len());
     }
 

@@ -174,14 +174,12 @@ impl Registration {
                 switch(host, flags, service, Target::StandIn).await?;
                 Err(waiting(&name, "just taken over by the stand-in"))
             }
-            (Target::StandIn, Target::StandIn) => Err(Error::StandInActive(match outcome {
-                Ok(()) => format!(
+            (Target::StandIn, Target::StandIn) => Err(match outcome {
+                Ok(()) => Error::StandInActive(format!(
                     "the stand-in answers for {name} until a server is available: kubectl drydock doctor"
-                ),
-                Err((_, reason)) => {
-                    format!("no server is available for {name}, and the stand-in fails too: {reason}")
-                }
-            })),
+                )),
+                Err((_, reason)) => Error::Waiting(format!("a server or the stand-in for {name}: {reason}")),
+            }),
             (Target::Server, _) => outcome.map_err(|(_, reason)| waiting(&name, &reason)),
         }
     }

@@ -59,7 +59,9 @@ hosts on "$node"
 back=$SECONDS
 eventually 180 is_available
 echo "The API was back $((SECONDS - back)) s after the node."
-eventually 60 prints "" kubectl get er -n doomed -o name
 finish_blocked_drain n3
 no_request_failed
 prints $((before + 4)) generations
+
+step "The request of the deleted namespace is removed"
+eventually 60 prints "" kubectl get er -n doomed -o name
