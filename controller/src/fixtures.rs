@@ -116,6 +116,7 @@ pub(crate) fn empty_stores() -> Stores {
         requests: Store::synced_with(Vec::new()),
         maintenances: Store::synced_with(Vec::new()),
         interceptors: Store::synced_with(Vec::new()),
+        hooks: Store::synced_with(Vec::new()),
         pods: Store::synced_with(Vec::new()),
         nodes: Store::synced_with(Vec::new()),
         namespaces: Store::synced_with(Vec::new()),

@@ -134,6 +134,8 @@ networkPolicy:
     ports: [443, 6443]
   # More egress rules for the server: an audit webhook or a trace collector outside the cluster.
   extraEgress: []
+  # Let the controller reach pods, which EvictionHooks with http need.
+  httpHooks: true
 
 # What helm uninstall does: docs/install/uninstall.md.
 uninstall:

@@ -97,3 +97,8 @@ spec:
   - ports:
     - {protocol: UDP, port: 53}
     - {protocol: TCP, port: 53}
+  # The pods that EvictionHooks call, on any port. Nodes and addresses outside the cluster stay closed.
+  - to:
+    - namespaceSelector: {}
+    ports:
+    - {protocol: TCP}

@@ -32,6 +32,7 @@ list! {
     daemonset: interceptors::daemonset::register::Flags,
     static_pods: interceptors::static_pods::Flags,
     workloads: interceptors::workloads::register::Flags,
+    hooks: interceptors::hooks::register::Flags,
     bridge: integrations::bridge::register::Flags,
     // After the bridge, on which a default depends.
     descheduler: integrations::descheduler::register::Flags,

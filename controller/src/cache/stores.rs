@@ -1,9 +1,11 @@
 //! The kinds that are always watched: one table row, one informer and one store for each.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::metadata::Lean;
@@ -112,6 +114,8 @@ watched_kinds! {
     maintenances: NodeMaintenance, drydock, Essential, drop_bookkeeping;
     /// Eviction interceptors: the rules that register interceptors.
     interceptors: EvictionInterceptor, drydock, Essential, drop_bookkeeping;
+    /// Eviction hooks. An upgraded controller may run under roles, or against a server, that do not know them.
+    hooks: EvictionHook, drydock, Optional, drop_bookkeeping;
     /// Pods.
     pods: Pod, host, Essential, keep;
     /// Nodes.
@@ -266,8 +270,16 @@ fn trim_node(node: &mut Node) {
             ..NodeCondition::default()
         })
         .collect();
-    node.status = (!is_ready(node) || conditions.len() > 1).then(|| NodeStatus {
+    let is_usual = is_ready(node) && conditions.len() <= 1;
+    // Hooks never call these addresses.
+    let mut addresses = node.status.take().and_then(|status| status.addresses);
+    if let Some(addresses) = &mut addresses {
+        addresses.retain(|one| one.address.parse::<IpAddr>().is_ok());
+        addresses.shrink_to_fit();
+    }
+    node.status = (!is_usual || addresses.is_some()).then(|| NodeStatus {
         conditions: Some(conditions),
+        addresses,
         ..NodeStatus::default()
     });
 }

@@ -2,6 +2,7 @@
 
 pub mod evictioninterceptor;
 pub mod evictionrequest;
+pub mod jobs;
 pub mod nodemaintenance;
 pub mod noderollout;
 pub mod rejection;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
+use drydock_drain::agent;
+use drydock_drain::pods::is_own_interceptor;
 use drydock_machinery::interceptors::TooManyInterceptors;
 use drydock_machinery::names::AllowedNames;
 use kube::Client;
@@ -77,6 +79,26 @@ impl Lookup {
                 Ok(_) | Err(_) => Declared::Unknown,
             },
         )
+    }
+
+    /// Whether the pod has an interceptor that comes with its application, such as a hook; `None` if that is unknown. The
+    /// built-in interceptors do not count, and a pod that cannot be requested without its group has none.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::declared`].
+    pub async fn has_own_interceptors(
+        &self,
+        stores: &Stores,
+        host: &Client,
+        pod: &Pod,
+    ) -> Result<Option<bool>, Error> {
+        let is_own = |name: &String| is_own_interceptor(name) && name != agent::INTERCEPTOR.name;
+        Ok(match self.declared(stores, host, pod).await? {
+            Declared::Known(names) => Some(names.iter().any(is_own)),
+            Declared::Grouped => Some(false),
+            Declared::TooMany(_) | Declared::Unknown => None,
+        })
     }
 }
 

@@ -4,11 +4,47 @@ use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::interceptor::{BoxError, Clock, Feed, Turn};
+use drydock_client::reason::Reason;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::runtime::informer::Informer;
+
+const FIRST_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_millis(500);
+const MAX_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
+
+/// The messages of one turn. In a large workload the awaited pod changes all the time, so the interval between messages
+/// doubles: the writes per pod do not grow with the workload.
+#[derive(Debug, Default)]
+pub struct Messages {
+    reason: Option<Reason>,
+    message: String,
+    reported_at: Timestamp,
+    interval: SignedDuration,
+}
+
+impl Messages {
+    /// Reports what the turn waits for. With a reason, the request is `Blocked`. Returns when to call again, if the
+    /// message was held back.
+    pub fn report(&mut self, turn: &Turn, reason: Option<Reason>, message: String) -> Option<Timestamp> {
+        if reason == self.reason && message == self.message {
+            return None;
+        }
+        let now = turn.now();
+        if reason == self.reason && now.duration_since(self.reported_at) < self.interval {
+            return self.reported_at.checked_add(self.interval).ok();
+        }
+        match reason {
+            Some(reason) => turn.blocked(reason, &message),
+            None => turn.progress(&message),
+        }
+        self.interval = (self.interval * 2).clamp(FIRST_MESSAGE_INTERVAL, MAX_MESSAGE_INTERVAL);
+        (self.reason, self.message, self.reported_at) = (reason, message, now);
+        None
+    }
+}
 
 /// The turns of one interceptor.
 #[derive(Debug)]
@@ -17,7 +53,11 @@ pub struct Turns(Feed);
 impl Turns {
     /// Follows the requests in which the interceptor is active.
     pub fn watch(requests: &mut Informer<EvictionRequest>, name: &str) -> Self {
-        let feed = Feed::new(name);
+        Self::of(requests, Feed::new(name))
+    }
+
+    /// Feeds the requests to these interceptors.
+    pub fn of(requests: &mut Informer<EvictionRequest>, feed: Feed) -> Self {
         let turns = Self(feed.clone());
         requests.add_handler(move |change| match (&change.new, &change.old) {
             (Some(request), _) => feed.observe(request),

@@ -17,6 +17,7 @@ mod initialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
 use drydock_client::reason::Reason;
 use jiff::Timestamp;
@@ -398,6 +399,10 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
             message: "Skipped: this built-in interceptor is turned off.".to_owned(),
             complete: true,
         });
+    }
+    // Hooks run in this process, so their heartbeats are missing only after its outage. They have timeouts of their own.
+    if hook_name(&active.name).is_some() {
+        return Supervision::wait(hold, changes_at);
     }
     let window = active
         .rule_deadline

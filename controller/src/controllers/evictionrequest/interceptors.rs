@@ -1,20 +1,23 @@
 //! The interceptors of a cached pod. [`drydock_machinery::interceptors`] merges their sources.
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use drydock_client::evictionhook::{EvictionHook, interceptor_name};
 use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
 };
 use drydock_machinery::interceptors::{Declarations, resolve};
 pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
-use kube::Client;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
 
+use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::controllers::evictioninterceptor::rules::{Matching, Rules, UnusableRule};
-use crate::runtime::api::Error;
+use crate::runtime::api::{Clients, Error, call};
 use crate::runtime::sync::lock;
 
 /// The built-in interceptors that can be turned off.
@@ -65,12 +68,37 @@ pub enum NoOrder {
 #[derive(Debug, Default)]
 pub struct Orders {
     built_in: Mutex<Vec<Arc<dyn BuiltIn>>>,
+    clients: OnceLock<Clients>,
 }
 
 impl Orders {
     /// Adds a built-in interceptor that is turned on.
     pub fn add(&self, source: Arc<dyn BuiltIn>) {
         lock(&self.built_in).push(source);
+    }
+
+    /// Sets the clients that list hooks as long as their watch has delivered no list.
+    pub fn list_hooks_with(&self, clients: Clients) {
+        self.clients.get_or_init(|| clients);
+    }
+
+    /// The names and priorities of the pod's hooks.
+    async fn hooks(&self, stores: &Stores, pod: &Pod) -> Result<Vec<(String, i32)>, Error> {
+        let hooks = match self.clients.get().filter(|_| !stores.hooks.is_synced()) {
+            None => stores.hooks.in_namespace(pod.namespace()),
+            // The watch may only be waiting for its next attempt, which must not let a pod pass its hooks.
+            Some(clients) => {
+                let api: Api<EvictionHook> = Api::namespaced(clients.drydock.clone(), pod.namespace());
+                match Box::pin(call(api.list(&ListParams::default()))).await {
+                    Err(Error::Status(status)) if matches!(status.code, 403 | 404) => Vec::new(),
+                    listed => listed?.into_iter().map(Arc::new).collect(),
+                }
+            }
+        };
+        let own = hooks.iter().filter(|hook| intercepts(hook, pod));
+        Ok(own
+            .map(|hook| (interceptor_name(&hook.name_any()), hook.spec.effective_priority()))
+            .collect())
     }
 
     /// Whether this is a built-in interceptor that is turned off.
@@ -86,7 +114,7 @@ impl Orders {
     ///
     /// # Errors
     ///
-    /// [`Error`] of reading the complete pod, which only rules with conditions need.
+    /// [`Error`] of reading the complete pod, which only rules with conditions need, or of listing hooks that are not watched.
     pub async fn of(
         &self,
         rules: &Rules,
@@ -103,8 +131,14 @@ impl Orders {
                     priority: rule.priority,
                     is_controller: rule.is_controller,
                 });
+                let hooks = self.hooks(stores, pod).await?;
+                let hooks = hooks.iter().map(|(name, priority)| RuleSource {
+                    name,
+                    priority: *priority,
+                    is_controller: false,
+                });
                 let mut declared = Declarations {
-                    rules: rules.collect(),
+                    rules: rules.chain(hooks).collect(),
                     ..declarations(pod)
                 };
                 declared.keep_responders(|name| {

@@ -4,10 +4,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use drydock_client::evictionhook::JOB_RUNNING;
 use drydock_client::evictionrequest::{
-    BLOCKED, CANCELED, DAEMON_SET_INTERCEPTOR, DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EVICTED, EvictionRequest,
-    EvictionRequestStatus, IMPERATIVE_EVICTION, INTERCEPTOR_BLOCKED, InterceptorStatus, PodEvictionStatus,
-    TargetInterceptor,
+    BLOCKED, CANCELED, CancellationPolicy, DAEMON_SET_INTERCEPTOR, DEFAULT_HEARTBEAT_DEADLINE_SECONDS,
+    EVICTED, EvictionRequest, EvictionRequestStatus, IMPERATIVE_EVICTION, INTERCEPTOR_BLOCKED,
+    InterceptorStatus, PodEvictionStatus, TargetInterceptor,
 };
 use drydock_client::reason::Reason;
 use jiff::{SignedDuration, Timestamp};
@@ -180,6 +181,28 @@ fn deactivate(status: &mut EvictionRequestStatus) {
     status
         .conditions
         .retain(|condition| condition.type_ != INTERCEPTOR_BLOCKED);
+    end_hook_job(status);
+}
+
+/// Forbids cancellation for the Job of a hook. The condition records that it was the hook that forbade it, so that the
+/// decision of another interceptor is never undone.
+pub fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timestamp) {
+    if !status.is_cancellation_forbidden() {
+        let message = format!("The request cannot be canceled while Job {job} runs.");
+        let running = condition(JOB_RUNNING, true, "Running", &message, status, whole_seconds(now));
+        set_condition(&mut status.conditions, running);
+        status.eviction_request_cancellation_policy = Some(CancellationPolicy::Forbid);
+    }
+}
+
+/// Undoes [`begin_hook_job`].
+pub fn end_hook_job(status: &mut EvictionRequestStatus) {
+    if status.is_condition_true(JOB_RUNNING) {
+        status
+            .conditions
+            .retain(|condition| condition.type_ != JOB_RUNNING);
+        status.eviction_request_cancellation_policy = Some(CancellationPolicy::Allow);
+    }
 }
 
 /// Writes that the eviction API is about to be called. The server accepts it only if the request is unchanged.

@@ -9,13 +9,14 @@ use futures_util::{StreamExt, stream};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use super::children::name_of;
 use super::metrics::RolloutMetrics;
 use super::model::{Plan, RolloutPlan, Write};
 use crate::cache::context::Context;
+use crate::controllers::jobs;
 use crate::runtime::api::{self, Error, call, merge_patch, merge_patch_status, status_patch};
 use crate::runtime::events::object_reference;
 
@@ -134,7 +135,6 @@ async fn execute_rollout(context: &Context, plan: RolloutPlan<'_>, executed: &mu
 async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Result<(), Error> {
     let clients = &context.clients;
     let maintenances: Api<NodeMaintenance> = Api::all(clients.drydock.clone());
-    let jobs = |namespace: &str| Api::<Job>::namespaced(clients.host.clone(), namespace);
     match write {
         Write::Finalizers(finalizers) => {
             let rollouts: Api<Lean<NodeRollout>> = Api::all(clients.drydock.clone());
@@ -154,14 +154,10 @@ async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Resul
         }
         Write::Reboot { name, patch } => merge_patch(&maintenances, name, patch).await.map(drop),
         Write::CreateJob(job) => {
-            let jobs = jobs(job.metadata.namespace.as_deref().unwrap_or_default());
+            let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
+            let jobs: Api<Job> = Api::namespaced(clients.host.clone(), namespace);
             call(jobs.create(&PostParams::default(), job)).await.map(drop)
         }
-        // By default, the pods of a deleted Job are orphaned.
-        Write::DeleteJob { namespace, name } => {
-            call(jobs(namespace).delete(name, &DeleteParams::background()))
-                .await
-                .map(drop)
-        }
+        Write::DeleteJob { namespace, name } => jobs::delete(&clients.host, namespace, name).await,
     }
 }

@@ -1,25 +1,21 @@
 //! The maintenances and Jobs that a rollout creates. Pure functions.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
-use aws_lc_rs::digest::{SHA256, digest};
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, DRAINED, NodeMaintenance, Stage};
 use drydock_client::noderollout::{
-    JOB_ANNOTATION, JobAction, MAX_NAME_LENGTH, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
+    JOB_ANNOTATION, JobAction, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
 };
 use drydock_drain::rollout::subject;
 use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;
-use k8s_openapi::api::batch::v1::{Job, JobCondition, JobTemplateSpec};
+use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
 
-use crate::cache::request_labels::{self, RequestLabels};
-
-/// How many digits of a digest tell attempts apart.
-const SUFFIX_LENGTH: usize = 10;
+use crate::cache::request_labels::RequestLabels;
+use crate::controllers::jobs;
 
 /// The UID of an object.
 pub fn uid_of(object: &impl Resource) -> &str {
@@ -40,30 +36,14 @@ pub fn rollout_of(object: &impl Resource) -> Option<&str> {
 #[must_use]
 pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
     let start = entry.start_time.as_ref().map_or(0, |time| time.0.as_second());
-    let mut suffix = hex_digest(&format!(
-        "{}/{}/{start}/{}",
-        uid_of(rollout),
-        entry.uid,
-        entry.phase
-    ));
-    suffix.truncate(SUFFIX_LENGTH);
-    let mut stem = format!("{}-{}", name_of(rollout), subject(entry)).replace('.', "-");
-    stem.truncate(stem.floor_char_boundary(MAX_NAME_LENGTH - SUFFIX_LENGTH - 1));
-    format!("{}-{suffix}", stem.trim_end_matches('-'))
+    let identity = format!("{}/{}/{start}/{}", uid_of(rollout), entry.uid, entry.phase);
+    jobs::name(&format!("{}-{}", name_of(rollout), subject(entry)), &identity)
 }
 
 /// The digest of a Job template.
 #[must_use]
 pub fn template_hash(template: &JobTemplateSpec) -> String {
-    hex_digest(&serde_json::to_string(template).unwrap_or_default())
-}
-
-fn hex_digest(text: &str) -> String {
-    let mut hex = String::new();
-    for byte in digest(&SHA256, text.as_bytes()).as_ref() {
-        write!(hex, "{byte:02x}").unwrap_or_default();
-    }
-    hex
+    jobs::hex_digest(&serde_json::to_string(template).unwrap_or_default())
 }
 
 fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
@@ -143,8 +123,6 @@ pub fn drained_since(child: &NodeMaintenance) -> Option<Timestamp> {
 }
 
 /// The Job of this name for a node.
-///
-/// It has no owner, so a deployment tool that finds its tracking labels on the Job would prune it. Those are left out.
 #[must_use]
 pub fn job(
     rollout: &NodeRollout,
@@ -153,18 +131,10 @@ pub fn job(
     rules: &RequestLabels,
     (name, node): (&str, &str),
 ) -> Job {
-    let template = template.clone();
-    let (metadata, mut spec) = (
-        template.metadata.unwrap_or_default(),
-        template.spec.unwrap_or_default(),
-    );
+    let mut job = jobs::copy(template, rules, labels(rollout), (&action.namespace, name));
+    let spec = job.spec.get_or_insert_default();
     // The rollout has to see the result, and deletes the Job afterwards.
     spec.ttl_seconds_after_finished = None;
-    let pod_metadata = spec.template.metadata.get_or_insert_default();
-    pod_metadata
-        .labels
-        .get_or_insert_default()
-        .extend(labels(rollout));
     let pod = spec.template.spec.get_or_insert_default();
     pod.node_name = Some(node.to_owned());
     // A NoExecute taint, such as that of an unready node, must not interrupt the work.
@@ -179,26 +149,5 @@ pub fn job(
         spec.pod_failure_policy = None;
         spec.pod_replacement_policy = None;
     }
-    let mut job_labels = rules.of_pod(&metadata.labels.unwrap_or_default());
-    job_labels.extend(labels(rollout));
-    let mut annotations = metadata.annotations.unwrap_or_default();
-    annotations.extend(request_labels::annotations());
-    Job {
-        metadata: ObjectMeta {
-            name: Some(name.to_owned()),
-            namespace: Some(action.namespace.clone()),
-            labels: Some(job_labels),
-            annotations: Some(annotations),
-            ..ObjectMeta::default()
-        },
-        spec: Some(spec),
-        status: None,
-    }
-}
-
-/// The Job's condition of this type, if it is True.
-#[must_use]
-pub fn job_condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
-    let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|one| one.type_ == type_ && one.status == "True")
+    job
 }

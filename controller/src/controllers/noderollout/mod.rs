@@ -9,7 +9,6 @@ pub mod metrics;
 pub mod model;
 mod node_watch;
 pub mod plan;
-mod pod_security;
 mod read;
 pub mod register;
 mod triggers;

@@ -6,19 +6,16 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{JobAction, NodeRollout, UID_LABEL};
-use drydock_machinery::excerpt::cut;
 
 use futures_util::{StreamExt, stream};
-use http::header::WARNING;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
-use k8s_openapi::api::batch::v1::{CronJob, Job, JobTemplateSpec};
-use k8s_openapi::api::core::v1::{Event, Node};
+use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
+use k8s_openapi::api::core::v1::Node;
 
-use kube::api::{ListParams, PostParams};
-use kube::client::Body;
-use kube::core::{ApiResource, NotUsed, Object, Request};
-use kube::{Api, Resource, ResourceExt};
+use kube::api::ListParams;
+use kube::core::{ApiResource, NotUsed, Object};
+use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -26,16 +23,15 @@ use super::children::{self, uid_of};
 use super::evaluator::Evaluator;
 use super::gates::{ClusterGates, Round};
 use super::model::{CompiledGates, Details, Live, PodScope, Read};
-use super::pod_security;
 use super::workloads::WorkloadKey;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::runtime::api::{Clients, Error, call, error_status, for_each_listed};
+use crate::controllers::jobs::{self, Unusable, describe};
+use crate::runtime::api::{Clients, Error, call, for_each_listed};
 
 /// How many reads are made at a time.
 const CONCURRENCY: usize = 16;
-/// How many bytes of a response a message repeats.
-const MAX_CAUSE_BYTES: usize = 1024;
+const REMEDY: &str = "If the controller lacks permission, add the namespace to rollouts.jobNamespaces.";
 
 /// Reads for one round.
 pub(super) struct Reader<'a> {
@@ -86,7 +82,7 @@ impl Reader<'_> {
                 }
                 Err(error) => {
                     tracing::warn!(%error, cause = error.cause(), "a read for a rollout failed");
-                    live.failure = Some(describe(&error, "A read of the controller failed"));
+                    live.failure = Some(describe(&error, "A read of the controller failed", ""));
                 }
             }
         }
@@ -112,7 +108,7 @@ impl Reader<'_> {
                     let own = ListParams::default().labels(&format!("{UID_LABEL}={uid}"));
                     let listed = match call(jobs.list(&own)).await {
                         Err(error) if error.is_forbidden() => {
-                            Err(describe_for_jobs(&error, "Jobs cannot be listed"))
+                            Err(describe(&error, "Jobs cannot be listed", REMEDY))
                         }
                         listed => Ok(listed?.items),
                     };
@@ -150,7 +146,7 @@ impl Reader<'_> {
                 found.pods.insert(scope, listed.items);
             }
             Read::PodRejection { namespace, job } => {
-                let message = Box::pin(self.pod_rejection(&namespace, &job)).await;
+                let message = Box::pin(jobs::pod_rejection(host, &namespace, &job)).await;
                 found.pod_rejections.insert(job, message);
             }
             Read::Gates(set) => {
@@ -211,19 +207,6 @@ impl Reader<'_> {
         Ok(unready)
     }
 
-    /// A Job whose pod is rejected has no condition, only Events. They improve a message, so a failure to read them stops nothing.
-    async fn pod_rejection(&self, namespace: &str, job: &str) -> Option<String> {
-        let events: Api<Event> = Api::namespaced(self.context.clients.host.clone(), namespace);
-        let params = ListParams::default().fields(&format!("involvedObject.uid={job},reason=FailedCreate"));
-        let listed = call(events.list(&params)).await;
-        let listed = listed.inspect_err(|error| tracing::debug!(%error, "cannot list the Events of a Job"));
-        let last = listed
-            .ok()?
-            .into_iter()
-            .max_by_key(|event| event.last_timestamp.clone())?;
-        last.message
-    }
-
     fn rollout(&self, uid: &str) -> Option<&NodeRollout> {
         self.rollouts.iter().find(|one| uid_of(*one) == uid)
     }
@@ -235,63 +218,24 @@ impl Reader<'_> {
 
     /// The template of a suspended CronJob. A dry run shows whether its Job would be accepted, before a node is drained for it.
     async fn template(&self, rollout: &NodeRollout, action: &JobAction) -> Result<JobTemplateSpec, String> {
-        let host = &self.context.clients.host;
-        let name = format!("CronJob {}/{}", action.namespace, action.from_cron_job);
-        let cron_jobs: Api<CronJob> = Api::namespaced(host.clone(), &action.namespace);
-        let read = call(cron_jobs.get(&action.from_cron_job)).await;
-        let spec = read
-            .map_err(|error| describe_for_jobs(&error, &format!("{name} cannot be read")))?
-            .spec;
-        if spec.suspend != Some(true) {
-            return Err(format!("{name} is not suspended. Set its spec.suspend."));
-        }
+        let JobAction {
+            namespace,
+            from_cron_job,
+            ..
+        } = action;
+        let describe = |cause: Unusable| cause.describe(&format!("{namespace}/{from_cron_job}"), REMEDY);
+        let template = jobs::template(&self.context.clients.host, namespace, from_cron_job).await;
+        let template = template.map_err(describe)?;
         let probe = format!("dry-run-{}", uid_of(rollout));
         let job = children::job(
             rollout,
             action,
-            &spec.job_template,
+            &template,
             &self.context.labels,
             (&probe, "dry-run"),
         );
-        let warnings = Box::pin(self.dry_run(&action.namespace, &job)).await;
-        let warnings = warnings
-            .map_err(|error| describe_for_jobs(&error, &format!("A Job cannot be created from {name}")))?;
-        let namespace = self.context.stores.namespaces.get("", &action.namespace);
-        let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
-        if let Some(rejection) = warnings.iter().find_map(rejection) {
-            let rejection = cut(&rejection, MAX_CAUSE_BYTES);
-            return Err(format!(
-                "The namespace rejects the pod of {name}: it {rejection}."
-            ));
-        }
-        Ok(spec.job_template)
-    }
-
-    /// The warnings about a Job that would be accepted.
-    async fn dry_run(&self, namespace: &str, job: &Job) -> Result<Vec<String>, Error> {
-        call(async {
-            let params = PostParams {
-                dry_run: true,
-                ..PostParams::default()
-            };
-            let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
-            let request = Request::new(Job::url_path(&(), Some(namespace))).create(&params, body);
-            let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
-            let (parts, body) = self.context.clients.host.send(request).await?.into_parts();
-            let body = body.collect_bytes().await?;
-            if !parts.status.is_success() {
-                return Err(kube::Error::Api(Box::new(error_status(
-                    parts.status.as_u16(),
-                    &body,
-                    None,
-                ))));
-            }
-            let warnings = parts.headers.get_all(WARNING).into_iter();
-            Ok(warnings
-                .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
-                .collect())
-        })
-        .await
+        jobs::dry_run(self.context, &job).await.map_err(describe)?;
+        Ok(template)
     }
 
     async fn replicas(&self, (namespace, kind, name): &WorkloadKey) -> Result<Option<i32>, Error> {
@@ -324,16 +268,4 @@ async fn get<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str) -> R
         Err(error) if error.is_not_found() => Ok(None),
         read => read.map(Some),
     }
-}
-
-fn describe(error: &Error, what: &str) -> String {
-    format!("{what}: {}.", cut(&error.to_string(), MAX_CAUSE_BYTES))
-}
-
-fn describe_for_jobs(error: &Error, what: &str) -> String {
-    let mut message = describe(error, what);
-    if error.is_forbidden() {
-        message += " If the controller lacks permission, add the namespace to rollouts.jobNamespaces.";
-    }
-    message
 }

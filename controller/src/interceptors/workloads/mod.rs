@@ -11,6 +11,7 @@ mod node_autoscalers;
 mod objects;
 mod reconciler;
 pub mod register;
+pub mod replicas;
 mod replicaset;
 mod source;
 mod statefulset;

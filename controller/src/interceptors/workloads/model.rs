@@ -99,6 +99,8 @@ pub(super) struct Member {
     pub(super) is_failing: bool,
     /// Whether an aborted surge has left it as the last available replica.
     pub(super) is_deferred: bool,
+    /// Whether a hook is its active interceptor. The hook may be waiting for another pod of the workload to go.
+    pub(super) is_at_hook: bool,
     pub(super) release: Option<Release>,
     pub(super) stage: Stage,
     /// Empty without a request.
@@ -125,6 +127,7 @@ impl Member {
             is_room_coming: pod.status.is_nominated,
             is_failing: pod.status.has_failing_container || pod.status.has_failing_init_container,
             is_deferred: false,
+            is_at_hook: false,
             release: Release::of(&pod.metadata),
             stage,
             request_uid,

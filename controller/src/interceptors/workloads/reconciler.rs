@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::interceptor::Turn;
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::Skip;
@@ -206,7 +207,14 @@ impl Reconciler {
                 Some(ticket) if ticket.is_open() => Stage::Active(ticket.since),
                 ticket => Stage::of(&request, self.interceptor.declaration.name, ticket.is_some()),
             };
-            Member::new(pod, stage, request.uid().unwrap_or_default())
+            let mut active = request
+                .status
+                .iter()
+                .flat_map(|status| &status.active_interceptors);
+            Member {
+                is_at_hook: active.any(|name| hook_name(name).is_some()),
+                ..Member::new(pod, stage, request.uid().unwrap_or_default())
+            }
         });
         let members = members.map(|member| Member {
             is_room_coming: member.is_room_coming || busy.scaling_up.contains(&member.uid),

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::cluster::Cluster;
 use super::objects::{Autoscaler, Slim};
 use super::reconciler::{Interceptor, Reconciler};
+use super::replicas::Replicas;
 use super::source::Source;
 use super::{deployment, hpa, replicaset, statefulset};
 use crate::cache::index::Key;
@@ -72,6 +73,7 @@ impl Register for Flags {
             registry.while_leading(|cancel| until_done(cancel, move || hpa::undo_all(host.clone())));
             return;
         }
+        Replicas::watch(registry);
         add(registry, &cluster, &statefulset::INTERCEPTOR);
         let queue = add(registry, &cluster, &hpa::INTERCEPTOR);
         registry.watch::<Slim<Autoscaler>>().add_handler(move |change| {

@@ -66,7 +66,7 @@ fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
     let mut verdicts = Verdicts::new();
     for member in ordered {
         may_be_overtaken |= member.stage == Stage::Unrequested;
-        if member.stage == Stage::Before {
+        if member.stage == Stage::Before && !member.is_at_hook {
             batch = 0;
         }
         let Stage::Active(since) = member.stage else {
@@ -119,6 +119,21 @@ mod tests {
                 "{highest:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_higher_ordinal_that_a_hook_holds_is_not_waited_for() {
+        let set = StatefulSet {
+            replicas: 2,
+            max_unavailable: 1,
+            ..StatefulSet::default()
+        };
+        let mut members = [
+            member("db-0", Stage::Active(at(0))),
+            member("db-1", Stage::Before),
+        ];
+        members[1].is_at_hook = true;
+        assert_eq!(completed(&decide(&set, &members, timer(0))), ["db-0"]);
     }
 
     #[test]

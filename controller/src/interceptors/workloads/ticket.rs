@@ -3,18 +3,13 @@
 use std::sync::Mutex;
 
 use drydock_client::interceptor::{Turn, is_turn_of};
-use drydock_client::reason::Reason;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use tokio::sync::oneshot;
 
 use super::model::Verdict;
 use crate::cache::stores::Stores;
+use crate::interceptors::turns::Messages;
 use crate::runtime::sync::lock;
-
-/// In a large workload the awaited pod changes all the time. The interval between messages doubles up to this, so that
-/// the writes per pod do not grow with the workload.
-const MAX_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
-const FIRST_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Ticket {
@@ -29,10 +24,7 @@ pub(super) struct Ticket {
 struct State {
     /// `None` after the final verdict.
     done: Option<oneshot::Sender<Verdict>>,
-    reason: Option<Reason>,
-    message: String,
-    reported_at: Timestamp,
-    interval: SignedDuration,
+    messages: Messages,
     is_deferred: bool,
 }
 
@@ -86,15 +78,6 @@ impl Ticket {
             }
             return;
         };
-        let now = self.turn.now();
-        let is_due = now.duration_since(state.reported_at) >= state.interval;
-        if reason != state.reason || (is_due && message != state.message) {
-            match reason {
-                Some(reason) => self.turn.blocked(reason, &message),
-                None => self.turn.progress(&message),
-            }
-            state.interval = (state.interval * 2).clamp(FIRST_MESSAGE_INTERVAL, MAX_MESSAGE_INTERVAL);
-            (state.reason, state.message, state.reported_at) = (reason, message, now);
-        }
+        state.messages.report(&self.turn, reason, message);
     }
 }

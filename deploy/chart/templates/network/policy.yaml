@@ -82,6 +82,13 @@ spec:
   - ports:
     - {protocol: UDP, port: 53}
     - {protocol: TCP, port: 53}
+  {{- if ne (toString .Values.networkPolicy.httpHooks) "false" }}
+  # The pods that EvictionHooks call, on any port. Nodes and addresses outside the cluster stay closed.
+  - to:
+    - namespaceSelector: {}
+    ports:
+    - {protocol: TCP}
+  {{- end }}
 {{- include "drydock.ciliumFromControlPlane" (list . "drydock-apiserver" $server) }}
 {{- include "drydock.ciliumFromControlPlane" (list . "drydock-controller" $controller) }}
 {{- end }}

@@ -19,8 +19,9 @@ use super::pass::{NeedsRead, Pass, Unmet};
 use super::quorum::Quorum;
 use super::trigger::has_recovered;
 use super::verify::{replacement, verifying};
+use crate::controllers::jobs;
 use crate::controllers::noderollout::children::{
-    drained_since, ended_since, is_released, job_condition, name_of, rollout_of, uid_of,
+    drained_since, ended_since, is_released, name_of, rollout_of, uid_of,
 };
 use crate::controllers::noderollout::model::PodScope;
 use crate::runtime::conditions::whole_seconds;
@@ -352,21 +353,17 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Ste
     if job.is_none() && entry.job_uid.is_empty() {
         return before_job(attempt, node);
     }
-    let failure = job.and_then(|job| job_condition(job, "Failed"));
+    let failure = job.and_then(|job| jobs::condition(job, "Failed"));
     let has_succeeded = if expects_reboot {
         has_rebooted(attempt, node)?
     } else {
-        job.is_some_and(|job| job_condition(job, "Complete").is_some())
+        job.is_some_and(|job| jobs::condition(job, "Complete").is_some())
     };
     let mut step = match (job, failure) {
         _ if has_succeeded => attempt.enter(Phase::Verifying),
         (None, _) => attempt.fail(&NodeReason::JobFailed, &format!("Job {name} was deleted.")),
         (_, Some(failure)) => {
-            let cause = failure.message.as_ref().or(failure.reason.as_ref());
-            let message = format!(
-                "Job {name} failed: {}",
-                cause.map_or("no reason is given", String::as_str)
-            );
+            let message = format!("Job {name} failed: {}", jobs::cause(failure));
             let since = failure.last_transition_time.as_ref();
             // The shutdown kills the pod.
             if expects_reboot && !(is_node_ready(node) && pass.has_passed(since, SHUTDOWN_GRACE)) {

@@ -28,6 +28,16 @@ fn a_deadline_skips_to_the_eviction_even_under_forbid() {
 }
 
 #[test]
+fn only_a_deadline_skips_a_hook_whose_heartbeats_are_missing() {
+    let silent = with(request(Some(0)), 0, |one| {
+        one.name = "db.hook.drydock".to_owned();
+        (one.activated_at, one.heartbeat_at) = (Some(ago(9000)), Some(ago(9000)));
+    });
+    check(&silent, &present(), &Step::Wait, None);
+    check(&due(silent, 1), &present(), &skip_to(2, true), None);
+}
+
+#[test]
 fn a_deadline_never_skips_the_only_interceptors_that_can_end_the_pod() {
     let exempt = |exemption| {
         Target::Present(TargetPod {

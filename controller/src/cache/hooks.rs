@@ -1,0 +1,34 @@
+//! Which hooks concern a pod.
+
+use std::collections::BTreeMap;
+
+use drydock_client::evictionhook::{EvictionHook, NAME_LABEL};
+use drydock_machinery::interceptors::hook::Selection;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+
+use crate::cache::pod::Pod;
+
+/// Whether the labels have what `matchLabels` requires. It rules out most selectors without compiling them.
+#[must_use]
+pub fn may_match(selector: Option<&LabelSelector>, labels: &BTreeMap<String, String>) -> bool {
+    let required = selector.and_then(|selector| selector.match_labels.as_ref());
+    let mut required = required.into_iter().flatten();
+    required.all(|(key, value)| labels.get(key) == Some(value))
+}
+
+/// The name of the Job of this hook that the pod claims to belong to. Only the hook's status proves that the Job runs.
+#[must_use]
+pub fn job_of<'a>(hook: &EvictionHook, pod: &'a Pod) -> Option<&'a str> {
+    let (kind, name) = pod.controller_owner()?;
+    (kind == "Job" && hook.metadata.name.as_ref() == Some(pod.labels().get(NAME_LABEL)?)).then_some(name)
+}
+
+/// Whether the hook is an interceptor of a pod in its namespace: it selects the pod, or the pod runs one of its Jobs.
+/// A hook that cannot be compiled counts, so that the fault blocks the pod instead of skipping the hook.
+#[must_use]
+pub fn intercepts(hook: &EvictionHook, pod: &Pod) -> bool {
+    hook.metadata.deletion_timestamp.is_none()
+        && (job_of(hook, pod).is_some()
+            || (may_match(hook.spec.pod_selector.as_ref(), pod.labels())
+                && Selection::of(hook).map_or(true, |selection| selection.selects(pod.labels()))))
+}

@@ -1,0 +1,209 @@
+//! Jobs that are copied from a suspended CronJob, for rollouts and hooks.
+
+mod pod_security;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use drydock_machinery::excerpt::cut;
+use http::header::WARNING;
+use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
+use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::client::Body;
+use kube::core::Request;
+use kube::{Api, Client, Resource, ResourceExt};
+
+use crate::cache::context::Context;
+use crate::cache::request_labels::{self, RequestLabels};
+use crate::runtime::api::{Error, call, error_status};
+
+/// The name of a Job is the value of a label on its pods.
+const MAX_NAME_LENGTH: usize = 63;
+/// How many digits of a digest tell attempts apart.
+const SUFFIX_LENGTH: usize = 10;
+/// How many bytes of a response a message repeats.
+const MAX_CAUSE_BYTES: usize = 1024;
+
+/// Why no Job can be made from a CronJob.
+#[derive(Debug)]
+pub enum Unusable {
+    /// The CronJob cannot be read.
+    Unreadable(Error),
+    /// It would also run on its schedule.
+    NotSuspended,
+    /// The API rejects the Job.
+    Rejected(Error),
+    /// Pod Security admission would reject the pod, with this warning.
+    PodSecurity(String),
+}
+
+impl Unusable {
+    /// The message about the CronJob `NAMESPACE/NAME`. `remedy` is added if the controller lacks a permission.
+    #[must_use]
+    pub fn describe(&self, cron_job: &str, remedy: &str) -> String {
+        let name = format!("CronJob {cron_job}");
+        match self {
+            Self::Unreadable(error) => describe(error, &format!("{name} cannot be read"), remedy),
+            Self::NotSuspended => format!("{name} is not suspended. Set its spec.suspend."),
+            Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
+            Self::PodSecurity(warning) => {
+                let warning = cut(warning, MAX_CAUSE_BYTES);
+                format!("The namespace rejects the pod of {name}: it {warning}.")
+            }
+        }
+    }
+}
+
+/// The message about a failed call. `remedy` is added if the controller lacks a permission.
+#[must_use]
+pub fn describe(error: &Error, what: &str, remedy: &str) -> String {
+    let message = format!("{what}: {}.", cut(&error.to_string(), MAX_CAUSE_BYTES));
+    if error.is_forbidden() && !remedy.is_empty() {
+        return format!("{message} {remedy}");
+    }
+    message
+}
+
+/// The SHA-256 digest of a text.
+#[must_use]
+pub fn hex_digest(text: &str) -> String {
+    let mut hex = String::new();
+    for byte in digest(&SHA256, text.as_bytes()).as_ref() {
+        write!(hex, "{byte:02x}").unwrap_or_default();
+    }
+    hex
+}
+
+/// A name that begins with `stem` and is unique to `identity`, so that creating the Job twice creates one.
+#[must_use]
+pub fn name(stem: &str, identity: &str) -> String {
+    let mut suffix = hex_digest(identity);
+    suffix.truncate(SUFFIX_LENGTH);
+    let mut stem = stem.replace('.', "-");
+    stem.truncate(stem.floor_char_boundary(MAX_NAME_LENGTH - SUFFIX_LENGTH - 1));
+    format!("{}-{suffix}", stem.trim_end_matches('-'))
+}
+
+/// The Job of a template, with `labels` on it and on its pods.
+///
+/// A deployment tool that finds its tracking labels on the Job would prune it, so those are left out.
+#[must_use]
+pub fn copy(
+    template: &JobTemplateSpec,
+    rules: &RequestLabels,
+    labels: BTreeMap<String, String>,
+    (namespace, name): (&str, &str),
+) -> Job {
+    let metadata = template.metadata.clone().unwrap_or_default();
+    let mut spec = template.spec.clone().unwrap_or_default();
+    let pod_metadata = spec.template.metadata.get_or_insert_default();
+    pod_metadata.labels.get_or_insert_default().extend(labels.clone());
+    let mut job_labels = rules.of_pod(&metadata.labels.unwrap_or_default());
+    job_labels.extend(labels);
+    let mut annotations = metadata.annotations.unwrap_or_default();
+    annotations.extend(request_labels::annotations());
+    Job {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            namespace: Some(namespace.to_owned()),
+            labels: Some(job_labels),
+            annotations: Some(annotations),
+            ..ObjectMeta::default()
+        },
+        spec: Some(spec),
+        status: None,
+    }
+}
+
+/// The Job's condition of this type, if it is True.
+#[must_use]
+pub fn condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
+    let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|one| one.type_ == type_ && one.status == "True")
+}
+
+/// Why a Job has the condition `Failed`.
+#[must_use]
+pub fn cause(failure: &JobCondition) -> &str {
+    let cause = failure.message.as_deref().or(failure.reason.as_deref());
+    cause.unwrap_or("no reason is given")
+}
+
+/// The template of a suspended CronJob.
+///
+/// # Errors
+///
+/// [`Unusable`].
+pub async fn template(host: &Client, namespace: &str, name: &str) -> Result<JobTemplateSpec, Unusable> {
+    let cron_jobs: Api<CronJob> = Api::namespaced(host.clone(), namespace);
+    let read = Box::pin(call(cron_jobs.get(name))).await;
+    let spec = read.map_err(Unusable::Unreadable)?.spec;
+    if spec.suspend != Some(true) {
+        return Err(Unusable::NotSuspended);
+    }
+    Ok(spec.job_template)
+}
+
+/// Checks by a dry run that the Job and its pod would be accepted.
+///
+/// # Errors
+///
+/// [`Unusable`].
+pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
+    let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
+    let warnings = Box::pin(call(warnings(&context.clients.host, namespace, job))).await;
+    let warnings = warnings.map_err(Unusable::Rejected)?;
+    let namespace = context.stores.namespaces.get("", namespace);
+    let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
+    let rejection = warnings.iter().find_map(rejection);
+    rejection.map_or(Ok(()), |rejection| Err(Unusable::PodSecurity(rejection)))
+}
+
+/// `kube::Api` does not show the headers of a response.
+async fn warnings(host: &Client, namespace: &str, job: &Job) -> kube::Result<Vec<String>> {
+    let params = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
+    let request = Request::new(Job::url_path(&(), Some(namespace))).create(&params, body);
+    let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
+    let (parts, body) = host.send(request).await?.into_parts();
+    let body = body.collect_bytes().await?;
+    if !parts.status.is_success() {
+        let status = error_status(parts.status.as_u16(), &body, None);
+        return Err(kube::Error::Api(Box::new(status)));
+    }
+    let warnings = parts.headers.get_all(WARNING).into_iter();
+    Ok(warnings
+        .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+        .collect())
+}
+
+/// Why the pod of the Job with this UID is rejected. The Job has no condition for that, only Events. They improve a message,
+/// so a failure to read them stops nothing.
+pub async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<String> {
+    let events: Api<Event> = Api::namespaced(host.clone(), namespace);
+    let params = ListParams::default().fields(&format!("involvedObject.uid={uid},reason=FailedCreate"));
+    let listed = call(events.list(&params)).await;
+    let listed = listed.inspect_err(|error| tracing::debug!(%error, "cannot list the Events of a Job"));
+    let last = listed
+        .ok()?
+        .into_iter()
+        .max_by_key(|event| event.last_timestamp.clone())?;
+    last.message
+}
+
+/// Deletes a Job. Its pods end with their grace period; by default they would be orphaned.
+///
+/// # Errors
+///
+/// [`Error`].
+pub async fn delete(host: &Client, namespace: &str, name: &str) -> Result<(), Error> {
+    let jobs: Api<Job> = Api::namespaced(host.clone(), namespace);
+    let params = DeleteParams::background();
+    Box::pin(call(jobs.delete(name, &params))).await.map(drop)
+}

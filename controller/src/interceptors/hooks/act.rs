@@ -1,0 +1,298 @@
+//! The calls that a hook makes: to the API for its Jobs and requests, and to pods.
+
+use std::sync::{Arc, Mutex};
+
+use drydock_client::evictionhook::{EvictionHook, HttpAction, Slot, interceptor_name};
+use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
+use drydock_client::interceptor::{Turn, is_turn_of};
+use http::Method;
+use jiff::SignedDuration;
+use k8s_openapi::api::batch::v1::Job;
+use kube::api::PostParams;
+use kube::{Api, ResourceExt};
+use serde_json::{Value, json};
+
+use super::http::{ASK_AGAIN_AFTER, Answer, Limits, send};
+use super::model::Progress;
+use super::{job, target};
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::cache::request::requester_names;
+use crate::controllers::evictioninterceptor::rules::complete_pods;
+use crate::controllers::evictionrequest::status::{begin_hook_job, end_hook_job};
+use crate::controllers::jobs::{self, Unusable};
+use crate::runtime::api::{Error, call, merge_patch_status, status_patch};
+use crate::runtime::lease_fence::LeaseFence;
+use crate::runtime::sync::lock;
+
+/// How long a Job may be without a pod before its Events are read.
+const FIRST_POD_AFTER: SignedDuration = SignedDuration::from_secs(3);
+
+/// How to grant the controller what Job hooks need.
+pub(super) const REMEDY: &str = "If the controller lacks permission, bind the ClusterRole drydock-job-runner to its \
+                                 ServiceAccount by a RoleBinding in this namespace.";
+
+/// The last state of a call that goes on in the background.
+pub(super) type Shared = Arc<Mutex<Option<Progress>>>;
+
+#[derive(Debug)]
+pub(super) struct Actor {
+    pub(super) context: Arc<Context>,
+    pub(super) fence: Arc<LeaseFence>,
+    pub(super) limits: Limits,
+}
+
+/// Whether repeating the call at once cannot help.
+pub(super) fn is_permanent(error: &Error) -> bool {
+    error
+        .status()
+        .is_some_and(|status| matches!(status.code, 400 | 403 | 404 | 422))
+}
+
+/// The message about a CronJob that cannot be used, unless the cause is a transient failure of a call.
+pub(super) fn explain(cause: Unusable, hook: &EvictionHook) -> Result<String, Error> {
+    match cause {
+        Unusable::Unreadable(error) | Unusable::Rejected(error) if !is_permanent(&error) => Err(error),
+        cause => Ok(cause.describe(cron_job(hook), REMEDY)),
+    }
+}
+
+pub(super) fn cron_job(hook: &EvictionHook) -> &str {
+    hook.spec.job.as_ref().map_or("", |job| &job.from_cron_job)
+}
+
+pub(super) fn namespace(hook: &EvictionHook) -> &str {
+    hook.metadata.namespace.as_deref().unwrap_or_default()
+}
+
+impl Actor {
+    /// The complete pod, by a consistent read; `None` if it is gone. Another pod may have its name and address then.
+    pub(super) async fn pod(&self, namespace: &str, name: &str, uid: &str) -> Result<Option<Value>, Error> {
+        let pods = complete_pods(&self.context.clients.host, Some(namespace));
+        let pod = Box::pin(call(pods.get_opt(name))).await?;
+        let pod = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(uid));
+        Ok(pod.and_then(|pod| serde_json::to_value(pod).ok()))
+    }
+
+    pub(super) fn requests(&self, namespace: &str) -> Api<EvictionRequest> {
+        Api::namespaced(self.context.clients.drydock.clone(), namespace)
+    }
+
+    /// Where the pod is called.
+    pub(super) fn target(&self, pod: &Value, port: &str) -> Result<std::net::SocketAddr, target::Refusal> {
+        target::of(pod, port, |ip| {
+            let nodes = self.context.stores.nodes.all();
+            let addresses = nodes
+                .iter()
+                .filter_map(|node| node.status.as_ref()?.addresses.as_ref());
+            addresses
+                .flatten()
+                .any(|one| target::parse(&one.address) == Some(ip))
+        })
+    }
+
+    /// The progress of the slot's Job, which has these pods.
+    pub(super) async fn job_progress(
+        &self,
+        namespace: &str,
+        slot: &Slot,
+        pods: &[&Pod],
+    ) -> Result<Progress, Error> {
+        let host = &self.context.clients.host;
+        let api: Api<Job> = Api::namespaced(host.clone(), namespace);
+        let found = match Box::pin(call(api.get_opt(&slot.job))).await {
+            Err(error) if error.is_forbidden() => {
+                let what = format!("Job {} cannot be read", slot.job);
+                return Ok(Progress::Failed(jobs::describe(&error, &what, REMEDY)));
+            }
+            found => found?,
+        };
+        let now = self.context.clock.now();
+        let progress = job::progress(found.as_ref(), pods, now);
+        if let (Progress::Running(_), [], Some(found)) = (&progress, pods, &found)
+            && found
+                .creation_timestamp()
+                .is_some_and(|at| now.duration_since(at.0) >= FIRST_POD_AFTER)
+            && let Some(cause) = Box::pin(jobs::pod_rejection(
+                host,
+                namespace,
+                &found.uid().unwrap_or_default(),
+            ))
+            .await
+        {
+            return Ok(Progress::Stuck(job::quote(&cause)));
+        }
+        Ok(progress)
+    }
+
+    /// Creates the slot's Job, if it is still the hook's turn. Returns the message if that cannot succeed.
+    pub(super) async fn start_job(&self, hook: &EvictionHook, slot: &Slot) -> Result<Option<String>, Error> {
+        let Context {
+            clients,
+            stores,
+            labels,
+            clock,
+            ..
+        } = &*self.context;
+        let namespace = namespace(hook);
+        if hook.spec.job.is_none() {
+            return Ok(Some(
+                "The hook was changed before its Job was created.".to_owned(),
+            ));
+        }
+        let template = match jobs::template(&clients.host, namespace, cron_job(hook)).await {
+            Ok(template) => template,
+            Err(cause) => return explain(cause, hook).map(Some),
+        };
+        let Some(pod) = self.pod(namespace, &slot.pod, &slot.uid).await? else {
+            return Ok(None);
+        };
+        let forbid = |status: &mut EvictionRequestStatus| begin_hook_job(status, &slot.job, clock.now());
+        if !self
+            .update_request(hook, &slot.uid, Some(&slot.request_uid), forbid)
+            .await?
+        {
+            return Ok(None);
+        }
+        let address = target::address(&pod).unwrap_or_default();
+        let job = Box::new(job::of(
+            hook,
+            (slot, address),
+            &template,
+            labels,
+            &stores.nodes.all(),
+        ));
+        let api: Api<Job> = Api::namespaced(clients.host.clone(), namespace);
+        match Box::pin(call(api.create(&PostParams::default(), &job))).await {
+            Err(error) if !error.is_conflict() => explain(Unusable::Rejected(error), hook).map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    pub(super) async fn delete_job(&self, namespace: &str, name: &str) -> Result<(), Error> {
+        match jobs::delete(&self.context.clients.host, namespace, name).await {
+            // Without the permission, the Job's TTL removes it.
+            Err(error) if !is_permanent(&error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn unlock(&self, hook: &EvictionHook, pod_uid: &str) -> Result<(), Error> {
+        self.update_request(hook, pod_uid, None, end_hook_job)
+            .await
+            .map(drop)
+    }
+
+    /// Changes the status of a pod's request by a conditional write. Returns `false` if it is not the hook's turn, or if
+    /// the request does not have the given UID.
+    async fn update_request(
+        &self,
+        hook: &EvictionHook,
+        name: &str,
+        uid: Option<&String>,
+        change: impl Fn(&mut EvictionRequestStatus),
+    ) -> Result<bool, Error> {
+        let api = self.requests(namespace(hook));
+        let request = Box::pin(call(api.get_opt(name))).await?.filter(|request| {
+            is_turn_of(request, &interceptor_name(&hook.name_any()))
+                && uid.is_none_or(|uid| request.metadata.uid.as_ref() == Some(uid))
+        });
+        let Some(request) = request.map(Box::new) else {
+            return Ok(false);
+        };
+        let mut status = request.status.clone().unwrap_or_default();
+        change(&mut status);
+        let version = request.metadata.resource_version.as_deref();
+        if let Some(patch) = status_patch(version, request.status.as_ref(), &status) {
+            Box::pin(merge_patch_status(&api, name, &patch)).await?;
+        }
+        Ok(true)
+    }
+
+    /// Calls the slot's pod until there is a result: POST during a turn, and otherwise DELETE. `changed` is called after
+    /// each change of `progress`.
+    pub(super) async fn call_pod(
+        &self,
+        (namespace, hook): (&str, &str),
+        slot: &Slot,
+        turn: Option<Turn>,
+        progress: &Shared,
+        changed: impl Fn(),
+    ) {
+        let Some(HttpAction { port, path, .. }) = &slot.http else {
+            return;
+        };
+        let method = if turn.is_some() {
+            Method::POST
+        } else {
+            Method::DELETE
+        };
+        if let Some(turn) = &turn
+            && turn.fence().await.is_err()
+        {
+            return;
+        }
+        loop {
+            let permits = self.limits.acquire(namespace).await;
+            let pod = self.pod(namespace, &slot.pod, &slot.uid).await;
+            let answer = match pod
+                .as_ref()
+                .map(|pod| pod.as_ref().map(|pod| self.target(pod, port)))
+            {
+                Ok(Some(Ok(target))) if self.fence.is_open() => {
+                    let body = body(hook, namespace, slot, turn.as_ref());
+                    Some(
+                        send(target, method.clone(), path, body)
+                            .await
+                            .map_err(|error| error.to_string()),
+                    )
+                }
+                Ok(Some(Err(refusal))) => Some(Err(format!("the pod is not called, since {refusal}"))),
+                _ => None,
+            };
+            drop((permits, pod));
+            let failed = |cause: String| Progress::Failed(format!("{method} {path} failed: {cause}."));
+            let (state, delay) = match answer {
+                None => (
+                    Progress::Running("The pod cannot be read.".to_owned()),
+                    Some(ASK_AGAIN_AFTER),
+                ),
+                Some(Ok(Answer::Done)) => (Progress::Succeeded, None),
+                Some(Ok(Answer::AskAgain(status, delay))) => (
+                    Progress::Running(format!("The last status was {}.", status.as_u16())),
+                    Some(delay),
+                ),
+                Some(Ok(Answer::Rejected(status))) => (failed(format!("status {}", status.as_u16())), None),
+                // No later attempt would repeat DELETE.
+                Some(Err(cause)) if turn.is_none() => (Progress::Running(cause), Some(ASK_AGAIN_AFTER)),
+                Some(Err(cause)) => (failed(cause), None),
+            };
+            if lock(progress).replace(state.clone()) != Some(state) {
+                changed();
+            }
+            let Some(delay) = delay else { return };
+            tokio::time::sleep(delay).await;
+        }
+    }
+}
+
+/// `deadline` is when the hook stops waiting: at its timeout, or at a requester's deadline.
+fn body(hook: &str, namespace: &str, slot: &Slot, turn: Option<&Turn>) -> String {
+    let request = turn.map(Turn::request);
+    let requesters: Vec<_> = request
+        .iter()
+        .flat_map(|request| requester_names(request))
+        .collect();
+    let deadline = turn.and_then(|turn| {
+        slot.deadline
+            .iter()
+            .map(|time| time.0)
+            .chain(turn.deadline())
+            .min()
+    });
+    let body = json!({
+        "uid": slot.request_uid, "hook": hook, "namespace": namespace, "pod": slot.pod, "attempt": slot.attempt,
+        "requesters": requesters, "deadline": deadline.map(|at| format!("{at:.0}")),
+    });
+    body.to_string()
+}

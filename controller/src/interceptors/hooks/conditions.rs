@@ -1,0 +1,157 @@
+//! The conditions of a hook: whether it can work, and whether a PDB backs its group.
+
+use std::collections::BTreeMap;
+
+use drydock_client::evictionhook::{ACCEPTED, AcceptedReason, EvictionHook, PROTECTED, Slot};
+use drydock_machinery::selector::Selector;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt;
+
+use super::act::{Actor, cron_job, explain, namespace};
+use super::job;
+use super::observe::Observed;
+use crate::controllers::evictionrequest::observe::selects;
+use crate::controllers::jobs::{self, Unusable};
+use crate::runtime::api::Error;
+use crate::runtime::conditions::whole_seconds;
+
+/// Why a hook cannot work.
+pub(super) type Fault = (AcceptedReason, String);
+
+/// Finds what would make the action fail, before a drain does.
+pub(super) async fn check(
+    actor: &Actor,
+    hook: &EvictionHook,
+    observed: &Observed,
+) -> Result<Option<Fault>, Error> {
+    if hook.spec.job.is_some() {
+        return Box::pin(check_job(actor, hook, observed)).await;
+    }
+    // The newest pod has the current template.
+    let pods = observed.selected.iter().filter_map(|uid| observed.pods.get(uid));
+    let newest = pods.max_by_key(|pod| (pod.creation_timestamp(), pod.name()));
+    let (Some(http), Some(newest)) = (&hook.spec.http, newest) else {
+        return Ok(None);
+    };
+    let pod = actor.pod(namespace(hook), newest.name(), newest.uid()).await?;
+    let refusal = pod.and_then(|pod| actor.target(&pod, &http.port).err());
+    Ok(refusal.and_then(|refusal| {
+        Some((
+            refusal.reason()?,
+            format!("Pod {} cannot be called: {refusal}.", newest.name()),
+        ))
+    }))
+}
+
+async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> Result<Option<Fault>, Error> {
+    let context = &*actor.context;
+    let fault = |cause: Unusable| {
+        let reason = match &cause {
+            Unusable::Unreadable(error) | Unusable::Rejected(error) if error.is_forbidden() => {
+                AcceptedReason::Forbidden
+            }
+            Unusable::Unreadable(_) => AcceptedReason::CronJobNotFound,
+            Unusable::NotSuspended => AcceptedReason::CronJobNotSuspended,
+            Unusable::Rejected(_) | Unusable::PodSecurity(_) => AcceptedReason::InvalidJobTemplate,
+        };
+        Ok(Some((reason, explain(cause, hook)?)))
+    };
+    let template = match jobs::template(&context.clients.host, namespace(hook), cron_job(hook)).await {
+        Ok(template) => template,
+        Err(cause) => return fault(cause),
+    };
+    let mut slot = Slot::default();
+    "dry-run".clone_into(&mut slot.pod);
+    slot.job = job::name(hook, &slot, 0);
+    let job = Box::new(job::of(hook, (&slot, ""), &template, &context.labels, &[]));
+    let labels = job
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.template.metadata.as_ref()?.labels.as_ref());
+    if let Some(what) = labels.and_then(|labels| mistaken_for_member(hook, observed, labels)) {
+        let message = format!(
+            "The pods of CronJob {} match {what}, and would count as members of the application. Give them other labels.",
+            cron_job(hook)
+        );
+        return Ok(Some((AcceptedReason::InvalidJobTemplate, message)));
+    }
+    jobs::dry_run(context, &job)
+        .await
+        .map_or_else(fault, |()| Ok(None))
+}
+
+/// Which selector of the application matches these labels. One that matches any pod says nothing about them.
+fn mistaken_for_member(
+    hook: &EvictionHook,
+    observed: &Observed,
+    labels: &BTreeMap<String, String>,
+) -> Option<String> {
+    let matches = |selector: &Selector| {
+        selector.matches(|key| labels.get(key).map(String::as_str)) && !selector.matches(|_| None::<&str>)
+    };
+    let own = hook
+        .spec
+        .pod_selector
+        .as_ref()
+        .and_then(|selector| Selector::try_from(selector).ok());
+    if own.as_ref().is_some_and(matches) {
+        return Some("spec.podSelector".to_owned());
+    }
+    let (budget, _) = observed.budgets.iter().find(|(_, selector)| matches(selector))?;
+    Some(format!(
+        "the selector of PodDisruptionBudget {}",
+        budget.name_any()
+    ))
+}
+
+pub(super) fn accepted(hook: &EvictionHook, fault: Option<&Fault>, now: Timestamp) -> Condition {
+    let (reason, message) = match fault {
+        Some((reason, message)) => (reason.as_str(), message.as_str()),
+        None => (ACCEPTED, "The hook is active."),
+    };
+    condition(hook, (ACCEPTED, fault.is_none()), reason, message, now)
+}
+
+/// `None` for a hook without a group or without pods.
+pub(super) fn protected(hook: &EvictionHook, observed: &Observed, now: Timestamp) -> Option<Condition> {
+    if hook.spec.effective_group().is_none() || observed.selected.is_empty() {
+        return None;
+    }
+    let mut pods = observed.selected.iter().filter_map(|uid| observed.pods.get(uid));
+    let is_protected = pods.all(|pod| {
+        observed
+            .budgets
+            .iter()
+            .any(|(_, selector)| selects(Some(selector), pod))
+    });
+    let (reason, message) = if is_protected {
+        (
+            "DisruptionBudget",
+            "A PodDisruptionBudget selects each pod of the group.",
+        )
+    } else {
+        (
+            "NoDisruptionBudget",
+            "No PodDisruptionBudget selects some pods of the group. Direct evictions bypass the hook, so add one.",
+        )
+    };
+    Some(condition(hook, (PROTECTED, is_protected), reason, message, now))
+}
+
+fn condition(
+    hook: &EvictionHook,
+    (type_, is_true): (&str, bool),
+    reason: &str,
+    message: &str,
+    now: Timestamp,
+) -> Condition {
+    Condition {
+        type_: type_.to_owned(),
+        status: if is_true { "True" } else { "False" }.to_owned(),
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        observed_generation: hook.metadata.generation,
+        last_transition_time: whole_seconds(now),
+    }
+}

@@ -1,0 +1,226 @@
+//! Seeded runs with crashes, cancellations, failures, roles that move and hooks that change. What is unavailable is counted
+//! here from the pods alone, without the slots.
+
+use std::collections::BTreeSet;
+
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+use super::world::{Crash, World};
+use crate::interceptors::hooks::model::{Evaluation, Health, Progress};
+use crate::interceptors::hooks::observe::slots;
+
+const SEEDS: u64 = 300;
+const STORMY_STEPS: usize = 250;
+const CALM_ROUNDS: usize = 120;
+
+struct Run {
+    world: World,
+    rng: Rng,
+    /// The name and the zone of each pod that the owner wants. A replacement has those of its predecessor.
+    wanted: Vec<(String, String)>,
+    /// The smallest limit of the hooks.
+    limit: usize,
+    has_zones: bool,
+    has_budget: bool,
+    evictions: usize,
+}
+
+fn action(rng: &mut Rng) -> Value {
+    let mut spec = json!({"job": null, "http": null, "wait": null, "when": "true"});
+    match rng.usize(..4) {
+        0 => spec["job"] = json!({"fromCronJob": "handover"}),
+        1 => spec["http"] = json!({"port": "admin"}),
+        2 => spec["wait"] = json!({"until": "false"}),
+        _ => {}
+    }
+    spec["onFailure"] = json!(if rng.bool() { "Block" } else { "Continue" });
+    spec
+}
+
+impl Run {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let (count, has_zones) = (rng.usize(2..8), rng.bool());
+        let limits: Vec<_> = (0..rng.usize(1..=3)).map(|_| rng.usize(1..=3)).collect();
+        let spec = |limit: &usize| {
+            let mut spec = action(&mut rng);
+            spec["group"] =
+                json!({"maxUnavailable": limit, "topologyKey": if has_zones { "zone" } else { "" }});
+            spec
+        };
+        let mut world = World::new(count, &limits.iter().map(spec).collect::<Vec<_>>());
+        world.replicas = world.replicas.filter(|_| rng.u8(..3) > 0);
+        let mut wanted = Vec::new();
+        for pod in &mut world.pods {
+            let zone = rng.char('a'..='c').to_string();
+            pod.member.zone = Some(zone.clone());
+            wanted.push((pod.member.name.clone(), zone));
+        }
+        if rng.bool() {
+            world.pods[0].member.health = Health::Unready;
+        }
+        let (limit, has_budget) = (limits.into_iter().min().unwrap(), rng.bool());
+        Self {
+            world,
+            rng,
+            wanted,
+            limit,
+            has_zones,
+            has_budget,
+            evictions: 0,
+        }
+    }
+
+    fn unavailable(&self) -> Vec<&(String, String)> {
+        let pods = &self.world.pods;
+        let is_ready = |name: &str| {
+            pods.iter()
+                .any(|pod| pod.member.name == name && pod.member.health == Health::Ready)
+        };
+        self.wanted.iter().filter(|(name, _)| !is_ready(name)).collect()
+    }
+
+    fn reconcile(&mut self, index: usize, crash: Crash) {
+        self.world.room = self
+            .has_budget
+            .then(|| 2_usize.saturating_sub(self.unavailable().len()));
+        self.world.reconcile(index, crash);
+    }
+
+    /// Takes the next step in the life of the pod with this name.
+    fn live(&mut self, (name, zone): &(String, String)) {
+        let Some(pod) = self.world.pods.iter().find(|pod| pod.member.name == *name) else {
+            self.world.create(name, zone);
+            return;
+        };
+        match pod.member.health {
+            Health::Terminating => self.world.remove(name),
+            _ if self.world.has_passed(pod) => {
+                self.world.pod(name).member.health = Health::Terminating;
+                self.evictions += 1;
+                let unavailable = self.unavailable();
+                let zones: BTreeSet<_> = unavailable.iter().map(|(_, zone)| zone).collect();
+                assert!(
+                    unavailable.len() <= self.limit,
+                    "{unavailable:?} exceed {}",
+                    self.limit
+                );
+                assert!(
+                    !self.has_zones || zones.len() == 1,
+                    "{unavailable:?} are in several zones"
+                );
+            }
+            _ => self.world.pod(name).member.health = Health::Ready,
+        }
+    }
+
+    fn end_actions(&mut self, result: &Progress, percent: u8) {
+        let running = self
+            .world
+            .jobs
+            .values_mut()
+            .filter(|job| matches!(job, Progress::Running(_)));
+        for job in running.filter(|_| self.rng.u8(..100) < percent) {
+            job.clone_from(result);
+        }
+        for call in self
+            .world
+            .calls
+            .values_mut()
+            .filter(|_| self.rng.u8(..100) < percent)
+        {
+            call.2.get_or_insert_with(|| result.clone());
+        }
+        self.world.stopping.retain(|_| self.rng.u8(..100) >= percent);
+    }
+
+    fn storm(&mut self) {
+        let place = self.rng.choice(&self.wanted).unwrap().clone();
+        let pod = self.world.pods.iter().find(|pod| pod.member.name == place.0);
+        let pod = pod
+            .filter(|pod| pod.member.health != Health::Terminating)
+            .cloned();
+        let index = self.rng.usize(..self.world.hooks.len());
+        let is_whole = self.world.pods.len() == self.wanted.len();
+        match (self.rng.u8(..100), pod) {
+            (..15, Some(pod)) if pod.turn.is_none() => self.world.request(&place.0),
+            (15..18, Some(pod)) if !pod.member.request.is_locked => self.world.cancel(&place.0),
+            (18..24, Some(_)) => {
+                let error = Evaluation::Error("no such key".to_owned());
+                let all = [
+                    Evaluation::Applies,
+                    Evaluation::NotApplicable,
+                    Evaluation::Over,
+                    error,
+                ];
+                let pod = self.world.pod(&place.0);
+                (pod.evaluation, pod.member.is_last) = (self.rng.choice(all).unwrap(), self.rng.bool());
+            }
+            (24, _) => self.world.change(&action(&mut self.rng)),
+            (25, None) if self.wanted.len() > 1 => {
+                self.world.remove(&place.0);
+                self.wanted.retain(|other| *other != place);
+                self.world.replicas = self.world.replicas.map(|_| self.wanted.len());
+            }
+            // An owner whose replicas are unknown creates a replacement within minutes.
+            (26..30, _) if is_whole || self.world.replicas.is_some() => self.world.pass(self.rng.i64(1..80)),
+            (30..35, _) => self.end_actions(&Progress::Failed("It failed.".to_owned()), 50),
+            (35..45, _) => self.end_actions(&Progress::Succeeded, 50),
+            (45..53, _) => {
+                let crash = self
+                    .rng
+                    .choice([Crash::BeforeStoring, Crash::AfterStoring, Crash::AfterActing]);
+                self.reconcile(index, crash.unwrap());
+            }
+            (53..75, _) => self.live(&place),
+            _ => self.reconcile(index, Crash::Never),
+        }
+    }
+
+    /// Everything works from now on.
+    fn calm(&mut self) {
+        for place in self.wanted.clone() {
+            self.live(&place);
+        }
+        for pod in &mut self.world.pods {
+            pod.evaluation = Evaluation::Over;
+        }
+        self.end_actions(&Progress::Succeeded, 100);
+        for index in 0..self.world.hooks.len() {
+            self.reconcile(index, Crash::Never);
+        }
+        self.world.pass(20);
+    }
+}
+
+#[test]
+fn no_limit_is_exceeded_and_every_eviction_ends_and_leaves_nothing_behind() {
+    let mut evictions = 0;
+    for seed in 0..SEEDS {
+        // The output is shown if the test fails.
+        println!("seed {seed}");
+        let mut run = Run::new(seed);
+        (0..STORMY_STEPS).for_each(|_| run.storm());
+        (0..CALM_ROUNDS).for_each(|_| run.calm());
+        let world = &run.world;
+        assert!(
+            world
+                .pods
+                .iter()
+                .all(|pod| pod.turn.is_none() && !pod.member.request.is_locked),
+            "{world:#?}"
+        );
+        assert!(
+            world.hooks.iter().all(|hook| slots(hook).is_empty()),
+            "{world:#?}"
+        );
+        assert!(world.calls.is_empty() && world.stopping.is_empty(), "{world:#?}");
+        assert!(
+            world.jobs.values().all(|job| matches!(job, Progress::Failed(_))),
+            "{world:#?}"
+        );
+        evictions += run.evictions;
+    }
+    assert!(evictions > 1000, "{evictions}");
+}

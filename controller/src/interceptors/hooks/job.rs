@@ -1,0 +1,210 @@
+//! The Job of an attempt, and what its state means. Pure functions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drydock_client::evictionhook::{
+    EvictionHook, NAME_LABEL, POD_ANNOTATION, REQUEST_UID_LABEL, Slot, UID_LABEL,
+};
+use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
+use drydock_drain::pods::UNSCHEDULABLE_TAINT;
+use drydock_machinery::excerpt::cut;
+use drydock_machinery::node_conditions::{self, DRAINED};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
+use k8s_openapi::api::core::v1::{
+    EnvVar, Node, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, PreferredSchedulingTerm, Toleration,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{Resource, ResourceExt};
+
+use super::model::Progress;
+use crate::cache::pod::Pod;
+use crate::cache::request_labels::RequestLabels;
+use crate::controllers::jobs;
+
+/// How long a finished Job is kept, unless it has succeeded and its slot is freed before.
+const TTL_SECONDS: i32 = 24 * 60 * 60;
+/// How many nodes each of the Job's two affinities names at most.
+const MAX_AVOIDED_NODES: usize = 100;
+/// How long after its grace period a pod of the Job still counts as running. Its node may never report its end.
+const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(5);
+/// How many bytes of another program's message are quoted.
+const MAX_QUOTE_BYTES: usize = 600;
+
+/// The name of the Job of an attempt. The pod's name alone would return with the replacement.
+pub(super) fn name(hook: &EvictionHook, slot: &Slot, attempt: i32) -> String {
+    let uid = hook.metadata.uid.as_deref().unwrap_or_default();
+    let identity = format!("{uid}/{}/{attempt}", slot.request_uid);
+    jobs::name(&format!("{}-{}", hook.name_any(), slot.pod), &identity)
+}
+
+/// The Job that the slot names, for a pod with this IP address.
+pub(super) fn of(
+    hook: &EvictionHook,
+    (slot, address): (&Slot, &str),
+    template: &JobTemplateSpec,
+    rules: &RequestLabels,
+    nodes: &[Arc<Node>],
+) -> Job {
+    let (namespace, uid) = (
+        hook.namespace().unwrap_or_default(),
+        hook.uid().unwrap_or_default(),
+    );
+    let labels = BTreeMap::from([
+        (NAME_LABEL.to_owned(), hook.name_any()),
+        (UID_LABEL.to_owned(), uid.clone()),
+        (REQUEST_UID_LABEL.to_owned(), slot.request_uid.clone()),
+    ]);
+    let mut job = jobs::copy(template, rules, labels, (&namespace, &slot.job));
+    job.metadata.owner_references = Some(vec![OwnerReference {
+        api_version: EvictionHook::api_version(&()).into_owned(),
+        kind: EvictionHook::kind(&()).into_owned(),
+        name: hook.name_any(),
+        uid,
+        controller: Some(true),
+        block_owner_deletion: None,
+    }]);
+    let spec = job.spec.get_or_insert_default();
+    (spec.ttl_seconds_after_finished, spec.suspend) = (Some(TTL_SECONDS), None);
+    for metadata in [&mut job.metadata, spec.template.metadata.get_or_insert_default()] {
+        let annotations = metadata.annotations.get_or_insert_default();
+        annotations.insert(POD_ANNOTATION.to_owned(), slot.pod.clone());
+    }
+    let pod = spec.template.spec.get_or_insert_default();
+    let variables = [
+        ("POD_NAME", slot.pod.as_str()),
+        ("POD_NAMESPACE", &namespace),
+        ("POD_IP", address),
+        ("NODE_NAME", &slot.node),
+    ];
+    for container in pod
+        .containers
+        .iter_mut()
+        .chain(pod.init_containers.iter_mut().flatten())
+    {
+        let mut own = container.env.take().unwrap_or_default();
+        own.retain(|one| variables.iter().all(|(name, _)| one.name != *name));
+        // First, so that the template's variables can refer to them.
+        let given = variables.iter().map(|(name, value)| EnvVar {
+            name: (*name).to_owned(),
+            value: Some((*value).to_owned()),
+            value_from: None,
+        });
+        container.env = Some(given.chain(own).collect());
+    }
+    place(pod, &slot.node, nodes);
+    job
+}
+
+/// All nodes may be cordoned, so the Job can run on those too. It avoids them, and never goes to one that is drained and
+/// may be shut down at any moment. The node of the pod that is to be evicted always remains.
+fn place(pod: &mut PodSpec, own_node: &str, nodes: &[Arc<Node>]) {
+    let tolerations = [UNSCHEDULABLE_TAINT, DRAIN_TAINT].map(|key| Toleration {
+        key: Some(key.to_owned()),
+        operator: Some("Exists".to_owned()),
+        effect: Some(DRAIN_TAINT_EFFECT.to_owned()),
+        ..Toleration::default()
+    });
+    pod.tolerations.get_or_insert_default().extend(tolerations);
+    let (mut cordoned, mut drained) = (
+        Vec::from_iter((!own_node.is_empty()).then(|| own_node.to_owned())),
+        Vec::new(),
+    );
+    for node in nodes
+        .iter()
+        .filter(|node| node.metadata.name.as_deref() != Some(own_node))
+    {
+        if node_conditions::find(node, DRAINED).is_some_and(|one| one.status == "True") {
+            drained.push(node.name_any());
+        } else if node
+            .spec
+            .as_ref()
+            .is_some_and(|spec| spec.unschedulable == Some(true))
+        {
+            cordoned.push(node.name_any());
+        }
+    }
+    // A requirement on a field takes one value.
+    let not_in = |names: Vec<String>| -> Vec<_> {
+        let names = names.into_iter().take(MAX_AVOIDED_NODES);
+        let requirements = names.map(|name| NodeSelectorRequirement {
+            key: "metadata.name".to_owned(),
+            operator: "NotIn".to_owned(),
+            values: Some(vec![name]),
+        });
+        requirements.collect()
+    };
+    let affinity = pod
+        .affinity
+        .get_or_insert_default()
+        .node_affinity
+        .get_or_insert_default();
+    if !cordoned.is_empty() {
+        let preferred = &mut affinity.preferred_during_scheduling_ignored_during_execution;
+        preferred.get_or_insert_default().push(PreferredSchedulingTerm {
+            weight: 100,
+            preference: NodeSelectorTerm {
+                match_fields: Some(not_in(cordoned)),
+                match_expressions: None,
+            },
+        });
+    }
+    if !drained.is_empty() {
+        let required = affinity
+            .required_during_scheduling_ignored_during_execution
+            .get_or_insert_default();
+        if required.node_selector_terms.is_empty() {
+            required.node_selector_terms.push(NodeSelectorTerm::default());
+        }
+        let drained = not_in(drained);
+        for term in &mut required.node_selector_terms {
+            term.match_fields.get_or_insert_default().extend(drained.clone());
+        }
+    }
+}
+
+/// The progress of a Job, if it exists, with these pods.
+pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], now: Timestamp) -> Progress {
+    let is_overdue = |pod: &Pod| {
+        let end = pod.metadata.deletion_timestamp.as_ref();
+        end.is_some_and(|end| now.duration_since(end.0) > TERMINATION_MARGIN)
+    };
+    let live: Vec<_> = pods
+        .iter()
+        .filter(|pod| !pod.is_terminal() && !is_overdue(pod))
+        .collect();
+    let Some(job) = job else {
+        return if live.is_empty() {
+            Progress::Absent
+        } else {
+            Progress::Running(String::new())
+        };
+    };
+    if jobs::condition(job, "Complete").is_some() {
+        return Progress::Succeeded;
+    }
+    if let Some(failure) = jobs::condition(job, "Failed") {
+        let (namespace, name) = (job.namespace().unwrap_or_default(), job.name_any());
+        let cause = quote(jobs::cause(failure));
+        return Progress::Failed(format!(
+            "Job {name} failed: {cause} See: kubectl logs -n {namespace} job/{name}"
+        ));
+    }
+    let obstacle = |pod: &&Pod| {
+        let is_failing = pod.status.has_failing_container || pod.status.has_failing_init_container;
+        let failing = || is_failing.then(|| format!("a container of {} fails to start.", pod.name()));
+        pod.unschedulable().map(quote).or_else(failing)
+    };
+    let obstacles: Option<Vec<_>> = live.into_iter().map(obstacle).collect();
+    let first = obstacles.and_then(|all| all.into_iter().next());
+    first.map_or(Progress::Running(String::new()), Progress::Stuck)
+}
+
+/// Another program's message as the end of a sentence.
+pub(super) fn quote(message: &str) -> String {
+    format!("{}.", cut(message.trim_end_matches('.'), MAX_QUOTE_BYTES))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fixtures::{pod, typed};
+
+fn hook(name: &str) -> EvictionHook {
+    typed(json!({"metadata": {"name": name, "namespace": "shop", "uid": "hook-1"}}))
+}
+
+fn slot(request: &str) -> Slot {
+    typed(
+        json!({"pod": "db-0", "uid": "pod-1", "requestUID": request, "node": "own", "job": "j", "phase": "Running"}),
+    )
+}
+
+fn pod_spec(template: &Value, nodes: &[Value]) -> Value {
+    let template = typed(json!({"spec": {"ttlSecondsAfterFinished": 0, "template": {"spec": template}}}));
+    let nodes: Vec<_> = nodes.iter().map(|node| Arc::new(typed(node.clone()))).collect();
+    let job = of(
+        &hook("db"),
+        (&slot("r"), "10.1.0.7"),
+        &template,
+        &RequestLabels::default(),
+        &nodes,
+    );
+    let job = json!(job);
+    assert_eq!(job["metadata"]["ownerReferences"][0]["uid"], "hook-1");
+    assert_eq!(job["spec"]["template"]["metadata"]["labels"][NAME_LABEL], "db");
+    // Either would take the log of a failed Job away.
+    assert_eq!(job["spec"]["ttlSecondsAfterFinished"], TTL_SECONDS);
+    assert!(job["spec"]["activeDeadlineSeconds"].is_null());
+    job["spec"]["template"]["spec"].clone()
+}
+
+#[test]
+fn each_request_and_attempt_has_its_own_job_whose_name_fits_a_label() {
+    let hook = hook(&"a.".repeat(31));
+    let names =
+        [("r1", 1), ("r1", 2), ("r2", 1)].map(|(request, attempt)| name(&hook, &slot(request), attempt));
+    assert_eq!(std::collections::BTreeSet::from(names.clone()).len(), 3);
+    assert!(names.iter().all(|name| name.len() <= 63 && !name.contains('.')));
+}
+
+#[test]
+fn every_container_is_told_about_the_pod() {
+    let own = json!([{"name": "URL", "value": "$(POD_IP)"}, {"name": "POD_NAME", "value": "wrong"}]);
+    let spec = pod_spec(
+        &json!({"containers": [{"name": "a", "env": own}], "initContainers": [{"name": "b"}]}),
+        &[],
+    );
+    let env = |list: &str| -> Vec<String> {
+        let all: Vec<EnvVar> = typed(spec[list][0]["env"].clone());
+        all.into_iter()
+            .map(|one| format!("{}={}", one.name, one.value.unwrap()))
+            .collect()
+    };
+    let given = [
+        "POD_NAME=db-0",
+        "POD_NAMESPACE=shop",
+        "POD_IP=10.1.0.7",
+        "NODE_NAME=own",
+        "URL=$(POD_IP)",
+    ];
+    assert_eq!(env("containers"), given);
+    assert_eq!(env("initContainers"), given[..4]);
+}
+
+#[test]
+fn the_job_can_run_on_cordoned_nodes_prefers_others_and_avoids_drained_ones() {
+    let node = |name: &str, is_cordoned: bool, drained: &str| {
+        json!({
+            "metadata": {"name": name}, "spec": {"unschedulable": is_cordoned},
+            "status": {"conditions": [{"type": DRAINED, "status": drained}]},
+        })
+    };
+    let nodes = [
+        node("own", true, "True"),
+        node("free", false, "False"),
+        node("cordoned", true, "False"),
+        node("off", true, "True"),
+    ];
+    let terms = json!([{"matchExpressions": [{"key": "pool", "operator": "Exists"}]}]);
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let spec = pod_spec(
+        &json!({"containers": [], "affinity": {"nodeAffinity": {required: {"nodeSelectorTerms": terms}}}}),
+        &nodes,
+    );
+    let tolerations: Vec<Toleration> = typed(spec["tolerations"].clone());
+    assert!(tolerations.iter().any(drydock_drain::pods::tolerates_cordon));
+    assert!(tolerations.iter().any(drydock_drain::pods::tolerates_drain_taint));
+    let avoided = |term: &Value| -> Vec<Value> {
+        let fields = term["matchFields"].as_array().unwrap();
+        fields.iter().map(|one| one["values"][0].clone()).collect()
+    };
+    let affinity = &spec["affinity"]["nodeAffinity"];
+    let term = &affinity[required]["nodeSelectorTerms"][0];
+    assert_eq!(
+        (avoided(term), &term["matchExpressions"]),
+        (vec![json!("off")], &terms[0]["matchExpressions"])
+    );
+    let preferred = &affinity["preferredDuringSchedulingIgnoredDuringExecution"][0]["preference"];
+    assert_eq!(avoided(preferred), ["own", "cordoned"]);
+}
+
+#[test]
+fn progress_quotes_the_scheduler_names_the_log_and_waits_for_a_terminating_pod() {
+    let job = |type_: &str| -> Job {
+        let condition = json!({"type": type_, "status": "True", "reason": "BackoffLimitExceeded"});
+        typed(json!({"metadata": {"name": "j", "namespace": "shop"}, "status": {"conditions": [condition]}}))
+    };
+    let at = |second| Timestamp::from_second(second).unwrap();
+    let unscheduled =
+        json!({"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"});
+    let (pending, running) = (
+        pod(&json!({"status": {"conditions": [unscheduled]}})),
+        pod(&json!({})),
+    );
+    let ending = pod(&json!({"metadata": {"deletionTimestamp": at(30)}}));
+    let failed = "Job j failed: BackoffLimitExceeded. See: kubectl logs -n shop job/j";
+    for (job, pods, second, expected) in [
+        (Some(job("Complete")), vec![], 0, Progress::Succeeded),
+        (
+            Some(job("Failed")),
+            vec![],
+            0,
+            Progress::Failed(failed.to_owned()),
+        ),
+        (
+            Some(job("Other")),
+            vec![&pending],
+            0,
+            Progress::Stuck("0/3 nodes are available.".to_owned()),
+        ),
+        (
+            Some(job("Other")),
+            vec![&pending, &running],
+            0,
+            Progress::Running(String::new()),
+        ),
+        (None, vec![&ending], 35, Progress::Running(String::new())),
+        (None, vec![&ending], 36, Progress::Absent),
+    ] {
+        assert_eq!(progress(job.as_ref(), &pods, at(second)), expected);
+    }
+}

@@ -1,0 +1,114 @@
+//! What the leader remembers about a hook between reconciles. Losing it costs calls, and may repeat a POST.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_client::evictionhook::{EvictionHook, Phase, Slot};
+use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
+use jiff::Timestamp;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::act::Shared;
+use super::conditions::Fault;
+use super::model::Evaluation;
+use crate::runtime::backoff::backoff;
+
+const FIRST_CHECK_AFTER_FAULT: Duration = Duration::from_secs(2);
+const LONGEST_CHECK_AFTER_FAULT: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL: Duration = Duration::from_mins(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    /// The hook as last read or written, which may be newer than the cached one.
+    latest: Option<Arc<EvictionHook>>,
+    /// When its status was last written.
+    pub(super) written_at: Timestamp,
+    pub(super) of_generation: Generation,
+    /// Calls of pods, and Jobs that could not be created, by the UID of the pod.
+    pub(super) attempts: HashMap<String, Attempt>,
+}
+
+/// What depends on the hook's spec.
+#[derive(Debug, Default)]
+pub(super) struct Generation {
+    pub(super) conditions: Option<Arc<Result<Conditions, InvalidHook>>>,
+    /// By the UID of the pod, with the resource version that its cached copy had.
+    pub(super) evaluations: HashMap<String, (Option<String>, Evaluation)>,
+    pub(super) check: Option<Check>,
+}
+
+/// The last check whether the hook can work.
+#[derive(Debug)]
+pub(super) struct Check {
+    pub(super) fault: Option<Fault>,
+    pub(super) next: Timestamp,
+    /// Whether there was a pod to check.
+    pub(super) had_pods: bool,
+    faults: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Attempt {
+    identity: (String, Option<i32>, Phase),
+    pub(super) progress: Shared,
+    /// Dropping it ends the call.
+    pub(super) task: Option<AbortOnDropHandle<()>>,
+}
+
+impl Attempt {
+    pub(super) fn of(slot: &Slot) -> Self {
+        Self {
+            identity: (slot.request_uid.clone(), slot.attempt, slot.phase.clone()),
+            progress: Shared::default(),
+            task: None,
+        }
+    }
+
+    pub(super) fn is_of(&self, slot: &Slot) -> bool {
+        let (request, attempt, phase) = &self.identity;
+        *request == slot.request_uid && *attempt == slot.attempt && *phase == slot.phase
+    }
+}
+
+impl Memory {
+    /// The newer of this hook and the remembered one. Drydock's resource versions are growing numbers.
+    pub(super) fn newest(&mut self, hook: Arc<EvictionHook>) -> Arc<EvictionHook> {
+        let version = |of: &EvictionHook| of.metadata.resource_version.as_ref()?.parse::<u64>().ok();
+        match &self.latest {
+            Some(known) if known.metadata.uid != hook.metadata.uid => *self = Self::default(),
+            Some(known) if version(known) > version(&hook) => return Arc::clone(known),
+            Some(known) if known.metadata.generation != hook.metadata.generation => {
+                self.of_generation = Generation::default();
+            }
+            _ => {}
+        }
+        Arc::clone(self.latest.insert(hook))
+    }
+}
+
+impl Generation {
+    pub(super) fn checked(&mut self, fault: Option<Fault>, had_pods: bool, now: Timestamp) {
+        let before = self.check.as_ref().map_or(0, |check| check.faults);
+        let (faults, delay) = if fault.is_some() {
+            let faults = before.saturating_add(1);
+            (
+                faults,
+                backoff(
+                    faults,
+                    FIRST_CHECK_AFTER_FAULT,
+                    LONGEST_CHECK_AFTER_FAULT,
+                    fastrand::f64(),
+                ),
+            )
+        } else {
+            (0, backoff(1, CHECK_INTERVAL, CHECK_INTERVAL, fastrand::f64()))
+        };
+        self.check = Some(Check {
+            fault,
+            next: now.checked_add(delay).unwrap_or(now),
+            had_pods,
+            faults,
+        });
+    }
+}

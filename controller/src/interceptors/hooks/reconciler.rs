@@ -1,0 +1,531 @@
+//! One reconcile of a hook: observe, decide, store the slots, act, report.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::evictionhook::{
+    ACCEPTED, AcceptedReason, EvictionHook, EvictionHookStatus, PROTECTED, Phase, Slot, hook_name,
+};
+use drydock_client::interceptor::{BoxError, Turn};
+use drydock_client::metadata::Lean;
+use drydock_client::reason::Reason;
+use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
+use futures_util::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+use kube::{Api, ResourceExt};
+use serde_json::Value;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::act::{Actor, namespace};
+use super::conditions::{self, Fault};
+use super::decide::decide;
+use super::memory::{Attempt, Memory};
+use super::metrics::HookMetrics;
+use super::model::{Decision, Effect, Evaluation, Happening, Progress, Verdict, View};
+use super::observe::{Observed, slots};
+use super::tickets::Tickets;
+use crate::cache::hooks::job_of;
+use crate::cache::pod::Pod;
+use crate::cache::stores::drop_bookkeeping;
+use crate::controllers::evictioninterceptor::rules::blocking;
+use crate::interceptors::workloads::replicas::Replicas;
+use crate::runtime::api::{Error, call, merge_patch_status, status_patch};
+use crate::runtime::conditions::set_condition;
+use crate::runtime::events::{EventContent, object_reference};
+use crate::runtime::informer::ObjectKey;
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::{Outcome, WorkQueue};
+
+/// A hook with turns or slots is reconciled at this interval for what no handler reports, such as a scale-down.
+const BUSY_POLL: SignedDuration = SignedDuration::from_secs(5);
+/// Jobs cannot be watched, since the permission is granted per namespace. One without a running pod is read at this interval.
+const JOB_POLL: SignedDuration = SignedDuration::from_secs(1);
+/// The shortest interval between writes that change only the numbers of pods.
+const COUNT_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
+const CONFLICT_DELAY: SignedDuration = SignedDuration::from_millis(100);
+/// The delay between two reconciles of a hook, per pod of its namespace. It batches the changes of a large one.
+const DELAY_PER_POD: Duration = Duration::from_micros(20);
+/// How many pods one reconcile evaluates, so that a large hook does not keep a worker from the others.
+const MAX_EVALUATIONS: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Reconciler {
+    pub(super) actor: Arc<Actor>,
+    pub(super) queue: Arc<WorkQueue<ObjectKey>>,
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) tickets: Tickets,
+    pub(super) memories: Mutex<HashMap<ObjectKey, Arc<tokio::sync::Mutex<Memory>>>>,
+    /// The names of the PDBs of each hook's pods.
+    pub(super) budgets: Mutex<HashMap<ObjectKey, BTreeSet<String>>>,
+}
+
+/// One reconcile of a hook that exists.
+struct Pass<'a> {
+    of: &'a Reconciler,
+    key: &'a ObjectKey,
+    hook: Arc<EvictionHook>,
+    turns: HashMap<String, Turn>,
+    memory: &'a mut Memory,
+    /// When to reconcile again.
+    next: Vec<Timestamp>,
+    /// The first call that failed without stopping the reconcile.
+    failure: Option<Error>,
+}
+
+impl Reconciler {
+    /// The SDK's function: waits for the final verdict, and returns its message.
+    pub(super) async fn intercept(&self, turn: Turn) -> Result<String, BoxError> {
+        let name = hook_name(&turn.interceptor()).unwrap_or_default().to_owned();
+        let key = (turn.namespace().to_owned(), name);
+        let message = self.tickets.add(&key, &turn);
+        self.queue.add(key);
+        Ok(message.await?)
+    }
+
+    pub(super) async fn reconcile(&self, key: ObjectKey) -> Outcome {
+        match Box::pin(self.run(&key)).await {
+            Ok(next) => Outcome::Wait(next),
+            Err(error) if error.is_conflict() || error.is_not_found() => {
+                Outcome::Wait(Some(self.after(CONFLICT_DELAY)))
+            }
+            Err(error) => {
+                let cause = error.cause();
+                tracing::warn!(namespace = key.0, name = key.1, %error, cause, "reconciling an eviction hook failed");
+                Outcome::Retry
+            }
+        }
+    }
+
+    async fn run(&self, key: &ObjectKey) -> Result<Option<Timestamp>, Error> {
+        let turns = self.tickets.open(key);
+        let exists = |hook: &Arc<EvictionHook>| hook.metadata.deletion_timestamp.is_none();
+        let hook = match self.actor.context.stores.hooks.get(&key.0, &key.1).filter(exists) {
+            // Releasing pods cannot be undone, and the cache may be behind.
+            None if !turns.is_empty() => match call(self.hooks(key).get(&key.1)).await {
+                Err(error) if error.is_not_found() => None,
+                read => Some(cached(read?)).filter(exists),
+            },
+            hook => hook,
+        };
+        let Some(hook) = hook else {
+            lock(&self.memories).remove(key);
+            lock(&self.budgets).remove(key);
+            self.report_to_all(
+                key,
+                &turns,
+                &Verdict::Complete("Skipped: the hook was deleted.".to_owned()),
+            );
+            self.tickets.open(key);
+            return Ok(None);
+        };
+        let memory = Arc::clone(lock(&self.memories).entry(key.clone()).or_default());
+        let mut memory = memory.lock().await;
+        let mut pass = Pass {
+            of: self,
+            key,
+            hook: memory.newest(hook),
+            turns,
+            memory: &mut memory,
+            next: Vec::new(),
+            failure: None,
+        };
+        match Selection::of(&pass.hook) {
+            Ok(selection) => pass.run(&selection).await?,
+            Err(error) => pass.reject(&error).await?,
+        }
+        pass.failure.map_or(Ok(pass.next.into_iter().min()), Err)
+    }
+
+    fn hooks(&self, key: &ObjectKey) -> Api<Lean<EvictionHook>> {
+        Api::namespaced(self.actor.context.clients.drydock.clone(), &key.0)
+    }
+
+    fn report_to_all(&self, key: &ObjectKey, turns: &HashMap<String, Turn>, verdict: &Verdict) {
+        for (uid, turn) in turns {
+            let request = turn.request().uid().unwrap_or_default();
+            self.tickets.report(key, uid, &request, verdict.clone());
+        }
+    }
+
+    fn after(&self, delay: SignedDuration) -> Timestamp {
+        let now = self.actor.context.clock.now();
+        now.checked_add(delay).unwrap_or(now)
+    }
+}
+
+fn cached(Lean(mut hook): Lean<EvictionHook>) -> Arc<EvictionHook> {
+    drop_bookkeeping(&mut hook);
+    Arc::new(hook)
+}
+
+impl Pass<'_> {
+    async fn run(&mut self, selection: &Selection) -> Result<(), Error> {
+        let (of, hook) = (self.of, Arc::clone(&self.hook));
+        let context = &of.actor.context;
+        let mut observed = Observed::of(&context.stores, &hook, selection, &self.turns);
+        lock(&of.budgets).insert(self.key.clone(), observed.budget_names());
+        self.check(&observed).await;
+        let mut decision = Decision::default();
+        if !self.turns.is_empty() || !slots(&hook).is_empty() {
+            self.confirm_withdrawals(&mut observed).await?;
+            decision = self.decide(selection, &observed).await;
+            self.next
+                .extend(decision.next.into_iter().chain([of.after(BUSY_POLL)]));
+        }
+        for name in &decision.obsolete_jobs {
+            of.actor.delete_job(namespace(&hook), name).await?;
+        }
+        let mut status = hook.status.clone().unwrap_or_default();
+        status.slots.clone_from(&decision.slots);
+        status.matched_pods = i32::try_from(observed.selected.len()).ok();
+        status.waiting_pods = i32::try_from(decision.waiting).ok();
+        match conditions::protected(&hook, &observed, context.clock.now()) {
+            _ if context.stores.unwatched_budgets().is_some() => {}
+            Some(condition) => drop(set_condition(&mut status.conditions, condition)),
+            None => status.conditions.retain(|condition| condition.type_ != PROTECTED),
+        }
+        self.store(status).await?;
+        self.publish(&decision, &observed);
+        self.act(&decision).await;
+        for (uid, verdict) in decision.verdicts {
+            let request = observed.requests.get(&uid).and_then(|request| request.uid());
+            self.next.extend(
+                of.tickets
+                    .report(self.key, &uid, &request.unwrap_or_default(), verdict),
+            );
+        }
+        tokio::time::sleep(DELAY_PER_POD * u32::try_from(observed.scanned).unwrap_or_default()).await;
+        Ok(())
+    }
+
+    /// A hook whose selectors do not compile fails for every pod.
+    async fn reject(&mut self, error: &InvalidHook) -> Result<(), Error> {
+        let (message, now) = (
+            format!("The hook is not valid: {error}."),
+            self.of.actor.context.clock.now(),
+        );
+        let fault = (AcceptedReason::Invalid, message.clone());
+        self.memory.of_generation.checked(Some(fault), false, now);
+        let is_escalated = |turn: &Turn| {
+            turn.request()
+                .spec
+                .ignore_budgets_after()
+                .is_some_and(|at| at <= now)
+        };
+        let turns = std::mem::take(&mut self.turns).into_iter();
+        let (passing, blocked) =
+            turns.partition(|(_, turn)| !self.hook.spec.blocks_on_failure() || is_escalated(turn));
+        self.of
+            .report_to_all(self.key, &passing, &Verdict::Complete(message.clone()));
+        let reason = Some(Reason::HookFailed);
+        self.of.report_to_all(
+            self.key,
+            &blocked,
+            &Verdict::Wait {
+                reason,
+                message,
+                until: None,
+            },
+        );
+        self.next.push(self.of.after(BUSY_POLL));
+        self.store(self.hook.status.clone().unwrap_or_default()).await
+    }
+
+    /// Checks whether the hook can work, when that is due.
+    async fn check(&mut self, observed: &Observed) {
+        let (now, has_pods) = (self.of.actor.context.clock.now(), !observed.selected.is_empty());
+        let last = self.memory.of_generation.check.as_ref();
+        if last.is_none_or(|last| last.next <= now || (has_pods && !last.had_pods)) {
+            let fault: Result<Option<Fault>, _> = match self.conditions().await.as_deref() {
+                Some(Err(error)) => Ok(Some((
+                    AcceptedReason::Invalid,
+                    format!("The hook is not valid: {error}."),
+                ))),
+                _ => conditions::check(&self.of.actor, &self.hook, observed).await,
+            };
+            match fault {
+                Ok(fault) => self.memory.of_generation.checked(fault, has_pods, now),
+                Err(error) => self.failed(error),
+            }
+        }
+        self.next
+            .extend(self.memory.of_generation.check.as_ref().map(|check| check.next));
+    }
+
+    /// The compiled expressions; `None` if compiling them panicked.
+    async fn conditions(&mut self) -> Option<Arc<Result<Conditions, InvalidHook>>> {
+        if self.memory.of_generation.conditions.is_none() {
+            let hook = Arc::clone(&self.hook);
+            self.memory.of_generation.conditions =
+                blocking(move || Arc::new(Conditions::compile(&hook.spec))).await;
+        }
+        self.memory.of_generation.conditions.clone()
+    }
+
+    /// A slot that is freed while its pod is being evicted would exceed the limit, so the caches are not trusted for that.
+    async fn confirm_withdrawals(&self, observed: &mut Observed) -> Result<(), Error> {
+        let actor = &self.of.actor;
+        for slot in slots(&self.hook) {
+            if !observed.seems_withdrawn(slot) {
+                continue;
+            }
+            match Box::pin(call(actor.requests(&self.key.0).get(&slot.uid))).await {
+                Err(error) if error.is_not_found() => drop(observed.requests.remove(&slot.uid)),
+                request => drop(observed.requests.insert(slot.uid.clone(), Arc::new(request?))),
+            }
+            let pod = actor.pod(&self.key.0, &slot.pod, &slot.uid).await?;
+            match pod.and_then(|pod| serde_json::from_value::<Pod>(pod).ok()) {
+                Some(pod) => drop(observed.pods.insert(slot.uid.clone(), Arc::new(pod))),
+                None => drop(observed.pods.remove(&slot.uid)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn decide(&mut self, selection: &Selection, observed: &Observed) -> Decision {
+        let (of, hook) = (self.of, Arc::clone(&self.hook));
+        let context = &of.actor.context;
+        let progress = self.progress(observed).await;
+        let now = context.clock.now();
+        let members = observed.members(&context.stores, (&hook, selection), &self.turns, now);
+        let owners = slots(&hook).iter().map(|slot| slot.owner_uid.as_str());
+        let owners: HashSet<_> = owners
+            .chain(members.iter().map(|one| one.owner.as_str()))
+            .collect();
+        let replicas = of.replicas.of(&self.key.0, |uid| owners.contains(uid));
+        let escalations = self
+            .turns
+            .values()
+            .filter_map(|turn| turn.request().spec.ignore_budgets_after());
+        self.next.extend(escalations.filter(|at| *at > now));
+        // A wait is evaluated again when its pod changes. Any other action starts only on a fresh read.
+        let version = |uid: &str| observed.pods.get(uid).and_then(|pod| pod.resource_version());
+        self.memory.of_generation.evaluations.retain(|uid, (known, _)| {
+            hook.spec.wait.is_some() && self.turns.contains_key(uid) && *known == version(uid)
+        });
+        let decide_with = |memory: &Memory| {
+            let known = memory.of_generation.evaluations.iter();
+            decide(View {
+                hook: &hook,
+                selection,
+                members: &members,
+                replicas: &replicas,
+                evaluations: &known.map(|(uid, (_, one))| (uid.clone(), one.clone())).collect(),
+                progress: &progress,
+                now,
+            })
+        };
+        let decision = decide_with(self.memory);
+        if decision.unevaluated.is_empty() {
+            return decision;
+        }
+        let pods = decision
+            .unevaluated
+            .iter()
+            .filter_map(|uid| observed.pods.get(uid));
+        let pods: Vec<_> = pods.take(MAX_EVALUATIONS).collect();
+        let reads: Vec<_> = pods
+            .iter()
+            .map(|pod| of.actor.pod(pod.namespace(), pod.name(), pod.uid()))
+            .collect();
+        let conditions = self.conditions().await;
+        for (pod, read) in pods.iter().zip(join_all(reads).await) {
+            match read {
+                Ok(Some(complete)) => {
+                    let conditions = conditions.clone();
+                    let evaluation =
+                        blocking(move || Some(evaluate(conditions.as_deref()?, &complete))).await;
+                    let evaluation = evaluation
+                        .flatten()
+                        .unwrap_or_else(|| Evaluation::Error("it panicked".to_owned()));
+                    let entry = (pod.resource_version(), evaluation);
+                    self.memory
+                        .of_generation
+                        .evaluations
+                        .insert(pod.uid().to_owned(), entry);
+                }
+                Ok(None) => {}
+                Err(error) => self.failed(error),
+            }
+        }
+        let decision = decide_with(self.memory);
+        if !decision.unevaluated.is_empty() {
+            self.next.push(of.after(CONFLICT_DELAY));
+        }
+        decision
+    }
+
+    /// The progress of the slots' Jobs and calls, as far as it can be read.
+    async fn progress(&mut self, observed: &Observed) -> HashMap<String, Progress> {
+        let (hook, mut all) = (Arc::clone(&self.hook), HashMap::new());
+        for slot in slots(&hook)
+            .iter()
+            .filter(|slot| matches!(slot.phase, Phase::Running | Phase::Canceling))
+        {
+            let attempt = self
+                .memory
+                .attempts
+                .get(&slot.uid)
+                .filter(|attempt| attempt.is_of(slot));
+            let mut progress = attempt.and_then(|attempt| lock(&attempt.progress).clone());
+            if progress.is_none() && !slot.job.is_empty() {
+                let pods = observed.pods.values().map(Arc::as_ref);
+                let pods: Vec<_> = pods.filter(|pod| job_of(&hook, pod) == Some(&slot.job)).collect();
+                if pods.iter().all(|pod| pod.is_terminal() || pod.is_terminating()) {
+                    self.next.push(self.of.after(JOB_POLL));
+                }
+                match self.of.actor.job_progress(&self.key.0, slot, &pods).await {
+                    Ok(read) => progress = Some(read),
+                    Err(error) => self.failed(error),
+                }
+            }
+            all.extend(progress.map(|progress| (slot.uid.clone(), progress)));
+        }
+        all
+    }
+
+    /// Writes the status, on condition that the hook is as it was decided on.
+    async fn store(&mut self, mut status: EvictionHookStatus) -> Result<(), Error> {
+        let (context, hook) = (&self.of.actor.context, Arc::clone(&self.hook));
+        let now = context.clock.now();
+        status.observed_generation = hook.metadata.generation;
+        if let Some(check) = &self.memory.of_generation.check {
+            set_condition(
+                &mut status.conditions,
+                conditions::accepted(&hook, check.fault.as_ref(), now),
+            );
+        }
+        let version = hook.metadata.resource_version.as_deref();
+        let Some(patch) = status_patch(version, hook.status.as_ref(), &status) else {
+            return Ok(());
+        };
+        let stored = hook.status.clone().unwrap_or_default();
+        let due = self.memory.written_at.checked_add(COUNT_INTERVAL).unwrap_or(now);
+        let is_urgent = (&stored.slots, &stored.conditions, stored.observed_generation)
+            != (&status.slots, &status.conditions, status.observed_generation);
+        if !is_urgent && due > now {
+            self.next.push(due);
+            return Ok(());
+        }
+        let written = Box::pin(merge_patch_status(&self.of.hooks(self.key), &self.key.1, &patch)).await;
+        if written.as_ref().is_err_and(Error::is_invalid) {
+            context.metrics.count_invalid_status_write("evictionhooks");
+        }
+        self.memory.newest(cached(written?));
+        self.memory.written_at = now;
+        for condition in status
+            .conditions
+            .iter()
+            .filter(|one| one.status == "False" && !stored.conditions.contains(one))
+        {
+            let reason = if condition.type_ == ACCEPTED {
+                "NotAccepted"
+            } else {
+                "NoDisruptionBudget"
+            };
+            let warning = EventContent::warning(reason, "Check", &condition.message);
+            context.events.publish(&object_reference(&*hook), warning);
+        }
+        Ok(())
+    }
+
+    fn publish(&self, decision: &Decision, observed: &Observed) {
+        let context = &self.of.actor.context;
+        for (uid, happening, message) in &decision.happenings {
+            let (reason, result) = match happening {
+                Happening::Started => ("HookStarted", None),
+                Happening::Succeeded => ("HookSucceeded", Some("succeeded")),
+                Happening::Skipped => ("HookSkipped", Some("skipped")),
+                Happening::Failed => ("HookFailed", Some("failed")),
+                Happening::TimedOut => ("HookTimedOut", Some("timed_out")),
+            };
+            if let Some(result) = result {
+                context.metrics.of::<HookMetrics>().count_attempt(result);
+            }
+            // The Events go to the hook, since the pod is about to be deleted.
+            let holder = slots(&self.hook)
+                .iter()
+                .find(|slot| slot.uid == *uid)
+                .map(|slot| slot.pod.as_str());
+            let pod = observed
+                .pods
+                .get(uid)
+                .map(|pod| pod.name())
+                .or(holder)
+                .unwrap_or_default();
+            let note = format!("Pod {pod}: {message}");
+            let event = match happening {
+                Happening::Failed | Happening::TimedOut => EventContent::warning(reason, "Intercept", note),
+                _ => EventContent::normal(reason, "Intercept", note),
+            };
+            context.events.publish(&object_reference(&*self.hook), event);
+        }
+    }
+
+    async fn act(&mut self, decision: &Decision) {
+        let (of, hook) = (self.of, Arc::clone(&self.hook));
+        let by_uid: HashMap<_, _> = decision.slots.iter().map(|slot| (&slot.uid, slot)).collect();
+        let mut before = std::mem::take(&mut self.memory.attempts);
+        for (uid, effect) in &decision.effects {
+            let result = match (effect, by_uid.get(uid).copied()) {
+                (Effect::Unlock, _) => of.actor.unlock(&hook, uid).await,
+                (_, None) => Ok(()),
+                (Effect::StopJob, Some(slot)) => of.actor.delete_job(&self.key.0, &slot.job).await,
+                (Effect::StartJob, Some(slot)) => {
+                    self.next.push(of.after(JOB_POLL));
+                    let failure = Box::pin(of.actor.start_job(&hook, slot)).await;
+                    failure.map(|failure| self.job_rejected(slot, failure))
+                }
+                (Effect::Post | Effect::Delete, Some(slot)) => {
+                    let known = before.remove(uid).filter(|attempt| attempt.is_of(slot));
+                    let turn = self.turns.get(uid).filter(|_| *effect == Effect::Post).cloned();
+                    let attempt = known.unwrap_or_else(|| self.call_pod(slot, turn));
+                    self.memory.attempts.insert(uid.clone(), attempt);
+                    Ok(())
+                }
+            };
+            if let Err(error) = result {
+                self.failed(error);
+            }
+        }
+    }
+
+    /// Lets the next decision see that the Job cannot be created.
+    fn job_rejected(&mut self, slot: &Slot, failure: Option<String>) {
+        let Some(failure) = failure else { return };
+        let attempt = Attempt::of(slot);
+        *lock(&attempt.progress) = Some(Progress::Failed(failure));
+        self.memory.attempts.insert(slot.uid.clone(), attempt);
+        self.memory.of_generation.check = None;
+        self.of.queue.add(self.key.clone());
+    }
+
+    fn call_pod(&self, slot: &Slot, turn: Option<Turn>) -> Attempt {
+        let mut attempt = Attempt::of(slot);
+        let (actor, queue) = (Arc::clone(&self.of.actor), Arc::clone(&self.of.queue));
+        let (key, slot, progress) = (self.key.clone(), slot.clone(), Arc::clone(&attempt.progress));
+        attempt.task = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let changed = || queue.add(key.clone());
+            Box::pin(actor.call_pod((&key.0, &key.1), &slot, turn, &progress, changed)).await;
+        })));
+        attempt
+    }
+
+    fn failed(&mut self, error: Error) {
+        self.failure.get_or_insert(error);
+    }
+}
+
+fn evaluate(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> Evaluation {
+    let evaluation = conditions.as_ref().map_err(Clone::clone).and_then(|conditions| {
+        Ok(if !conditions.when(pod)? {
+            Evaluation::NotApplicable
+        } else if conditions.until(pod)? {
+            Evaluation::Over
+        } else {
+            Evaluation::Applies
+        })
+    });
+    evaluation.unwrap_or_else(|error| Evaluation::Error(error.to_string()))
+}

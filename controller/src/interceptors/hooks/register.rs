@@ -1,0 +1,166 @@
+//! The handlers and workers of hooks. A change in a namespace without hooks costs one lookup.
+
+use std::sync::{Arc, Mutex};
+
+use drydock_client::evictionhook::{EvictionHook, INTERCEPTOR_DOMAIN, hook_name};
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_client::interceptor::Feed;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt;
+
+use super::act::Actor;
+use super::http::Limits;
+use super::metrics::{HookMetrics, counts};
+use super::observe::{owner, slots};
+use super::reconciler::Reconciler;
+use super::tickets::Tickets;
+use crate::cache::hooks::{job_of, may_match};
+use crate::cache::pod::Pod;
+use crate::controllers::evictionrequest::interceptors::Orders;
+use crate::interceptors::turns::Turns;
+use crate::registry::{Register, Registry};
+use crate::runtime::informer::{Change, ObjectKey, key_of};
+use crate::runtime::sync::lock;
+
+/// How many hooks are reconciled at a time.
+const WORKERS: usize = 32;
+
+/// The flags.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Flags {}
+
+impl Register for Flags {
+    fn register(self, registry: &mut Registry) {
+        let context = Arc::clone(&registry.context);
+        context.metrics.of::<HookMetrics>();
+        let stores = context.stores.clone();
+        context.metrics.add_counts(move || counts(&stores));
+        registry
+            .shared::<Orders>()
+            .list_hooks_with(context.clients.clone());
+
+        let hooks = context.stores.hooks.clone();
+        let queue = registry.queue("evictionhooks", move |key: &ObjectKey| {
+            hooks.get(&key.0, &key.1).is_none()
+        });
+        let reconciler = Arc::new(Reconciler {
+            actor: Arc::new(Actor {
+                context: Arc::clone(&context),
+                fence: Arc::clone(&registry.fence),
+                limits: Limits::default(),
+            }),
+            queue: Arc::clone(&queue),
+            replicas: registry.shared(),
+            tickets: Tickets::default(),
+            memories: Mutex::default(),
+            budgets: Mutex::default(),
+        });
+        let informers = &mut registry.informers;
+        let turns = Turns::of(
+            &mut informers.requests,
+            Feed::with_suffix(&format!(".{INTERCEPTOR_DOMAIN}")),
+        );
+        let this = Arc::clone(&reconciler);
+        informers
+            .hooks
+            .add_handler(move |change| hook_changed(&this, change));
+        let this = Arc::clone(&reconciler);
+        informers
+            .requests
+            .add_handler(move |change| request_changed(&this, change));
+        let this = Arc::clone(&reconciler);
+        informers
+            .pods
+            .add_handler(move |change| pod_changed(&this, change));
+        let this = Arc::clone(&reconciler);
+        informers
+            .budgets
+            .add_handler(move |change| budget_changed(&this, change));
+
+        registry.workers(
+            WORKERS,
+            queue,
+            Arc::clone(&reconciler),
+            |reconciler, key| async move { reconciler.reconcile(key).await },
+        );
+        registry.while_leading(|cancel| async move {
+            let this = Arc::clone(&reconciler);
+            let intercept = move |turn| {
+                let this = Arc::clone(&this);
+                async move { this.intercept(turn).await }
+            };
+            cancel.run_until_cancelled(turns.run(&context, intercept)).await;
+            // This ends the calls of pods, which the next leader repeats.
+            lock(&reconciler.memories).clear();
+        });
+    }
+}
+
+fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
+    if let Some(hook) = change.latest() {
+        reconciler.queue.add(key_of(&**hook));
+    }
+}
+
+/// A finished request has lost its interceptors in the cache, so both states count.
+fn request_changed(reconciler: &Reconciler, change: &Change<EvictionRequest>) {
+    for request in change.states() {
+        let order = request
+            .status
+            .iter()
+            .flat_map(|status| &status.target_interceptors);
+        for name in order.filter_map(|one| hook_name(&one.name)) {
+            reconciler
+                .queue
+                .add((request.namespace().unwrap_or_default(), name.to_owned()));
+        }
+    }
+}
+
+fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
+    let Some(pod) = change.latest() else { return };
+    for hook in reconciler
+        .actor
+        .context
+        .stores
+        .hooks
+        .in_namespace(pod.namespace())
+    {
+        let mut slots_of_pod = slots(&hook).iter();
+        let is_concerned = change
+            .states()
+            .any(|pod| may_match(hook.spec.pod_selector.as_ref(), pod.labels()))
+            || job_of(&hook, pod).is_some()
+            || slots_of_pod.any(|slot| slot.uid == pod.uid() || owner(pod) == Some(&slot.owner_uid));
+        if !is_concerned {
+            continue;
+        }
+        // An idle hook only counts its pods.
+        let changes_count = match (&change.old, &change.new) {
+            (Some(old), Some(new)) => old.labels() != new.labels() || old.is_terminal() != new.is_terminal(),
+            _ => true,
+        };
+        let key = key_of(&*hook);
+        if changes_count || !slots(&hook).is_empty() || reconciler.tickets.has_any(&key) {
+            reconciler.queue.add(key);
+        }
+    }
+}
+
+fn budget_changed(reconciler: &Reconciler, change: &Change<PodDisruptionBudget>) {
+    let Some(budget) = change.latest() else { return };
+    let (namespace, name) = key_of(&**budget);
+    let has_new_spec = change.old.as_ref().map(|old| &old.spec) != change.new.as_ref().map(|new| &new.spec);
+    for hook in reconciler.actor.context.stores.hooks.in_namespace(&namespace) {
+        let key = key_of(&*hook);
+        let is_awaited = || {
+            lock(&reconciler.budgets)
+                .get(&key)
+                .is_some_and(|names| names.contains(&name))
+        };
+        if has_new_spec || (is_awaited() && reconciler.tickets.has_any(&key)) {
+            reconciler.queue.add(key);
+        }
+    }
+}
