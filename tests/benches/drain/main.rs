@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `small` | one pod compared with a bare eviction, one node compared with `kubectl drain` |
 //! | `surge` | writes, CPU and memory per pod for 100 and 1,000 Deployments |
+//! | `hooks` | writes, CPU and memory per pod for 100 and 1,000 EvictionHooks over ten pods each |
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
 //! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
@@ -26,6 +27,7 @@
 //! DRYDOCK_DRAIN_SECONDS=30         how long rest is measured
 //! DRYDOCK_DRAIN_WAITING=1000       the pods that wait for one budget
 //! DRYDOCK_DRAIN_PLACES=10          how many of them it lets go
+//! DRYDOCK_DRAIN_HOOKS=1000         the hooks of the larger run, from 10 to 1000; the smaller has a tenth
 //! DRYDOCK_DRAIN_ROLLOUTS=100/10,1000/100,1000/10   for each rollout, its nodes and how many go at a time
 //! DRYDOCK_DRAIN_TRIGGER=0          1 gives those rollouts a trigger, a breaker and two gates
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
@@ -39,6 +41,7 @@
 mod calls;
 mod drains;
 mod herd;
+mod hooks;
 mod rest;
 mod rollout;
 mod settings;
@@ -109,7 +112,7 @@ impl Bench<'_> {
             load.trim(),
             self.settings
         ));
-        if ["small", "drain", "surge", "herd"]
+        if ["small", "drain", "surge", "hooks", "herd"]
             .iter()
             .any(|scenario| self.settings.wants(scenario))
         {
@@ -123,6 +126,9 @@ impl Bench<'_> {
         }
         if self.settings.wants("surge") {
             self.measure_surge(report).await?;
+        }
+        if self.settings.wants("hooks") {
+            self.measure_hooks(report).await?;
         }
         if self.settings.wants("herd") {
             self.measure_herd(report).await?;

@@ -8,7 +8,9 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 7] = ["small", "drain", "surge", "rest", "herd", "moves", "rollout"];
+const SCENARIOS: [&str; 8] = [
+    "small", "drain", "surge", "hooks", "rest", "herd", "moves", "rollout",
+];
 /// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
 const ROLLOUTS: &str = "100/10,1000/100,1000/10";
 /// The roads that `DRYDOCK_DRAIN_ROADS` can select.
@@ -37,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) waiting: u64,
     /// How many of them it lets go.
     pub(crate) places: u64,
+    /// The hooks of the larger run.
+    pub(crate) hooks: u64,
     /// For each rollout, its nodes and how many go at a time.
     pub(crate) rollouts: Vec<(u64, u64)>,
     /// Whether those rollouts have a trigger, a breaker and two gates.
@@ -61,6 +65,7 @@ impl Settings {
             rest: Duration::from_secs(number("DRYDOCK_DRAIN_SECONDS", 30)?),
             waiting: number("DRYDOCK_DRAIN_WAITING", 1000)?,
             places: number("DRYDOCK_DRAIN_PLACES", 10)?,
+            hooks: number("DRYDOCK_DRAIN_HOOKS", 1000)?.clamp(10, 1000),
             rollouts: rollouts("DRYDOCK_DRAIN_ROLLOUTS")?,
             has_trigger: number("DRYDOCK_DRAIN_TRIGGER", 0)? > 0,
         })

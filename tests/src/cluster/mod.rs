@@ -33,6 +33,7 @@ pub use self::etcd::Etcd;
 pub use self::folder::Folder;
 pub use self::gate::Gate;
 pub use self::kubeconfig::Kubeconfig;
+pub use self::namespaces::Namespaces;
 pub use self::node::node;
 pub use self::ports::Ports;
 pub use self::process::{Lifetime, Process, Processes};

@@ -31,7 +31,7 @@ enum Holder {
 }
 
 /// Namespaces with a bridge between them. Dropping it removes them.
-pub(super) struct Namespaces {
+pub struct Namespaces {
     holders: Processes<Holder>,
     subnet: u8,
 }
@@ -63,7 +63,11 @@ fn run(program: &str, arguments: &[&str]) -> Result<()> {
 
 impl Namespaces {
     /// A namespace for each of `members`; the logs of their holders go to `folder`.
-    pub(super) async fn new(members: usize, folder: &Path) -> Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// This process may not make network namespaces.
+    pub async fn new(members: usize, folder: &Path) -> Result<Self> {
         let mut this = Self {
             holders: Processes::default(),
             subnet: 0,
@@ -132,6 +136,12 @@ impl Namespaces {
     fn address(&self, octet: u8) -> IpAddr {
         let [first, second] = FIRST_OCTETS;
         Ipv4Addr::new(first, second, self.subnet, octet).into()
+    }
+
+    /// The address of this process, for a server that must not be at a loopback address.
+    #[must_use]
+    pub fn own_address(&self) -> IpAddr {
+        self.address(OWN_OCTET)
     }
 
     /// The address of a member.

@@ -14,6 +14,7 @@ mod clients;
 mod controller;
 mod eviction;
 mod fixture;
+mod hooks;
 mod install;
 mod maintenance;
 mod node_agent;

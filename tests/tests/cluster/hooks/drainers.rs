@@ -1,0 +1,116 @@
+//! Hooks with `kubectl drain`, with rollouts, and with other interceptors.
+
+use anyhow::{Result, ensure};
+use drydock_tests::clients::eventually;
+use serde_json::json;
+
+use super::app::{App, DB, hook, members};
+use crate::bridge::{bridged_scope, drain, evict};
+use crate::fixture::{
+    Build as _, Cluster, SURGE, TIMEOUT, deployment, name, path_of, pdb, request_of, rollout, text,
+};
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn kubectl_drain_runs_the_job_and_does_not_evict_its_pod() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let mut app = App::new(&cluster, bridged_scope(&cluster, "hook-bridge").await?).await?;
+    let pods = app.deploy(members(2)).await?;
+    app.install_job("nobody", json!({})).await?;
+    let operate = async {
+        for _ in &pods {
+            let runner = app.runner().await?;
+            evict(&app, name(&runner)).await?.expect(429)?;
+            app.shows(&request_of(&runner), "Waiting for Job").await?;
+            app.end(&runner, "Succeeded").await?;
+        }
+        Ok(())
+    };
+    let (kubectl, node) = (cluster.kubectl(), app.node("a"));
+    let arguments = [node.as_str()];
+    let (output, ()) = tokio::try_join!(drain(&kubectl, &arguments), operate)?;
+    ensure!(output.status.success(), "{output:?}");
+    app.is_clean(0).await?;
+    assert_eq!(app.evictions(&pods, 1).await?.len(), 2);
+    app.remove().await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_rollout_waits_for_a_wait_hook() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let mut app = App::new(&cluster, cluster.scope("hook-rollout").await?).await?;
+    let pods = app.deploy(members(1)).await?;
+    app.install(hook(
+        DB,
+        json!({"wait": {"until": "!('busy' in pod.metadata.labels)"}}),
+    ))
+    .await?;
+    app.patch(&path_of(&pods[0]), json!({}).label("busy", "yes"))
+        .await?;
+    // Members are older than their rollout, and creation times are whole seconds.
+    let youngest = text(&app.get(&app.path("Node", &app.node("b"))).await?["metadata"]["creationTimestamp"])?;
+    let is_later = async || Ok((app.caller.get("/livez").await?.time()? > youngest).then_some(()));
+    eventually("the next second", TIMEOUT, is_later).await?;
+    let action = json!({"action": {"external": {"until": "Completed"}}, "maxUnavailable": 2});
+    app.create(rollout(&app.name, &app.name).spec(action)).await?;
+    let request = app.shows(&request_of(&pods[0]), "Waiting for `").await?;
+    ensure!(
+        request["status"]["interceptors"][0]["expectedFinishTime"].is_string(),
+        "{request}"
+    );
+    app.stays(&pods[0]).await?;
+    app.patch(
+        &path_of(&pods[0]),
+        json!({"metadata": {"labels": {"busy": null}}}),
+    )
+    .await?;
+    app.evicted(&pods[0]).await?;
+    app.remove().await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn two_hooks_and_the_stateful_set_interceptor_never_wait_for_each_other() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let mut app = App::new(&cluster, cluster.scope("hook-order").await?).await?;
+    let pods = app.deploy(members(3).annotation(SURGE, "true")).await?;
+    // The interceptor between the two hooks wants the highest ordinal first, and each hook wants another pod last.
+    for (name, priority, last) in [("early", 20_000, "db-2"), ("late", 5000, "db-1")] {
+        let last = json!({"matchLabels": {"statefulset.kubernetes.io/pod-name": last}});
+        app.install(hook(name, json!({"priority": priority, "group": {"last": last}})))
+            .await?;
+    }
+    for pod in &pods {
+        app.request_eviction(pod).await?;
+    }
+    for pod in &pods {
+        let request = app.evicted(pod).await?;
+        ensure!(
+            request["status"]["targetInterceptors"].as_array().map(Vec::len) == Some(4),
+            "{request}"
+        );
+    }
+    app.is_clean(0).await?;
+    assert_eq!(app.evictions(&pods, 2).await?[2], "db-2");
+    app.remove().await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_closed_budget_does_not_stop_a_hook_before_a_surge() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let mut app = App::new(&cluster, cluster.scope("hook-surge").await?).await?;
+    let pods = app.deploy(deployment(DB, 2).annotation(SURGE, "true")).await?;
+    app.protect(pdb(DB, "minAvailable", 2), 2).await?;
+    app.install_job("default-scheduler", json!({})).await?;
+    for pod in &pods {
+        app.request_eviction(pod).await?;
+    }
+    for pod in &pods {
+        app.evicted(pod).await?;
+    }
+    app.is_clean(0).await?;
+    assert_eq!(app.evictions(&pods, 2).await?.len(), 2);
+    app.remove().await
+}

@@ -1,0 +1,101 @@
+//! HTTP hooks. The pod's address is one of this process, on a link that the test creates.
+
+use std::net::{IpAddr, SocketAddr};
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::cluster::Namespaces;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::app::{App, DB, hook};
+use crate::fixture::{Build as _, Cluster, TIMEOUT, path_of, pod, request_of};
+
+/// Runs a member whose port `admin` is at this address.
+pub(super) async fn member_at(app: &App, member: Value, address: SocketAddr) -> Result<Value> {
+    let ports = json!([{"name": "admin", "containerPort": address.port()}]);
+    let member = member
+        .label("app", DB)
+        .spec(json!({"containers": [{"name": "main", "image": "main", "ports": ports}]}));
+    let (path, ip): (_, IpAddr) = (path_of(&app.run(member).await?), address.ip());
+    app.patch(
+        &format!("{path}/status"),
+        json!({"status": {"podIP": ip, "podIPs": [{"ip": ip}]}}),
+    )
+    .await
+}
+
+pub(super) fn http_hook() -> Value {
+    hook(DB, json!({"http": {"port": "admin", "path": "/handover"}}))
+}
+
+/// Accepts a call with this method, and returns its connection and its body.
+async fn call(listener: &TcpListener, method: &str) -> Result<(TcpStream, Value)> {
+    let (mut stream, _) = timeout(TIMEOUT, listener.accept())
+        .await
+        .context(method.to_owned())??;
+    let mut received = Vec::new();
+    while !received.ends_with(b"}") {
+        received.push(stream.read_u8().await?);
+    }
+    let received = String::from_utf8(received)?;
+    ensure!(
+        received.starts_with(&format!("{method} /handover ")),
+        "{received}"
+    );
+    let (_, body) = received.split_once("\r\n\r\n").context("a body")?;
+    Ok((stream, serde_json::from_str(body)?))
+}
+
+async fn answer(listener: &TcpListener, method: &str, status: u16) -> Result<Value> {
+    let (mut stream, body) = call(listener, method).await?;
+    let response = format!("HTTP/1.1 {status} X\r\nRetry-After: 1\r\nContent-Length: 6\r\n\r\nsecret");
+    stream.write_all(response.as_bytes()).await?;
+    Ok(body)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-all"]
+async fn post_is_repeated_until_200_and_delete_follows_a_cancellation_across_a_crash() -> Result<()> {
+    let cluster = Cluster::exclusive().await?;
+    let network = Namespaces::new(0, cluster.control_plane().folder().path()).await?;
+    let listener = TcpListener::bind((network.own_address(), 0)).await?;
+    let app = App::new(&cluster, cluster.scope("hook-http").await?).await?;
+    let member = member_at(&app, pod("db-0"), listener.local_addr()?).await?;
+    let hook = app.install(http_hook()).await?;
+
+    let request = app.request_eviction(&member).await?;
+    let body = answer(&listener, "POST", 202).await?;
+    ensure!(
+        body["uid"] == request["metadata"]["uid"] && body["deadline"].is_string(),
+        "{body}"
+    );
+    assert_eq!(body["requesters"], json!(["suite.example.com"]));
+    answer(&listener, "POST", 500).await?;
+    let blocked = app.blocked(&member, "HookFailed", "status 500").await?;
+    ensure!(!format!("{blocked}{}", app.get(&hook).await?).contains("secret"));
+    let (unanswered, body) = call(&listener, "POST").await?;
+    assert_eq!(body["attempt"], 2);
+
+    cluster
+        .drydock
+        .kill_part(drydock_tests::cluster::Part::Controller);
+    drop(unanswered);
+    app.delete_and_wait(&request_of(&member)).await?;
+    let _controller = cluster.controller("hook-http", &["--secure-port=0", "--leader-elect=false"])?;
+    answer(&listener, "DELETE", 503).await?;
+    assert_eq!(
+        answer(&listener, "DELETE", 200).await?["uid"],
+        request["metadata"]["uid"]
+    );
+    app.is_clean(0).await?;
+
+    app.request_eviction(&member).await?;
+    let (mut last, _) = call(&listener, "POST").await?;
+    app.stays(&member).await?;
+    last.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
+    app.evicted(&member).await?;
+    app.is_clean(0).await?;
+    app.remove().await
+}

@@ -1,0 +1,10 @@
+//! EvictionHooks with the real controller manager and scheduler, under the shipped roles. A tenant with only the role `edit`
+//! creates each hook.
+
+mod app;
+mod changes;
+mod crashes;
+mod drainers;
+mod http;
+mod jobs;
+mod tenant;
