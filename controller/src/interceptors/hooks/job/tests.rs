@@ -117,22 +117,17 @@ fn progress_quotes_the_scheduler_names_the_log_and_waits_for_a_terminating_pod()
     );
     let ending = pod(&json!({"metadata": {"deletionTimestamp": at(30)}}));
     let failed = "Job j failed: BackoffLimitExceeded. See: kubectl logs -n shop job/j";
-    for (job, pods, second, expected) in [
-        (Some(job("Complete")), vec![], 0, Progress::Succeeded),
+    for (type_, pods, second, expected) in [
+        (Some("Complete"), vec![], 0, Progress::Succeeded),
+        (Some("Failed"), vec![], 0, Progress::Failed(failed.to_owned())),
         (
-            Some(job("Failed")),
-            vec![],
-            0,
-            Progress::Failed(failed.to_owned()),
-        ),
-        (
-            Some(job("Other")),
+            Some("Other"),
             vec![&pending],
             0,
             Progress::Stuck("0/3 nodes are available.".to_owned()),
         ),
         (
-            Some(job("Other")),
+            Some("Other"),
             vec![&pending, &running],
             0,
             Progress::Running(String::new()),
@@ -140,6 +135,6 @@ fn progress_quotes_the_scheduler_names_the_log_and_waits_for_a_terminating_pod()
         (None, vec![&ending], 35, Progress::Running(String::new())),
         (None, vec![&ending], 36, Progress::Absent),
     ] {
-        assert_eq!(progress(job.as_ref(), &pods, at(second)), expected);
+        assert_eq!(progress(type_.map(job).as_ref(), &pods, at(second)), expected);
     }
 }
