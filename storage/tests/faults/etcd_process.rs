@@ -1,194 +1,111 @@
-//! A real etcd for a test: a folder of its own, ports from the operating system, killed when dropped.
+//! A member of the test harness's etcd, and stores in it.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
+use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_storage::etcd::{EtcdOptions, EtcdStore};
-use tempfile::TempDir;
+use drydock_storage::etcd::{EtcdOptions, EtcdStore, EtcdTls};
+use drydock_tests::cluster::Etcd;
 
-/// Starting and restarting takes a part of a second; on a busy machine it may take this long.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// A single member needs no slow elections.
+const QUICK: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];
+const NO_FSYNC: &str = "--unsafe-no-fsync";
 
 /// One member.
 pub(crate) struct EtcdProcess {
-    process: Option<Child>,
-    folder: TempDir,
-    client: SocketAddr,
-    peer: SocketAddr,
-    flags: Vec<String>,
+    pub(crate) cluster: Arc<Etcd>,
+    member: usize,
 }
 
-/// The folder of `etcd`, `etcdctl` and `etcdutl`: built once per machine.
-fn binaries() -> &'static PathBuf {
-    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
-    FOLDER.get_or_init(|| {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/cluster/build.sh");
-        let built = Command::new(script)
-            .arg("etcd")
-            .stderr(Stdio::inherit())
-            .output()
-            .unwrap();
-        assert!(built.status.success(), "{script} failed");
-        String::from_utf8(built.stdout).unwrap().trim().into()
-    })
-}
-
-/// An address on which nobody listens.
-pub(crate) fn free_port() -> SocketAddr {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    listener.local_addr().unwrap()
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 impl EtcdProcess {
     /// Starts an empty etcd that does not wait for the disk.
     pub(crate) async fn start() -> Self {
-        Self::start_with(&["--unsafe-no-fsync"]).await
+        Self::start_with(&[NO_FSYNC]).await
     }
 
     /// Starts an empty etcd with more flags.
     pub(crate) async fn start_with(flags: &[&str]) -> Self {
-        let timing = ["--heartbeat-interval=20", "--election-timeout=200"];
-        let flags = [&timing[..], flags].concat();
-        let mut members = Self::start_members(1, &flags).await;
-        members.pop().unwrap()
+        let etcd = Etcd::start_plain(1, &[&QUICK, flags].concat()).await;
+        Self::members(etcd.unwrap()).remove(0)
+    }
+
+    /// Starts an empty etcd that requires client certificates.
+    pub(crate) async fn start_with_tls() -> Self {
+        let etcd = Etcd::start(1, &[QUICK[0], QUICK[1], NO_FSYNC]).await;
+        Self::members(etcd.unwrap()).remove(0)
     }
 
     /// Starts an empty etcd of three members that wait for the disk.
     pub(crate) async fn start_three() -> Vec<Self> {
-        Self::start_members(3, &[]).await
+        Self::members(Etcd::start_plain(3, &[]).await.unwrap())
     }
 
-    async fn start_members(count: usize, flags: &[&str]) -> Vec<Self> {
-        for _ in 0..5 {
-            let peers: Vec<SocketAddr> = (0..count).map(|_| free_port()).collect();
-            let cluster: Vec<String> = peers
-                .iter()
-                .enumerate()
-                .map(|(number, peer)| format!("m{number}=http://{peer}"))
-                .collect();
-            let mut members = Vec::new();
-            for (number, peer) in peers.into_iter().enumerate() {
-                let mut member = Self {
-                    process: None,
-                    folder: tempfile::tempdir().unwrap(),
-                    client: free_port(),
-                    peer,
-                    flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
-                };
-                member.flags.push(format!("--name=m{number}"));
-                member
-                    .flags
-                    .push(format!("--initial-cluster={}", cluster.join(",")));
-                member.spawn();
-                members.push(member);
-            }
-            let mut all_serve = true;
-            for member in &mut members {
-                all_serve &= member.serves().await;
-            }
-            if all_serve {
-                return members;
-            }
-            // Somebody else got one of the ports.
-        }
-        panic!("etcd does not start");
-    }
-
-    fn spawn(&mut self) {
-        let (client, peer) = (self.endpoint(), format!("http://{}", self.peer));
-        let log = std::fs::File::create(self.folder.path().join("log")).unwrap();
-        // The process ends with this one, however this one ends.
-        let mut command = Command::new("setpriv");
-        command
-            .args(["--pdeathsig", "KILL", "--"])
-            .arg(binaries().join("etcd"))
-            .arg(format!(
-                "--data-dir={}",
-                self.folder.path().join("data").display()
-            ))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg("--log-level=warn")
-            .args(&self.flags)
-            .stdout(Stdio::null())
-            .stderr(log);
-        self.process = Some(command.spawn().unwrap());
-    }
-
-    /// Waits until it serves; returns whether it does.
-    async fn serves(&mut self) -> bool {
-        let process = self.process.as_mut().unwrap();
-        let serves = tokio::time::timeout(PATIENCE, async {
-            loop {
-                if process.try_wait().unwrap().is_some() {
-                    return false;
-                }
-                if TcpStream::connect(self.client).is_ok() {
-                    return true;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        });
-        serves.await.unwrap()
+    fn members(etcd: Etcd) -> Vec<Self> {
+        let (count, etcd) = (etcd.count(), Arc::new(etcd));
+        let member = |member| Self {
+            cluster: Arc::clone(&etcd),
+            member,
+        };
+        (0..count).map(member).collect()
     }
 
     /// Kills it, as a crash would.
-    pub(crate) fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().unwrap();
-            process.wait().unwrap();
-        }
+    pub(crate) fn kill(&self) {
+        self.cluster.kill(self.member);
     }
 
     /// Starts it again with its data.
-    pub(crate) async fn restart(&mut self) {
+    pub(crate) async fn restart(&self) {
         self.kill();
-        self.spawn();
-        assert!(self.serves().await, "etcd does not start again");
+        self.cluster.start_member(self.member).unwrap();
+        self.cluster.healthy().await.unwrap();
     }
 
     /// Raises its revision by so much, as an operator does with a new etcd before objects move there.
-    pub(crate) async fn raise(&mut self, by: u64) {
-        let folder = self.folder.path().to_owned();
-        let snapshot = folder.join("snapshot").display().to_string();
+    pub(crate) async fn raise(&self, by: u64) {
+        let data = self.cluster.data(self.member);
+        let snapshot = data.with_extension("snapshot").display().to_string();
         self.etcdctl(&["snapshot", "save", &snapshot]);
         self.kill();
-        std::fs::remove_dir_all(folder.join("data")).unwrap();
-        let (name, peer) = ("m0", format!("http://{}", self.peer));
-        let restored = Command::new(binaries().join("etcdutl"))
-            .args([
-                "snapshot",
-                "restore",
-                &snapshot,
-                "--mark-compacted",
-                "--name",
-                name,
-            ])
+        std::fs::remove_dir_all(data).unwrap();
+        // Such a variable has the name of its flag: ETCD_DATA_DIR is --data-dir.
+        let variables = self.cluster.environment(self.member).unwrap().into_iter();
+        let flags = variables.filter_map(|(name, value)| {
+            let flag = name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-");
+            let describes_member =
+                ["name", "data-dir"].contains(&flag.as_str()) || flag.starts_with("initial");
+            describes_member.then(|| format!("--{flag}={value}"))
+        });
+        run(Command::new(self.cluster.binaries().join("etcdutl"))
+            .args(["snapshot", "restore", &snapshot, "--mark-compacted"])
             .arg(format!("--bump-revision={by}"))
-            .arg(format!("--data-dir={}", folder.join("data").display()))
-            .arg(format!("--initial-cluster={name}={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .output()
-            .unwrap();
-        let said = String::from_utf8_lossy(&restored.stderr);
-        assert!(restored.status.success(), "etcdutl: {said}");
+            .args(flags));
         self.restart().await;
     }
 
     /// Its process id.
     pub(crate) fn id(&self) -> u32 {
-        self.process.as_ref().unwrap().id()
+        self.cluster.process_id(self.member).unwrap()
     }
 
     /// Its client URL.
     pub(crate) fn endpoint(&self) -> String {
-        let is_tls = self.flags.iter().any(|flag| flag.starts_with("--cert-file"));
-        format!("http{}://{}", if is_tls { "s" } else { "" }, self.client)
+        self.cluster.endpoints().swap_remove(self.member)
+    }
+
+    /// The files of a client of [`Self::start_with_tls`].
+    pub(crate) fn tls(&self) -> EtcdTls {
+        EtcdTls {
+            ca: Some(self.cluster.file("ca.crt")),
+            certificate: Some(self.cluster.file("client.crt")),
+            key: Some(self.cluster.file("client.key")),
+        }
     }
 
     /// Options of a store in it.
@@ -207,23 +124,6 @@ impl EtcdProcess {
 
     /// Runs `etcdctl` and returns what it prints.
     pub(crate) fn etcdctl(&self, arguments: &[&str]) -> String {
-        let run = Command::new(binaries().join("etcdctl"))
-            .arg(format!("--endpoints={}", self.endpoint()))
-            .args(arguments)
-            .output()
-            .unwrap();
-        let text = String::from_utf8_lossy(&run.stdout).into_owned();
-        assert!(
-            run.status.success(),
-            "etcdctl {arguments:?}: {text}{}",
-            String::from_utf8_lossy(&run.stderr)
-        );
-        text
-    }
-}
-
-impl Drop for EtcdProcess {
-    fn drop(&mut self) {
-        self.kill();
+        run(self.cluster.etcdctl_command().args(arguments))
     }
 }

@@ -284,7 +284,7 @@ async fn check_everything<S: Store>(store: &S, model: &MemoryStore) -> Result<()
 
 /// A run on an empty etcd. A reopening is another handle, as another server has it; every second one comes after a kill.
 async fn run_on_etcd(steps: Vec<Step>) -> Result<(), TestCaseError> {
-    let mut etcd = EtcdProcess::start().await;
+    let etcd = EtcdProcess::start().await;
     let model = MemoryStore::new();
     let mut store = etcd.store().await;
     for (position, step) in steps.iter().enumerate() {

@@ -1,11 +1,12 @@
-//! An etcd of one or several members, over TLS, whose members can be killed, paused and cut off.
+//! An etcd of one or several members, with or without TLS, whose members can be killed, paused and cut off.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
@@ -19,7 +20,9 @@ use super::pki::{Authority, Validity};
 use super::ports::Ports;
 use super::process::{Lifetime, Process, Processes};
 use crate::clients::eventually;
+use crate::lock;
 
+const START_ATTEMPTS: usize = 5;
 const START_DEADLINE: Duration = Duration::from_mins(1);
 /// How long a command of an operator may take.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(20);
@@ -42,7 +45,8 @@ pub struct Etcd {
     binaries: PathBuf,
     addresses: Vec<Addresses>,
     flags: Vec<String>,
-    authority: Authority,
+    /// `None` without TLS.
+    authority: Option<Mutex<Authority>>,
 }
 
 impl Etcd {
@@ -52,8 +56,43 @@ impl Etcd {
     /// # Errors
     /// It cannot be built, ended, or was not ready in time.
     pub async fn start(count: usize, flags: &[&str]) -> Result<Self> {
+        Self::launch(count, flags, true).await
+    }
+
+    /// Starts an empty etcd without TLS, whose members all listen on loopback.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub async fn start_plain(count: usize, flags: &[&str]) -> Result<Self> {
+        Self::launch(count, flags, false).await
+    }
+
+    /// Tries again if another process takes a port before a member has bound it.
+    async fn launch(count: usize, flags: &[&str], has_tls: bool) -> Result<Self> {
+        for _ in 0..START_ATTEMPTS {
+            let members = Self::spawn(count, flags, has_tls).await?;
+            let lost_a_port = eventually("a port to be taken", START_DEADLINE, async || {
+                let log = |member| {
+                    std::fs::read_to_string(members.folder.path().join(format!("etcd-{member}.log")))
+                };
+                let mut logs = (0..count).flat_map(log);
+                Ok(logs
+                    .any(|log| log.contains("address already in use"))
+                    .then_some(()))
+            });
+            tokio::select! {
+                healthy = members.healthy() => healthy.map(drop)?,
+                Ok(()) = lost_a_port => continue,
+            }
+            return Ok(members);
+        }
+        bail!("other processes took the ports of etcd {START_ATTEMPTS} times")
+    }
+
+    async fn spawn(count: usize, flags: &[&str], has_tls: bool) -> Result<Self> {
+        let authority = has_tls.then(|| Authority::new("etcd")).transpose()?;
         let folder = Folder::temporary()?;
-        let namespaces = if count > 1 && namespaces::are_possible() {
+        let namespaces = if count > 1 && has_tls && namespaces::are_possible() {
             Some(Namespaces::new(count, folder.path()).await?)
         } else {
             None
@@ -80,13 +119,14 @@ impl Etcd {
             binaries: etcd_folder().await?,
             addresses,
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
-            authority: Authority::new("etcd")?,
+            authority: authority.map(Mutex::new),
         };
-        members.renew_certificates()?;
+        if has_tls {
+            members.renew_certificates()?;
+        }
         for member in 0..count {
             members.start_member(member)?;
         }
-        members.healthy().await?;
         Ok(members)
     }
 
@@ -102,7 +142,7 @@ impl Etcd {
     /// It cannot be started.
     pub fn start_member(&self, member: usize) -> Result<()> {
         let own = self.addresses.get(member).context("a member")?;
-        let (client, peer) = (format!("https://{}", own.client), format!("http://{}", own.peer));
+        let (client, peer) = (self.url(own), format!("http://{}", own.peer));
         let binary = self.binaries.join("etcd");
         let mut command = match &self.namespaces {
             Some(namespaces) => namespaces.command(member, &binary)?,
@@ -116,10 +156,9 @@ impl Etcd {
             .arg(flag("listen-peer-urls", &peer))
             .arg(flag("initial-advertise-peer-urls", &peer))
             .arg(flag("initial-cluster", self.initial_cluster()))
-            .arg(flag("trusted-ca-file", self.file("ca.crt").display()))
-            .arg(flag("cert-file", self.file("server.crt").display()))
-            .arg(flag("key-file", self.file("server.key").display()))
-            .args(["--client-cert-auth", "--log-level=warn"])
+            .args(self.tls_flags(["trusted-ca-file", "cert-file", "key-file"], "server"))
+            .args(self.authority.is_some().then_some("--client-cert-auth"))
+            .arg("--log-level=warn")
             .args(&self.flags);
         let name = format!("etcd-{member}");
         let process = Process::spawn(command, &name, self.folder.path(), Lifetime::WithParent)?;
@@ -131,6 +170,12 @@ impl Etcd {
     #[must_use]
     pub fn data(&self, member: usize) -> PathBuf {
         self.folder.path().join(format!("data-{member}"))
+    }
+
+    /// The process ID of a member that runs.
+    #[must_use]
+    pub fn process_id(&self, member: usize) -> Option<u32> {
+        self.processes.id(&member)
     }
 
     /// Kills a member.
@@ -197,13 +242,8 @@ impl Etcd {
     /// # Errors
     /// It fails, or does not end in time.
     pub async fn etcdctl(&self, arguments: &[&str], input: &[u8]) -> Result<String> {
-        let endpoints: Vec<String> = self.endpoints();
-        let mut command = tokio::process::Command::new(self.binaries.join("etcdctl"));
+        let mut command = tokio::process::Command::from(self.etcdctl_command());
         command
-            .arg(flag("endpoints", endpoints.join(",")))
-            .arg(flag("cacert", self.file("ca.crt").display()))
-            .arg(flag("cert", self.file("client.crt").display()))
-            .arg(flag("key", self.file("client.key").display()))
             .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -224,6 +264,30 @@ impl Etcd {
         String::from_utf8(output.stdout).context("etcdctl prints text")
     }
 
+    /// The command `etcdctl` with the URLs of all members and the certificate of a client.
+    #[must_use]
+    pub fn etcdctl_command(&self) -> Command {
+        let mut command = Command::new(self.binaries.join("etcdctl"));
+        command
+            .arg(flag("endpoints", self.endpoints().join(",")))
+            .args(self.tls_flags(["cacert", "cert", "key"], "client"));
+        command
+    }
+
+    /// The flags of these names for the CA, and for the certificate and key of `client` or `server`. None without TLS.
+    fn tls_flags(&self, names: [&str; 3], side: &str) -> Vec<String> {
+        let files = ["ca.crt".to_owned(), format!("{side}.crt"), format!("{side}.key")];
+        let flags = names.into_iter().zip(files).filter(|_| self.authority.is_some());
+        flags
+            .map(|(name, file)| flag(name, self.file(&file).display()))
+            .collect()
+    }
+
+    fn url(&self, member: &Addresses) -> String {
+        let scheme = if self.authority.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", member.client)
+    }
+
     /// The folder of `etcd`, `etcdctl` and `etcdutl`.
     #[must_use]
     pub fn binaries(&self) -> &Path {
@@ -233,8 +297,16 @@ impl Etcd {
     /// The client URLs.
     #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
-        let urls = self.addresses.iter().map(|it| format!("https://{}", it.client));
-        urls.collect()
+        self.addresses.iter().map(|member| self.url(member)).collect()
+    }
+
+    /// Replaces the CA and all certificates. A member trusts the new CA once it has restarted.
+    ///
+    /// # Errors
+    /// As for [`renew_certificates`](Self::renew_certificates).
+    pub fn replace_authority(&self) -> Result<()> {
+        *lock(self.authority.as_ref().context("this etcd has no TLS")?) = Authority::new("etcd")?;
+        self.renew_certificates()
     }
 
     /// Replaces the certificates of members and clients, and their keys, all at once.
@@ -242,6 +314,7 @@ impl Etcd {
     /// # Errors
     /// They cannot be made or written.
     pub fn renew_certificates(&self) -> Result<()> {
+        let authority = lock(self.authority.as_ref().context("this etcd has no TLS")?);
         let link = self.folder.path().join(CERTIFICATES);
         let before = std::fs::read_link(&link).ok();
         let folder = tempfile::Builder::new()
@@ -251,10 +324,10 @@ impl Etcd {
             .keep();
         let mut addresses: Vec<IpAddr> = self.addresses.iter().map(|it| it.client.ip()).collect();
         addresses.push(Ipv4Addr::LOCALHOST.into());
-        let server = self.authority.serving_at(&addresses, Validity::Current)?;
-        let client = self.authority.client("drydock", None, Validity::Current)?;
+        let server = authority.serving_at(&addresses, Validity::Current)?;
+        let client = authority.client("drydock", None, Validity::Current)?;
         for (name, text) in [
-            ("ca.crt", &self.authority.certificate()),
+            ("ca.crt", &authority.certificate()),
             ("server.crt", &server.certificate),
             ("server.key", &server.key),
             ("client.crt", &client.certificate),
@@ -272,7 +345,9 @@ impl Etcd {
         Ok(())
     }
 
-    fn file(&self, name: &str) -> PathBuf {
+    /// The path of `ca.crt`, `client.crt` or `client.key`. It stays the same when they are renewed.
+    #[must_use]
+    pub fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(CERTIFICATES).join(name)
     }
 
@@ -289,7 +364,7 @@ impl Etcd {
             ("ETCD_DATA_DIR", self.data(member).display().to_string()),
             ("ETCD_INITIAL_CLUSTER", self.initial_cluster()),
             ("ETCD_INITIAL_ADVERTISE_PEER_URLS", format!("http://{}", own.peer)),
-            ("ETCDCTL_ENDPOINTS", format!("https://{}", own.client)),
+            ("ETCDCTL_ENDPOINTS", self.url(own)),
             ("ETCDCTL_CACERT", file("ca.crt")),
             ("ETCDCTL_CERT", file("client.crt")),
             ("ETCDCTL_KEY", file("client.key")),
@@ -312,13 +387,10 @@ impl Etcd {
     /// The flags of a server that stores its objects in it.
     #[must_use]
     pub fn server_flags(&self) -> Vec<String> {
-        vec![
-            "--storage-backend=etcd".to_owned(),
-            flag("etcd-servers", self.endpoints().join(",")),
-            flag("etcd-cafile", self.file("ca.crt").display()),
-            flag("etcd-certfile", self.file("client.crt").display()),
-            flag("etcd-keyfile", self.file("client.key").display()),
-        ]
+        let mut flags = self.tls_flags(["etcd-cafile", "etcd-certfile", "etcd-keyfile"], "client");
+        flags.push("--storage-backend=etcd".to_owned());
+        flags.push(flag("etcd-servers", self.endpoints().join(",")));
+        flags
     }
 }
 

@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 
 use drydock_storage::etcd::{EtcdOpenError, EtcdOptions, EtcdStore};
+use drydock_tests::cluster::Ports;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::etcd_process::{EtcdProcess, free_port};
+use crate::etcd_process::EtcdProcess;
 
 const LONG_AGO: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
@@ -94,7 +95,8 @@ async fn members_whose_clocks_are_apart_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_serves_http_elsewhere_is_not_compared() {
-    let http = format!("--listen-client-http-urls=http://{}", free_port());
+    let address = Ports::reserve(1).unwrap().take().unwrap();
+    let http = format!("--listen-client-http-urls=http://{address}");
     let etcd = EtcdProcess::start_with(&["--unsafe-no-fsync", &http]).await;
     let (_, opened) = EtcdStore::open(etcd.options()).await.unwrap();
     assert_eq!(opened.without_clock, [etcd.endpoint()]);

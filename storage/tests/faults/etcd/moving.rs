@@ -50,7 +50,7 @@ async fn export_of(
     let file = source.keep().join("all.export");
     store.export(&file, &|_| {}).unwrap();
     store.close(Duration::from_secs(10)).await.unwrap();
-    let mut etcd = EtcdProcess::start().await;
+    let etcd = EtcdProcess::start().await;
     etcd.raise(1_000_000).await;
     (file, etcd)
 }
@@ -208,7 +208,7 @@ async fn many_objects_move_within_two_minutes_each_way() {
         }
     }
     source.export(&file, &|_| {}).unwrap();
-    let mut etcd = EtcdProcess::start_with(&[]).await;
+    let etcd = EtcdProcess::start_with(&[]).await;
     etcd.raise(1_000_000_000).await;
     let steps = std::sync::Mutex::new(std::collections::BTreeMap::new());
     let began = tokio::time::Instant::now();

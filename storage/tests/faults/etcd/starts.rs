@@ -109,7 +109,7 @@ async fn two_clusters_behind_one_list_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_etcd_that_does_not_answer_is_named() {
-    let mut etcd = EtcdProcess::start().await;
+    let etcd = EtcdProcess::start().await;
     etcd.kill();
     let error = refused(EtcdOptions {
         start_wait: Duration::from_millis(100),
@@ -124,7 +124,7 @@ async fn an_etcd_that_does_not_answer_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_down_does_not_hinder_a_start() {
-    let (etcd, mut down) = (EtcdProcess::start().await, EtcdProcess::start().await);
+    let (etcd, down) = (EtcdProcess::start().await, EtcdProcess::start().await);
     down.kill();
     let options = EtcdOptions {
         endpoints: vec![down.endpoint(), etcd.endpoint()],

@@ -348,7 +348,7 @@ async fn etcd_is_strictly_serializable() {
 /// happened or not, watches go on without a gap, and a second server sees the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn etcd_is_strictly_serializable_across_kills() {
-    let mut etcd = EtcdProcess::start_with(&[]).await;
+    let etcd = EtcdProcess::start_with(&[]).await;
     let recorder = Arc::new(Recorder::default());
     let mut watches = Watches::new();
     let (store, other) = (etcd.store().await, etcd.store().await);
@@ -386,7 +386,7 @@ async fn etcd_is_strictly_serializable_across_kills() {
 /// Each of three members, and so the leader, is killed while clients write through two servers, and starts again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn etcd_is_strictly_serializable_across_the_loss_of_any_member() {
-    let mut members = EtcdProcess::start_three().await;
+    let members = EtcdProcess::start_three().await;
     let endpoints: Vec<String> = members.iter().map(EtcdProcess::endpoint).collect();
     let open = || async {
         let options = EtcdOptions {
@@ -399,7 +399,7 @@ async fn etcd_is_strictly_serializable_across_the_loss_of_any_member() {
     let recorder = Arc::new(Recorder::default());
     let mut watches = Watches::new();
     let each = (operations() / 6).max(CLIENTS * 8);
-    for (life, member) in (30..).zip(&mut members) {
+    for (life, member) in (30..).zip(&members) {
         let before = recorder.operations().len() as u64;
         let [one, two] = &stores;
         let work = async {
