@@ -12,6 +12,7 @@
 //! conformance             the rules of a Kubernetes API server
 //! standalone              the server without a cluster, and the controller
 //! ledger                  a record of all writes, which checks every list and watch
+//! checked_load            the writers, watchers and lists of the soak and of the fault runs
 //! lines                   the lines of a watch's body
 //! manual                  the labeled code blocks of the manual
 //! abuse                   what users can do to each other, and a client that must not notice
@@ -27,6 +28,7 @@
 
 pub mod abuse;
 pub mod calls;
+mod checked_load;
 pub mod clients;
 pub mod cluster;
 pub mod conformance;

@@ -1,5 +1,6 @@
 //! The faults: what is done to servers and etcd, and when it is over.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,11 +10,13 @@ use fastrand::Rng;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::shared::Shared;
 use super::{PATIENCE, Settings};
+use crate::checked_load::Load;
 use crate::clients::{Protocol, eventually};
 use crate::cluster::Etcd;
 use crate::ledger::run::Phase;
+use crate::lock;
+use crate::standalone::Standalone;
 
 /// How long a killed process stays away, and a link down.
 const AWAY: Duration = Duration::from_secs(2);
@@ -25,7 +28,7 @@ const FILLING_BYTES: usize = 1_400_000;
 const FILLING_PREFIX: &str = "/filling/";
 /// The most keys that may be needed to fill etcd.
 const MOST_FILLINGS: usize = 100;
-/// More events, with [`LARGE_BYTES`](super::writers) twice in each, than etcd and the connection of a stopped server hold for
+/// More events, each with two large objects, than etcd and the connection of a stopped server hold for
 /// its watch. On a busy machine fewer are written in time.
 const LAG: u64 = 300;
 const LONGEST_LAG: Duration = Duration::from_secs(8);
@@ -98,7 +101,8 @@ pub(super) fn deck(count: usize, can_cut_off: bool, random: &mut Rng) -> Vec<Fau
 }
 
 pub(super) struct Injection {
-    shared: Arc<Shared>,
+    load: Arc<Load>,
+    servers: Arc<[Standalone]>,
     members: Etcd,
     random: Rng,
     /// Each server's process when certificates were renewed, and the length of its log then.
@@ -106,9 +110,10 @@ pub(super) struct Injection {
 }
 
 impl Injection {
-    pub(super) fn new(shared: Arc<Shared>, members: Etcd, random: Rng) -> Self {
+    pub(super) fn new(load: Arc<Load>, servers: Arc<[Standalone]>, members: Etcd, random: Rng) -> Self {
         Self {
-            shared,
+            load,
+            servers,
             members,
             random,
             renewed: Vec::new(),
@@ -121,8 +126,8 @@ impl Injection {
 
     /// Injects a fault, takes it back, and waits until all clients are as they should be. Returns a line about it.
     pub(super) async fn inject(&mut self, fault: Fault, settings: &Settings) -> Result<String> {
-        self.shared.fault.fetch_add(1, Ordering::Relaxed);
-        drop(self.shared.take_waits());
+        self.load.faults.fetch_add(1, Ordering::Relaxed);
+        lock(&self.load.waits).clear();
         let began = Instant::now();
         let what = match fault {
             Fault::Certificates => self.certificates()?,
@@ -136,7 +141,10 @@ impl Injection {
             Fault::Full => self.full().await?,
         };
         self.recover().await?;
-        let longest = self.shared.take_waits().into_values().max().unwrap_or_default();
+        let longest = take(&mut *lock(&self.load.waits))
+            .into_values()
+            .max()
+            .unwrap_or_default();
         if matches!(fault, Fault::Leader | Fault::LeaderCutOff) {
             self.judge(&what, longest, settings.leader_bound);
         }
@@ -149,7 +157,7 @@ impl Injection {
     fn judge(&self, what: &str, longest: Duration, bound: Duration) {
         if longest > bound {
             let error = anyhow::Error::msg(format!("a client waited {longest:?}, longer than {bound:?}"));
-            self.shared.violation(what, &error);
+            self.load.violation(what, &error);
         }
     }
 
@@ -164,7 +172,7 @@ impl Injection {
     fn certificates(&mut self) -> Result<String> {
         let member = self.random.usize(..self.members.count());
         self.renewed.clear();
-        for server in &self.shared.servers {
+        for server in self.servers.iter() {
             self.renewed.push((server.process_id(), server.log()?.len()));
         }
         self.members.renew_certificates()?;
@@ -174,13 +182,13 @@ impl Injection {
     }
 
     async fn server(&mut self, settings: &Settings) -> Result<String> {
-        let (began, killed) = (Instant::now(), self.random.usize(..self.shared.servers.len()));
-        let server = self.shared.servers.get(killed).context("a server")?;
+        let (began, killed) = (Instant::now(), self.random.usize(..self.servers.len()));
+        let server = self.servers.get(killed).context("a server")?;
         server.kill();
         sleep(AWAY).await;
         server.start_again().await?;
         self.recover().await?;
-        let waits = self.shared.take_waits();
+        let waits = take(&mut *lock(&self.load.waits));
         let of = |is_own: bool| {
             let chosen = waits.iter().filter(|(home, _)| (**home == killed) == is_own);
             chosen.map(|(_, wait)| *wait).max().unwrap_or_default()
@@ -224,12 +232,12 @@ impl Injection {
     async fn quorum(&mut self) -> Result<String> {
         let left = self.random.usize(..self.members.count());
         let killed: Vec<_> = (0..self.members.count()).filter(|it| *it != left).collect();
-        let refused = self.shared.counters.refusals.load(Ordering::Relaxed);
+        let refused = self.load.counters.refusals.load(Ordering::Relaxed);
         for member in &killed {
             self.members.kill(*member);
         }
         self.exceeds(
-            &self.shared.counters.refusals,
+            &self.load.counters.refusals,
             refused,
             "a refusal without a quorum",
         )
@@ -242,24 +250,24 @@ impl Injection {
     }
 
     async fn compaction(&mut self) -> Result<String> {
-        let stopped = self.random.usize(..self.shared.servers.len());
-        let server = self.shared.servers.get(stopped).context("a server")?;
+        let stopped = self.random.usize(..self.servers.len());
+        let server = self.servers.get(stopped).context("a server")?;
         server.pause()?;
-        self.shared.is_hurried.store(true, Ordering::Relaxed);
-        let writes = || self.shared.counters.writes.load(Ordering::Relaxed);
+        self.load.is_hurried.store(true, Ordering::Relaxed);
+        let writes = || self.load.counters.writes.load(Ordering::Relaxed);
         let (before, began) = (writes(), Instant::now());
-        let before_expired = self.shared.counters.expired.load(Ordering::Relaxed);
+        let before_expired = self.load.counters.expired.load(Ordering::Relaxed);
         while writes() < before + LAG && began.elapsed() < LONGEST_LAG {
             sleep(Duration::from_millis(20)).await;
         }
         let lag = writes() - before;
-        let through = self.shared.run.ledger().acknowledged_to().to_string();
+        let through = self.load.run.ledger().acknowledged_to().to_string();
         let compacted = self.compact(&["compact", &through]).await;
         server.resume()?;
-        self.shared.is_hurried.store(false, Ordering::Relaxed);
+        self.load.is_hurried.store(false, Ordering::Relaxed);
         compacted?;
         if lag >= LAG {
-            let expired = &self.shared.counters.expired;
+            let expired = &self.load.counters.expired;
             self.exceeds(expired, before_expired, "a watch that has to list again")
                 .await?;
         }
@@ -274,7 +282,7 @@ impl Injection {
     }
 
     async fn full(&mut self) -> Result<String> {
-        let counters = &self.shared.counters;
+        let counters = &self.load.counters;
         let refused = counters.full.load(Ordering::Relaxed);
         let filling = vec![b'x'; FILLING_BYTES];
         let mut count = 0;
@@ -298,7 +306,7 @@ impl Injection {
         self.exceeds(&counters.removals, removed, "a deletion while etcd is full")
             .await?;
         // What is watched may not be compacted before it was seen.
-        self.shared.known_to(through).await?;
+        self.load.known_to(through).await?;
         self.compact(&["compact", "--physical", &through.to_string()])
             .await?;
         etcdctl(&["defrag"]).await?;
@@ -317,7 +325,7 @@ impl Injection {
     /// Waits until a counter is above a value.
     async fn exceeds(&self, counter: &AtomicU64, before: u64, what: &str) -> Result<()> {
         eventually(what, PATIENCE, async || {
-            let is_more = counter.load(Ordering::Relaxed) > before || self.shared.run.phase() == Phase::Over;
+            let is_more = counter.load(Ordering::Relaxed) > before || self.load.run.phase() == Phase::Over;
             Ok(is_more.then_some(()))
         })
         .await
@@ -326,32 +334,33 @@ impl Injection {
     /// Waits until everybody serves and every client has gone on: writes succeed, nobody waits for a request that was sent
     /// before, which the next fault would count as its own, and every watcher is up to date.
     async fn recover(&self) -> Result<()> {
-        let shared = &self.shared;
+        let load = &self.load;
         self.members.healthy().await?;
-        for server in &shared.servers {
+        for server in self.servers.iter() {
             let caller = server.caller(Protocol::Http1)?;
             eventually("a server to be ready", PATIENCE, async || {
                 Ok((caller.get("/readyz").await?.status == 200).then_some(()))
             })
             .await?;
         }
-        let written = shared.counters.writes.load(Ordering::Relaxed);
-        self.exceeds(&shared.counters.writes, written, "a write after a fault")
+        let written = load.counters.writes.load(Ordering::Relaxed);
+        self.exceeds(&load.counters.writes, written, "a write after a fault")
             .await?;
-        let sent = shared.turns();
+        let sent = load.answered.read();
         eventually("every client to go on", PATIENCE, async || {
-            let all = shared
-                .turns()
+            let all = load
+                .answered
+                .read()
                 .into_iter()
                 .zip(&sent)
                 .all(|(now, then)| now >= then.saturating_add(2));
-            Ok((all || shared.run.phase() == Phase::Over).then_some(()))
+            Ok((all || load.run.phase() == Phase::Over).then_some(()))
         })
         .await?;
-        let target = shared.run.ledger().acknowledged_to();
-        let is_behind = |watched: &AtomicU64| watched.load(Ordering::SeqCst) < target;
+        let target = load.run.ledger().acknowledged_to();
         eventually("every watch to be up to date", PATIENCE, async || {
-            let all = !shared.watched.iter().any(is_behind) || shared.run.phase() == Phase::Over;
+            let all = load.watched.read().iter().all(|watched| *watched >= target)
+                || load.run.phase() == Phase::Over;
             Ok(all.then_some(()))
         })
         .await
@@ -364,7 +373,7 @@ impl Injection {
             let answer = self.members.etcdctl(arguments, &[]).await;
             lines.push(answer.unwrap_or_else(|error| format!("{error:#}")));
         }
-        for server in &self.shared.servers {
+        for server in self.servers.iter() {
             let log = server.log().unwrap_or_else(|error| format!("{error:#}"));
             let from = log.lines().count().saturating_sub(LOG_LINES);
             lines.extend(log.lines().skip(from).map(str::to_owned));
@@ -374,7 +383,7 @@ impl Injection {
 
     /// Waits until every server uses the newest certificates: it has read them since, or started with them.
     pub(super) async fn finish(&self) -> Result<()> {
-        for (server, (process, logged)) in self.shared.servers.iter().zip(&self.renewed) {
+        for (server, (process, logged)) in self.servers.iter().zip(&self.renewed) {
             eventually("a server to use new certificates", PATIENCE, async || {
                 let log = server.log()?;
                 let since = log.get(*logged..).unwrap_or_default();

@@ -13,42 +13,33 @@
 //!
 //! Start at [`run`]; the faults are in `injection`.
 
-mod client;
 mod injection;
-mod readers;
-mod shared;
-mod watchers;
-mod writers;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use fastrand::Rng;
 use futures_util::future::try_join_all;
-use serde_json::json;
 use tokio::task::JoinSet;
 
-use self::client::Client;
 use self::injection::{Injection, deck};
-use self::shared::{Shared, Turns};
-use self::watchers::Watcher;
-use crate::clients::{Protocol, eventually};
+use crate::checked_load::{Client, Load, Observer, Profile, Watcher, Writers, list, lists};
 use crate::cluster::Etcd;
 use crate::ledger::run::Phase;
 use crate::ledger::wire::Place;
-use crate::ledger::{Group, Ledger, Selection};
+use crate::ledger::{Group, Selection};
 use crate::standalone::Standalone;
 
 /// Servers, and members of etcd.
 const SERVERS: usize = 3;
 const MEMBERS: usize = 3;
 const NAMESPACES: u32 = 2;
-/// Each lane writes its own objects, one write after the other.
-const LANES: u32 = 6;
-const WRITERS: usize = LANES as usize;
-const OBJECTS: u32 = 8 * LANES;
+const WRITERS: usize = 6;
+const OBJECTS: u32 = 48;
+/// The pause between two lists of a reader.
+const LISTS_EVERY: Duration = Duration::from_millis(150);
 const GROUPS: u16 = 3;
 const OBJECT_BYTES: usize = 2700;
 /// The faults of a round. All kinds occur in five rounds.
@@ -109,24 +100,25 @@ pub async fn run(settings: &Settings, say: impl Fn(&str)) -> Result<Summary> {
     let mut flags = members.server_flags();
     flags.push("--etcd-compaction-interval=30s".to_owned());
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let servers = try_join_all((0..SERVERS).map(|_| Standalone::start_with(&flags))).await?;
-    let place = Place {
-        prefix: "faults-".to_owned(),
-        namespaces: NAMESPACES,
-        object_bytes: OBJECT_BYTES,
-    };
-    let from = prepare(&servers, &place).await?;
-    let selections = selections();
-    let ledger = Ledger::new(OBJECTS, NAMESPACES, &selections, from);
-    let shared = Arc::new(Shared::new(
-        servers,
-        place,
-        ledger,
-        2 * SERVERS,
-        WRITERS + SERVERS,
-    ));
-    let load = Load::start(&shared, settings.seed);
-    let mut injection = Injection::new(Arc::clone(&shared), members, Rng::with_seed(settings.seed));
+    let servers: Arc<[_]> = try_join_all((0..SERVERS).map(|_| Standalone::start_with(&flags)))
+        .await?
+        .into();
+    let first = servers.first().context("a server")?;
+    let load = Load::prepare(first, profile(settings.seed), &selections()).await?;
+    let client = |number| Client::failover(&load, &servers, number);
+    let observer = Observer::start(client(0));
+    let (mut requests, mut watchers) = (JoinSet::new(), JoinSet::new());
+    Writers::fill((0..WRITERS).map(client).collect())
+        .await?
+        .start(&mut requests);
+    for home in 0..SERVERS {
+        requests.spawn(lists(client(home), LISTS_EVERY));
+    }
+    for (number, class) in load.classes().into_iter().cycle().take(2 * SERVERS).enumerate() {
+        watchers.spawn(Watcher::new(client(number), number, class).run());
+    }
+    let random = Rng::with_seed(settings.seed);
+    let mut injection = Injection::new(Arc::clone(&load), Arc::clone(&servers), members, random);
     let faults = deck(
         settings.rounds * FAULTS_OF_A_ROUND,
         injection.can_cut_off(),
@@ -138,7 +130,7 @@ pub async fn run(settings: &Settings, say: impl Fn(&str)) -> Result<Summary> {
             Ok(line) => line,
             // What clients and servers saw before tells more than what was waited for in vain.
             Err(error) => {
-                let (counts, violations) = (shared.counts(), shared.run.faults().join("\n"));
+                let (counts, violations) = (load.counters.to_string(), load.run.faults().join("\n"));
                 let state = injection.describe().await;
                 let start = settings.seed;
                 let detail =
@@ -149,16 +141,26 @@ pub async fn run(settings: &Settings, say: impl Fn(&str)) -> Result<Summary> {
         let line = format!("round {}: {line}", number / FAULTS_OF_A_ROUND + 1);
         say(&line);
         lines.push(line);
-        if shared.run.phase() == Phase::Over {
+        if load.run.phase() == Phase::Over {
             break;
         }
     }
     injection.finish().await?;
-    load.end(&shared).await?;
+    load.run.enter(Phase::Drain);
+    requests.join_all().await;
+    observer.close().await;
+    watchers.join_all().await;
+    for mut client in (0..SERVERS).map(client) {
+        for class in load.classes() {
+            if let Err(violation) = list(&mut client, class, None).await {
+                load.violation(&format!("the last list of {:?}", class.1), &violation);
+            }
+        }
+    }
     Ok(Summary {
-        counts: shared.counts(),
+        counts: load.counters.to_string(),
         lines,
-        violations: shared.run.faults(),
+        violations: load.run.faults(),
     })
 }
 
@@ -176,86 +178,21 @@ fn selections() -> Vec<Selection> {
     all
 }
 
-/// Creates the namespaces and returns the revision that the load starts after.
-async fn prepare(servers: &[Standalone], place: &Place) -> Result<u64> {
-    let server = servers.first().context("a server")?;
-    let caller = server.caller(Protocol::Http2)?;
-    for number in 0..place.namespaces {
-        let namespace = json!({ "metadata": { "name": place.namespace(number) } });
-        caller.post("/api/v1/namespaces", &namespace).await?.expect(201)?;
-    }
-    let list = caller.get(&place.path(Selection::default())).await?.expect(200)?;
-    let items = list.get("items").and_then(|items| items.as_array());
-    ensure!(
-        items.is_some_and(Vec::is_empty),
-        "the servers have objects already"
-    );
-    let revision = list.pointer("/metadata/resourceVersion");
-    let revision = revision
-        .and_then(|it| it.as_str())
-        .context("a list has a revision")?;
-    Ok(revision.parse()?)
-}
-
-/// The clients.
-struct Load {
-    writers: JoinSet<()>,
-    watchers: JoinSet<()>,
-    observer: tokio::task::JoinHandle<()>,
-}
-
-impl Load {
-    fn start(shared: &Arc<Shared>, seed: u64) -> Self {
-        let (mut writers, mut watchers) = (JoinSet::new(), JoinSet::new());
-        let classes: Vec<_> = shared.run.ledger().classes().collect();
-        let observer = tokio::spawn(watchers::observe(Arc::clone(shared)));
-        for lane in 0..LANES {
-            let random = Rng::with_seed(seed.wrapping_add(u64::from(lane)));
-            writers.spawn(writers::run(Arc::clone(shared), lane, random));
-        }
-        for home in 0..SERVERS {
-            let turns = Turns::new(Arc::clone(shared), WRITERS + home);
-            writers.spawn(readers::run(Arc::clone(shared), home, turns, classes.clone()));
-        }
-        for (number, class) in classes.iter().cycle().take(2 * SERVERS).enumerate() {
-            watchers.spawn(Watcher::new(Arc::clone(shared), number, *class).run());
-        }
-        Self {
-            writers,
-            watchers,
-            observer,
-        }
-    }
-
-    /// Lets everything that was written arrive everywhere.
-    async fn end(mut self, shared: &Arc<Shared>) -> Result<()> {
-        shared.run.enter(Phase::Drain);
-        while let Some(ended) = self.writers.join_next().await {
-            ended.context("a writer or reader ended early")?;
-        }
-        let settled = async || {
-            let is_settled = shared.run.ledger().unsettled() == 0 || shared.run.phase() == Phase::Over;
-            Ok(is_settled.then_some(()))
-        };
-        // The ledger says what is missing.
-        eventually("the last events", PATIENCE, settled).await.ok();
-        self.observer.abort();
-        self.observer.await.ok();
-        if let Err(violation) = shared.run.close() {
-            shared.violation("the watch of everything", &violation.into());
-        }
-        while let Some(ended) = self.watchers.join_next().await {
-            ended.context("a watcher ended early")?;
-        }
-        for home in 0..SERVERS {
-            let mut client = Client::new(Arc::clone(shared), home);
-            let classes: Vec<_> = shared.run.ledger().classes().collect();
-            for (class, selection) in classes {
-                if let Err(violation) = readers::list(shared, &mut client, class, selection).await {
-                    shared.violation(&format!("the last list of {selection:?}"), &violation);
-                }
-            }
-        }
-        Ok(())
+fn profile(seed: u64) -> Profile {
+    Profile {
+        place: Place {
+            prefix: "faults-".to_owned(),
+            namespaces: NAMESPACES,
+            object_bytes: OBJECT_BYTES,
+        },
+        objects: OBJECTS,
+        groups: GROUPS,
+        beat: Duration::from_millis(60),
+        get_percent: 25,
+        delete_percent: 8,
+        move_percent: 100,
+        check_every: Duration::from_millis(200),
+        patience: PATIENCE,
+        seed,
     }
 }

@@ -4,12 +4,17 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
+use crate::checked_load::Profile;
 use crate::environment::number;
+use crate::ledger::wire::Place;
 
 /// Objects of a namespace.
 const NAMESPACE_OBJECTS: u32 = 150;
 /// Objects of a group.
 const GROUP_OBJECTS: u32 = 1500;
+
+/// As many writers as the benchmarks have clients.
+const LANES: u32 = 64;
 
 /// One soak.
 #[derive(Clone, Debug)]
@@ -103,8 +108,27 @@ impl Settings {
         self.window + self.window / 4 + Duration::from_mins(1)
     }
 
-    /// How late an event may be.
-    pub(super) fn patience(&self) -> Duration {
-        Duration::from_mins(2).max(self.window / 2)
+    /// The number of writers.
+    pub(super) fn lanes(&self) -> u32 {
+        LANES.min(self.objects)
+    }
+
+    pub(super) fn profile(&self) -> Profile {
+        Profile {
+            place: Place {
+                prefix: "soak-".to_owned(),
+                namespaces: self.namespaces(),
+                object_bytes: self.object_bytes,
+            },
+            objects: self.objects,
+            groups: self.groups(),
+            beat: Duration::from_secs(1) * self.lanes() / self.writes,
+            get_percent: 0,
+            delete_percent: 5,
+            move_percent: 12,
+            check_every: Duration::from_secs(5),
+            patience: Duration::from_mins(2).max(self.window / 2),
+            seed: 0,
+        }
     }
 }

@@ -23,7 +23,12 @@ impl Backend for Etcd {
     const ENDS_AT_ONCE: bool = false;
 
     async fn open(&self) -> EtcdStore {
-        self.0.get_or_init(EtcdProcess::start).await.store().await
+        // This future must be `Send`, which the compiler cannot prove of the async closures in the harness.
+        let start = || tokio::runtime::Handle::current().block_on(EtcdProcess::start());
+        let etcd = self
+            .0
+            .get_or_init(|| async { tokio::task::spawn_blocking(start).await.unwrap() });
+        etcd.await.store().await
     }
 }
 
