@@ -69,7 +69,7 @@ rules:
   verbs: [get, list, watch]
 - apiGroups: [coordination.k8s.io]
   resources: [evictionhooks/status]
-  verbs: [update, patch]
+  verbs: [patch]
 - apiGroups: [coordination.k8s.io]
   resources: [evictionrequests/status, nodemaintenances/status, evictioninterceptors/status]
   verbs: [patch]
@@ -303,7 +303,7 @@ rules:
   verbs: [get]
 - apiGroups: [batch]
   resources: [jobs]
-  verbs: [get, list, create, delete]
+  verbs: [get, create, delete]
 # Only an Event says why a Job has no pod.
 - apiGroups: [""]
   resources: [events]

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use crate::bridge::{bridged_scope, evict_annotated_pod};
 use crate::fixture::{
-    Build as _, Cluster, GUARD, eviction_request, interceptor, node, path_of, pod, requests_of, uid, workload,
+    Build as _, Cluster, GUARD, eviction_request, interceptor, node, object, path_of, pod, requests_of, uid,
+    workload,
 };
 
 const NAME: &str = "least-privilege";
@@ -20,7 +21,7 @@ const UIDS: u16 = 0x4a51;
 const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Rights that the log of this host cannot show, and why they are granted. Written `VERB GROUP/RESOURCE`.
-const UNSEEN: [(&str, &str); 21] = [
+const UNSEEN: [(&str, &str); 23] = [
     ("get /persistentvolumes", "only for Drydock's own pods"),
     (
         "create coordination.k8s.io/evictionrequests",
@@ -61,6 +62,14 @@ const UNSEEN: [(&str, &str); 21] = [
         "hosts without streaming lists",
     ),
     ("get scheduling.k8s.io/podgroups", "only for pods of a group"),
+    (
+        "list coordination.k8s.io/evictionhooks",
+        "hosts without streaming lists",
+    ),
+    (
+        "get coordination.k8s.io/evictionhooks",
+        "before the pods of a deleted hook are released",
+    ),
     ("list /nodes", "hosts without streaming lists"),
     ("list /namespaces", "hosts without streaming lists"),
     (
@@ -172,6 +181,8 @@ async fn act(cluster: &Cluster) -> Result<()> {
     scope
         .create(interceptor("least-privilege.example.com", NAME).spec(never))
         .await?;
+    let hook = json!({"podSelector": {"matchLabels": {"app": "none"}}, "timeoutSeconds": 1, "wait": {}});
+    scope.create(object("EvictionHook", NAME).spec(hook)).await?;
     // A request for a pod that does not exist ends, and is deleted at once.
     let absent = eviction_request(namespace, "absent", &uid(UIDS, 1));
     scope
