@@ -52,10 +52,12 @@ impl Program {
     pub(crate) fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let mut program = Self::try_parse_from(arguments)?;
         if let Command::Drain(flags) = &mut program.command
-            && flags.timeout.is_some()
-            && flags.wait.is_none()
+            && let Some(timeout) = flags.timeout
         {
-            flags.options.kubectl_compatible.get_or_insert(true);
+            flags.options.has_timeout = !timeout.is_zero();
+            if flags.wait.is_none() {
+                flags.options.kubectl_compatible.get_or_insert(true);
+            }
         }
         match program.command.conflict() {
             Some(conflict) => Err(Self::command().error(ErrorKind::ArgumentConflict, conflict)),

@@ -135,7 +135,7 @@ groups:
       summary: Rollout {{ $labels.rollout }} has stopped because nodes failed
       description: '`kubectl drydock rollout status {{ $labels.rollout }}` names the nodes and the cause. Repair them, then retry or skip them.'
   - alert: DrydockRolloutBlocked
-    expr: max by (rollout, reason) (noderollout_controller_rollout_state{job="drydock-controller", reason!~"|Paused|Window|Breaker"})
+    expr: max by (rollout, reason) (noderollout_controller_rollout_state{job="drydock-controller", reason!~"|Paused|Window|Breaker|BusyPod"})
     for: 30m
     labels: {severity: warning}
     annotations:

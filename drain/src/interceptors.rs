@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
+use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 use drydock_machinery::interceptors::{Declarations, resolve};
 pub use drydock_machinery::interceptors::{Interceptor, RuleSource, TooManyInterceptors};
@@ -31,6 +33,7 @@ pub struct Declared {
 pub fn of_pod(
     pod: &Value,
     rules: &[EvictionInterceptor],
+    hooks: &[EvictionHook],
     namespace: Option<&Namespace>,
     built_in: &[RuleSource<'_>],
     allowed: &AllowedNames,
@@ -44,8 +47,18 @@ pub fn of_pod(
         Ok(Rule::selectors(rule)?.selects(namespace, &labels)
             && Rule::compile(rule)?.conditions_hold(pod, namespace)?)
     };
+    let its_namespace = pod.pointer("/metadata/namespace").and_then(Value::as_str);
+    let selections: Vec<Selection> = hooks
+        .iter()
+        .filter(|hook| hook.metadata.namespace.as_deref() == its_namespace)
+        .filter_map(|hook| Selection::of(hook).ok())
+        .filter(|selection| selection.selects(&labels))
+        .collect();
     let mut declarations = Declarations::of_pod(pod);
     declarations.keep_responders(|name| rules.iter().any(|rule| rule.spec.interceptor_name == name));
+    declarations
+        .rules
+        .extend(selections.iter().map(Selection::source));
     declarations.built_in = built_in.to_vec();
     let mut unknown_rule = None;
     for rule in rules {

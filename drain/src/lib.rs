@@ -2,9 +2,11 @@
 
 pub mod agent;
 pub mod budgets;
+pub mod busy;
 pub mod explain;
 pub mod groups;
 pub mod hints;
+pub mod hooks;
 pub mod interceptors;
 pub mod nodes;
 pub mod plan;

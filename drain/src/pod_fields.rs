@@ -2,12 +2,13 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
+use crate::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
 use crate::pods::{self, ComesBack};
 
 /// Annotations by which other programs are told to leave a pod alone, with the value that says so.
 const HABITS: [(&str, &str); 3] = [
-    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
-    ("karpenter.sh/do-not-disrupt", "true"),
+    (SAFE_TO_EVICT, "false"),
+    (DO_NOT_DISRUPT, "true"),
     ("karpenter.sh/do-not-evict", "true"),
 ];
 
@@ -113,8 +114,7 @@ pub(crate) fn comes_back(pod: &Pod) -> Option<ComesBack> {
     pods::comes_back(&pod.metadata, tolerations, names_node)
 }
 
-/// The annotations that tell other programs to leave the pod alone, as `KEY=VALUE`. Drydock shows them, and does not act
-/// on them.
+/// The annotations that tell other programs to leave the pod alone, as `KEY=VALUE`.
 #[must_use]
 pub fn habits(pod: &Pod) -> Vec<String> {
     HABITS

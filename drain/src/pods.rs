@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use drydock_client::evictionhook;
 use drydock_client::evictionrequest::{
     DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, IMPERATIVE_EVICTION,
     REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
@@ -12,6 +13,8 @@ use drydock_machinery::placement::matches_taint;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+
+use crate::busy::{Busy, can_finish};
 
 /// The annotation of a mirror pod, which represents a static pod in the API.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
@@ -42,6 +45,10 @@ pub struct Profile<'a> {
     pub has_empty_dir: bool,
     /// Whether one of its interceptors is [its own](is_own_interceptor).
     pub has_own_interceptor: bool,
+    /// Whether a Job controls it.
+    pub is_of_job: bool,
+    /// Its mark, if it can finish.
+    pub busy: Option<Busy>,
 }
 
 impl<'a> Profile<'a> {
@@ -53,6 +60,11 @@ impl<'a> Profile<'a> {
             .and_then(|spec| spec.tolerations.as_deref())
             .unwrap_or_default();
         let volumes = spec.and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
+        let started = pod
+            .status
+            .as_ref()
+            .and_then(|status| Some(status.start_time.as_ref()?.0));
+        let restart_policy = spec.and_then(|spec| spec.restart_policy.as_deref());
         Self {
             pod_type: pod_type(metadata).rank().unwrap_or_default(),
             priority: spec.and_then(|spec| spec.priority).unwrap_or_default(),
@@ -63,7 +75,21 @@ impl<'a> Profile<'a> {
             has_controller: controller(metadata).is_some(),
             has_empty_dir: volumes.iter().any(|volume| volume.empty_dir.is_some()),
             has_own_interceptor: false,
+            is_of_job: controller(metadata).is_some_and(|owner| owner.kind == "Job"),
+            busy: Busy::of(metadata, started).filter(|_| can_finish(restart_policy)),
         }
+    }
+
+    /// Whether it claims to belong to the Job of a hook. Its labels decide, since a cache of hooks could lag behind it.
+    #[must_use]
+    pub fn is_hook_job(&self) -> bool {
+        self.is_of_job && self.labels.contains_key(evictionhook::NAME_LABEL)
+    }
+
+    /// Whether it runs, and has a mark that has not expired.
+    #[must_use]
+    pub fn is_busy(&self, now: Timestamp) -> bool {
+        !self.is_terminal && self.busy.is_some_and(|busy| busy.lasts(now))
     }
 
     /// Whether the pod has this type.

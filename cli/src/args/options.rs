@@ -15,6 +15,7 @@ use crate::selectors;
 use crate::switch::Switch as _;
 
 const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
+const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
 /// kubectl evicts all pods at once, so storage that waits for its users never blocks it.
 const COMPATIBLE_ENTRY_TIMEOUT_SECONDS: i32 = 30;
 /// Scripts that were written for kubectl delete no maintenances.
@@ -51,6 +52,13 @@ pub struct DrainOptions {
     /// How long to wait at most for the volumes of evicted pods to detach; 0 does not wait [default: 5m].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     volume_detach_timeout: Option<i32>,
+    /// How long to wait at most for pods that can finish and are marked for autoscalers as not to be disrupted; 0 does not
+    /// wait [default: 45m; 0 with --timeout or --kubectl-compatible].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    busy_pod_timeout: Option<i32>,
+    /// Whether the command has a `--timeout`.
+    #[arg(skip)]
+    pub(super) has_timeout: bool,
     /// Take each node out of external load balancers once its pods are gone, until it returns to service.
     #[arg(long, optional_switch())]
     exclude_from_load_balancers: Option<bool>,
@@ -181,6 +189,7 @@ impl DrainOptions {
             complete_on_uncordon: self.complete_on_uncordon,
             entry_timeout_seconds: self.entry_timeout,
             volume_detach_timeout_seconds: self.volume_detach_timeout,
+            busy_pod_timeout_seconds: self.busy_pod_timeout,
             grace_period_seconds: self.pod_grace_period.map(i64::from).or(grace_period),
             escalation: (escalation != Escalation::default()).then_some(escalation),
             ttl_seconds_after_complete: self.ttl_after_complete,
@@ -205,10 +214,17 @@ impl DrainOptions {
         Ok(Some(options))
     }
 
+    /// The wait for busy pods that no flag has asked for. It must not fail a script that limits its time.
+    pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
+        let is_free = self.busy_pod_timeout.is_none() && !self.has_timeout && !self.is_compatible();
+        is_free.then_some(BUSY_POD_TIMEOUT_SECONDS)
+    }
+
     /// Adds the plugin's defaults.
     pub(crate) fn with_defaults(&self, mut spec: NodeMaintenanceSpec) -> NodeMaintenanceSpec {
         spec.volume_detach_timeout_seconds
             .get_or_insert(VOLUME_DETACH_TIMEOUT_SECONDS);
+        spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(self.default_busy_pod_timeout());
         spec.load_balancers.take_if(|options| !options.exclude);
         if self.is_compatible() {
             spec.complete_on_uncordon = Some(true);
@@ -263,7 +279,7 @@ mod tests {
 
     #[test]
     fn each_flag_sets_its_field_and_no_other() {
-        let plain = json!({"nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300});
+        let plain = json!({"nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300, "busyPodTimeoutSeconds": 2700});
         let compatible = json!({
             "nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300, "entryTimeoutSeconds": 30, "completeOnUncordon": true,
             "daemonSetPods": "Ignore", "unmanagedPods": "Block", "emptyDirPods": "Block", "ttlSecondsAfterComplete": 600,
@@ -287,6 +303,7 @@ mod tests {
                 "--complete-on-uncordon": {"completeOnUncordon": true},
                 "--entry-timeout 1m": {"entryTimeoutSeconds": 60},
                 "--volume-detach-timeout 0": {"volumeDetachTimeoutSeconds": 0},
+                "--busy-pod-timeout 0": {"busyPodTimeoutSeconds": 0},
                 "--pod-grace-period 500ms": {"gracePeriodSeconds": 1},
                 "--skip-interceptors-after 1s": {"escalation": {"skipInterceptorsAfterSeconds": 1}},
                 "--ignore-pdbs-after 2s": {"escalation": {"ignoreBudgetsAfterSeconds": 2}},
@@ -302,6 +319,7 @@ mod tests {
                 "--kubectl-compatible": {},
                 "--ignore-daemonsets": {},
                 "--chunk-size=0": {},
+                "--ignore-daemonsets --busy-pod-timeout 1m": {"busyPodTimeoutSeconds": 60},
                 "--force --force=false": {},
                 "--grace-period -1 --skip-wait-for-delete-timeout=0 --pod-selector= --disable-eviction=false": {},
                 "--force=True": {"unmanagedPods": "Evict"},

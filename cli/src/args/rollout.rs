@@ -180,7 +180,8 @@ pub struct StartFlags {
     /// How long a returned node must be healthy before it is done [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     min_ready: Option<i32>,
-    /// Fail a node that is not drained after this long, and return it to service [default: 1h].
+    /// Fail a node that is not drained after this long, and return it to service. It starts after the wait for busy pods
+    /// [default: 1h].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     drain_timeout: Option<i32>,
     /// Fail a node whose action has not ended after this long, and leave it cordoned [default: 30m].
@@ -223,6 +224,13 @@ impl StartFlags {
     /// Whether the command follows the rollout.
     pub(crate) fn waits(&self) -> bool {
         self.wait || self.exec.is_some()
+    }
+
+    /// The wait for busy pods of a new rollout, if no flag has asked for one.
+    pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
+        self.options
+            .default_busy_pod_timeout()
+            .filter(|_| self.timeout.is_zero())
     }
 
     /// The breaker of a rollout that gets its trigger now.
@@ -398,6 +406,7 @@ mod tests {
                 "name": "alerts", "when": "Before",
                 "prometheus": {"source": "p", "query": r#"ALERTS{alertstate="firing",alertname!~"DrydockRollout.*",a="b"}"#},
             }]},
+            "--busy-pod-timeout 1m": {"template": {"busyPodTimeoutSeconds": 60}},
             "--min-ready 1m --max-failed 3": {"minReadySeconds": 60, "maxFailed": 3},
             "--drain-timeout 1s --action-timeout 2s --return-timeout 3s": {"timeouts": {"drainSeconds": 1, "actionSeconds": 2, "returnSeconds": 3}},
             "--reason disk --emptydir-pods block --ignore-pdbs-after 9s": {"template": {

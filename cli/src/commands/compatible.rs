@@ -9,7 +9,9 @@ use std::time::Duration;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::{self, Health};
+use drydock_drain::busy::NOT_WAITING;
 use drydock_drain::pod_fields;
+use drydock_drain::pods::Profile;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::Pod;
@@ -128,6 +130,12 @@ impl Drain<'_> {
         fail_with(&errors)?;
         if !warnings.is_empty() {
             note(&format!("Warning: {}", warnings.join("; ")));
+        }
+        let now = self.session.cluster_time(self.clock);
+        let busy = evicted.iter().filter(|pod| Profile::of(pod).is_busy(now));
+        let busy: Vec<String> = busy.map(|pod| pod_fields::full_name(pod)).collect();
+        if !busy.is_empty() && self.spec.busy_pod_timeout_seconds.is_none() {
+            note(&format!("Warning: {NOT_WAITING} ({})", busy.join(", ")));
         }
         if !self.deletes() || self.session.dry_run == DryRun::Client {
             for pod in &evicted {
@@ -345,14 +353,19 @@ fn permanent_failures(pending: &Pending<'_>, snapshot: &Snapshot) -> Vec<String>
 }
 
 fn blocker_lines(snapshot: &Snapshot) -> Vec<String> {
-    // Own pods take turns in every healthy drain: that is no error, and needs no hint.
-    let routine = Reason::OwnPodWaiting.as_str();
+    // These are part of a healthy drain: they are no errors, and need no hint.
+    let is_routine = |reason: &str| {
+        matches!(
+            Reason::parse(reason),
+            Some(Reason::OwnPodWaiting | Reason::BusyPod | Reason::HookJob | Reason::HookSlot)
+        )
+    };
     let mut faults = snapshot.clone();
-    faults.blockers.retain(|held| held.reason != routine);
+    faults.blockers.retain(|held| !is_routine(&held.reason));
     let blockers = snapshot.blockers.iter().map(|held| {
         let start = if held.pod.is_empty() {
             "waiting".to_owned()
-        } else if held.reason == routine {
+        } else if is_routine(&held.reason) {
             format!("waiting to evict pod {}", held.pod)
         } else {
             evicting(&held.pod) + " (will retry)"

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::PART_OF;
@@ -15,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::installation;
-use crate::api::{Kind, Session, optional};
+use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::controller::CONTROLLER;
 use crate::doctor::permissions::{OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
@@ -72,6 +73,10 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     // Concurrently, since each waits for its deadline when the server's node is off.
     let (api, maintenances, rollouts) =
         tokio::join!(session.discovery(), session.all(None), session.all(None));
+    let hooks = match &api {
+        Ok(discovery) if is_served::<EvictionHook>(discovery) => session.all(None).await,
+        _ => Ok(Vec::new()),
+    };
     let workloads = workloads(session, namespace).await;
     let mut secrets = BTreeMap::new();
     for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {
@@ -101,6 +106,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         nodes: session.all(None).await,
         maintenances,
         rollouts,
+        hooks,
         is_bridge_reached: Ok(false),
     };
     if matches!(facts.webhook, Ok(Some(_))) {

@@ -10,7 +10,7 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use super::follow::{Goal, follow};
-use super::maintenance::{self, has_ended, hashed_name, is_active, name_for};
+use super::maintenance::{self, has_ended, hashed_name, is_active, name_for, with_busy_pod_default};
 use super::{installation, preflight, read};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{DrainFlags, NodesFlags};
@@ -91,7 +91,15 @@ async fn start(
             maintenance::remove(session, old).await?;
             done = "created, in place of a completed one";
         }
-        let object = maintenance::create(session, &name, &spec).await?;
+        let object = with_busy_pod_default(flags.options.default_busy_pod_timeout(), |seconds| {
+            let spec = NodeMaintenanceSpec {
+                busy_pod_timeout_seconds: given.busy_pod_timeout_seconds.or(seconds),
+                ..spec.clone()
+            };
+            let name = name.as_str();
+            async move { maintenance::create(session, name, &spec).await }
+        })
+        .await?;
         return Ok((name, object, done));
     };
     let changes = changes(&found.spec, given, flags.name.is_some()).map_err(|why| {
@@ -103,16 +111,23 @@ async fn start(
     if spec == found.spec {
         return Ok((name, object.unwrap_or_default(), "is draining already"));
     }
-    summarize(session, nodes, &name, &spec, clock).await;
     let done = if found.spec.stage == Stage::Drain {
+        summarize(session, nodes, &name, &spec, clock).await;
         "is draining already, and was updated"
     } else {
-        let timeout = flags.options.with_defaults(spec).volume_detach_timeout_seconds;
-        // A write of its own, since an older server rejects the field.
-        match maintenance::change(session, found, json!({"volumeDetachTimeoutSeconds": timeout})).await {
-            Ok(_) | Err(Error::Refused(_) | Error::UnknownField(_)) => "starts to drain",
-            Err(error) => return Err(error),
+        let spec = flags.options.with_defaults(spec);
+        summarize(session, nodes, &name, &spec, clock).await;
+        // Writes of their own, since an older server rejects the fields.
+        for (field, seconds) in [
+            ("volumeDetachTimeoutSeconds", spec.volume_detach_timeout_seconds),
+            ("busyPodTimeoutSeconds", spec.busy_pod_timeout_seconds),
+        ] {
+            match maintenance::change(session, found, json!({field: seconds})).await {
+                Ok(_) | Err(Error::Refused(_) | Error::UnknownField(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
+        "starts to drain"
     };
     Ok((name, maintenance::change(session, found, changes).await?, done))
 }

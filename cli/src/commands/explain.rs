@@ -432,8 +432,15 @@ async fn surroundings(
     let namespaces: BTreeSet<&str> = blocked
         .filter_map(|facts| facts.pod.map(pod_fields::namespace))
         .collect();
+    let hooked = shown
+        .iter()
+        .filter(|facts| explain(facts).turns.iter().any(|turn| turn.is_hook));
+    let hooked: BTreeSet<&str> = hooked
+        .filter_map(|facts| facts.pod.map(pod_fields::namespace))
+        .collect();
     let mut read = Partial::new(session);
     Ok(Surroundings {
+        hooks: read.hooks(&hooked).await?,
         neighbours: read.within("pods", &namespaces).await?,
         on_nodes,
         nodes: if namespaces.is_empty() || !cached_nodes.is_empty() {

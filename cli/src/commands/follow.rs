@@ -8,7 +8,7 @@ use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::installation;
-use super::intercepted::{intercepted, keep_earlier};
+use super::intercepted::{hook_hints, intercepted, keep_earlier};
 use super::interrupt::within;
 use super::read::{FEW_NODES, mark_restored, pods_on, selected_nodes};
 use crate::api::Session;
@@ -253,6 +253,7 @@ pub(super) async fn observe(
     };
     let mut snapshot = snapshot.with_controller(&maintenance, &controller, session.cluster_time(clock));
     snapshot.intercepted = intercepted(session, &maintenance).await;
+    snapshot.hook_hints = Box::pin(hook_hints(session, &maintenance)).await;
     Ok(Some((maintenance, snapshot)))
 }
 

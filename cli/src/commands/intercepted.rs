@@ -1,9 +1,13 @@
 //! Reads which interceptors a drain waits for. It is polled, so it reads a sample of a large drain.
 
+use std::collections::BTreeSet;
+
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::reason::Reason;
 use drydock_drain::plan::{Rules, Treatment};
-use drydock_drain::pod_fields;
 use drydock_drain::pods::Profile;
+use drydock_drain::{hooks, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::read::pods_on;
@@ -13,6 +17,7 @@ use crate::progress::{Intercepted, Snapshot};
 
 const MOST_NODES: usize = 3;
 const MOST_PODS: usize = 10;
+const MOST_HOOKS: usize = 3;
 
 /// Leaves out blockers, and what cannot be read: no result depends on this.
 pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<Intercepted> {
@@ -50,6 +55,35 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
         }
     }
     found
+}
+
+/// Who holds the slots that the drain waits for, and how to see the logs of failed Jobs. A screen cuts the blockers' own
+/// messages, which end with these.
+pub(super) async fn hook_hints(
+    session: &Session,
+    maintenance: &NodeMaintenance,
+) -> Vec<(String, Option<String>)> {
+    let blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
+    let blockers = blockers.filter(|one| {
+        matches!(
+            Reason::parse(&one.reason),
+            Some(Reason::HookSlot | Reason::HookFailed)
+        )
+    });
+    let namespaces: BTreeSet<&str> = blockers.map(|one| one.namespace.as_str()).collect();
+    let mut found: Vec<EvictionHook> = Vec::new();
+    for namespace in namespaces.into_iter().take(MOST_HOOKS) {
+        found.extend(session.all(Some(namespace)).await.unwrap_or_default());
+    }
+    let is_awaited = |hook: &&EvictionHook| hook.status.iter().any(|status| status.waiting_pods > Some(0));
+    let holders = found.iter().filter(is_awaited).filter_map(hooks::holders);
+    let failed = found.iter().flat_map(hooks::failed_jobs).take(MOST_HOOKS);
+    let failed = failed.map(|(text, command)| (text, Some(session.for_same_cluster(&command))));
+    holders
+        .take(MOST_HOOKS)
+        .map(|text| (text, None))
+        .chain(failed)
+        .collect()
 }
 
 /// Keeps the interceptors of the last poll in the sample until a read shows that they have ended. A pod also drops out of

@@ -1,10 +1,13 @@
 //! `interceptors`: who acts before a pod is evicted.
 
+use std::collections::BTreeMap;
+
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::interceptors::Interceptor;
-use drydock_drain::pod_fields;
 use drydock_drain::preflight::{Facts, FoundPod, Heard, heard};
 use drydock_drain::times::ago;
+use drydock_drain::{hooks, pod_fields};
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -23,6 +26,8 @@ use crate::terminal::{note, printable};
 /// What is found about a pod.
 struct Found {
     rows: Vec<(Interceptor, Heard)>,
+    /// What each hook does and waits for, by the name of its interceptor.
+    hooks: BTreeMap<String, Vec<String>>,
     /// Faulty declarations, and what could not be read.
     notes: Vec<String>,
 }
@@ -31,7 +36,7 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
     if flags.watch {
         return repeat(async || {
             let found = find(session, flags, clock).await?;
-            let mut text = render(&found.rows, clock.now(), false);
+            let mut text = render(&found, clock.now(), false);
             text.extend(found.notes.iter().map(|line| printable(line) + "\n"));
             Ok((text, Is::GoingOn))
         })
@@ -43,14 +48,18 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
         .rows
         .iter()
         .map(|(interceptor, heard)| {
-            json!({
+            let mut row = json!({
                 "name": interceptor.name, "priority": interceptor.priority, "source": interceptor.source,
                 "heard": describe(heard, now),
-            })
+            });
+            if let Some((row, lines)) = row.as_object_mut().zip(found.hooks.get(&interceptor.name)) {
+                row.insert("hook".to_owned(), json!(lines));
+            }
+            row
         })
         .collect();
     if !print_as(flags.output, &data)? {
-        print(&render(&found.rows, now, flags.output == Some(Format::Wide)))?;
+        print(&render(&found, now, flags.output == Some(Format::Wide)))?;
     }
     for line in &found.notes {
         note(&printable(line));
@@ -69,6 +78,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
     let its_namespace = read.or_default("the namespace", session.find(None, namespace).await)?;
     let mut facts = Facts {
         rules: read.all("EvictionInterceptors").await?,
+        hooks: read.hooks(&[namespace].into()).await?,
         namespaces: its_namespace
             .map(|one| (namespace.to_owned(), one))
             .into_iter()
@@ -114,6 +124,11 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         );
     }
     let interceptors = as_requested(found.interceptors, own);
+    let described = interceptors.iter().filter_map(|one| {
+        let hook = hooks::find(&facts.hooks, namespace, &one.name)?;
+        Some((one.name.clone(), hook_lines(session, hook)))
+    });
+    let hooks = described.collect();
     let now = clock.now();
     let rows = interceptors
         .into_iter()
@@ -122,7 +137,16 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
             (interceptor, heard)
         })
         .collect();
-    Ok(Found { rows, notes })
+    Ok(Found { rows, hooks, notes })
+}
+
+fn hook_lines(session: &Session, hook: &EvictionHook) -> Vec<String> {
+    let mut lines = vec![hooks::describe(hook)];
+    lines.extend(hooks::fault(hook).into_iter().chain(hooks::holders(hook)));
+    for (text, command) in hooks::failed_jobs(hook) {
+        lines.extend([text, format!("  {}", session.for_same_cluster(&command))]);
+    }
+    lines
 }
 
 /// The order that the request has stored; it does not change afterwards.
@@ -162,12 +186,13 @@ fn describe(heard: &Heard, now: Timestamp) -> String {
     }
 }
 
-fn render(rows: &[(Interceptor, Heard)], now: Timestamp, is_wide: bool) -> String {
+fn render(found: &Found, now: Timestamp, is_wide: bool) -> String {
     let mut header = vec!["ORDER", "INTERCEPTOR", "PRIORITY", "HEARTBEAT"];
     if is_wide {
         header.push("SOURCE");
     }
-    let rows: Vec<Vec<String>> = rows
+    let rows: Vec<Vec<String>> = found
+        .rows
         .iter()
         .enumerate()
         .map(|(index, (interceptor, heard))| {
@@ -185,5 +210,7 @@ fn render(rows: &[(Interceptor, Heard)], now: Timestamp, is_wide: bool) -> Strin
             row.iter().map(|cell| printable(cell)).collect()
         })
         .collect();
-    table(&header, &rows)
+    let mut text = table(&header, &rows);
+    text.extend(found.hooks.values().flatten().map(|line| printable(line) + "\n"));
+    text
 }

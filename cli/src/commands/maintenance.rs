@@ -84,6 +84,22 @@ pub(super) async fn create(
     }
 }
 
+/// Creates an object with the plugin's wait for busy pods, or without it: a default must not fail a command that works with an
+/// older server.
+pub(super) async fn with_busy_pod_default<F: Future<Output = Result<Value, Error>>>(
+    default: Option<i32>,
+    create: impl Fn(Option<i32>) -> F,
+) -> Result<Value, Error> {
+    match Box::pin(create(default)).await {
+        Err(Error::UnknownField(_)) if default.is_some() => {
+            let created = Box::pin(create(None)).await?;
+            note("Warning: this cluster's Drydock is too old to wait for busy pods.");
+            Ok(created)
+        }
+        created => created,
+    }
+}
+
 /// Changes these fields of the spec and no others. The uid protects another maintenance of the same name.
 pub(super) async fn change(
     session: &Session,

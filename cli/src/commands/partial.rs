@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::surge::Mode;
 use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use super::installation;
-use crate::api::{Kind, Session};
+use crate::api::{DRYDOCK, Kind, Session, is_served};
 use crate::controller::CONTROLLER;
 use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
@@ -64,6 +65,14 @@ impl<'a> Partial<'a> {
         Ok(all)
     }
 
+    /// An older server has no hooks, and its roles forbid to list them.
+    pub(super) async fn hooks(&mut self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
+        if namespaces.is_empty() || !is_served::<EvictionHook>(&self.session.get_path(DRYDOCK).await?) {
+            return Ok(Vec::new());
+        }
+        self.within("EvictionHooks", namespaces).await
+    }
+
     pub(super) async fn workloads(&mut self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
         Ok(Workloads::new(
             &self.within("deployments", namespaces).await?,
@@ -89,5 +98,30 @@ impl<'a> Partial<'a> {
         self.unread
             .insert(format!("the controller's --surge (assuming {})", Mode::default()));
         Mode::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::mock;
+
+    #[tokio::test]
+    async fn hooks_are_missed_only_where_the_server_has_the_kind() {
+        for (resource, code, unread) in [
+            ("nodemaintenances", 404, None),
+            ("nodemaintenances", 403, None),
+            ("evictionhooks", 403, Some("EvictionHooks (forbidden)")),
+        ] {
+            let session = mock::session(move |path| match path {
+                DRYDOCK => (200, json!({"resources": [{"name": resource}]})),
+                _ => (code, json!({"code": code, "message": "rejected"})),
+            });
+            let mut read = Partial::new(&session);
+            assert_eq!(read.hooks(&["shop"].into()).await.unwrap(), []);
+            assert_eq!(read.unread.first().map(String::as_str), unread);
+        }
     }
 }

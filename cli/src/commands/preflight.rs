@@ -176,6 +176,7 @@ async fn check(
     let all = read.all::<Namespace>("namespaces").await?;
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
     facts.rules = read.all("interceptors").await?;
+    facts.hooks = read.hooks(&namespaces).await?;
     facts.maintenances = read.all("maintenances").await?;
     for maintenance in &mut facts.maintenances {
         restored::mark(maintenance, &facts.all_nodes);

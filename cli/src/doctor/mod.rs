@@ -1,6 +1,7 @@
 //! Diagnoses an installation. Pure functions over [`Facts`], which `commands::doctor` gathers.
 
 mod certificates;
+mod hooks;
 mod nodes;
 pub(crate) mod permissions;
 mod registration;
@@ -10,6 +11,7 @@ mod workloads;
 
 use std::collections::BTreeMap;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::own_pods::API_SERVICE;
@@ -64,6 +66,7 @@ pub(crate) struct Facts {
     pub(crate) nodes: Read<Vec<Node>>,
     pub(crate) maintenances: Read<Vec<NodeMaintenance>>,
     pub(crate) rollouts: Read<Vec<NodeRollout>>,
+    pub(crate) hooks: Read<Vec<EvictionHook>>,
 }
 
 /// A Deployment or a `StatefulSet`.
@@ -324,6 +327,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.push(registration::bridge(facts));
     }
     findings.extend(nodes::check(facts));
+    findings.extend(hooks::check(facts));
     Report {
         namespace: facts.namespace.clone(),
         status: findings.iter().map(|one| one.status).fold(Status::Ok, Ord::max),

@@ -82,6 +82,7 @@ fn installed(data: Certificates) -> Facts {
         nodes: Ok(Vec::new()),
         maintenances: Ok(Vec::new()),
         rollouts: Ok(Vec::new()),
+        hooks: Ok(Vec::new()),
     }
 }
 
@@ -127,6 +128,20 @@ fn working_installations_are_healthy_with_or_without_an_installer() {
             service.metadata.owner_references = None;
         }
     });
+}
+
+#[test]
+fn a_hook_that_is_not_accepted_is_a_warning() {
+    for (status, expected, words) in [
+        ("False", Warning, "shop/db is not accepted (PortNotFound)"),
+        ("True", Status::Ok, "is healthy."),
+    ] {
+        let accepted = json!({"type": "Accepted", "status": status, "reason": "PortNotFound", "message": "m", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        let hook =
+            json!({"metadata": {"namespace": "shop", "name": "db"}, "status": {"conditions": [accepted]}});
+        check(expected, words, |facts| facts.hooks = Ok(vec![typed(hook)]));
+    }
+    check(Status::Ok, "is healthy.", |facts| facts.hooks = forbidden());
 }
 
 #[test]

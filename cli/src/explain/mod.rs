@@ -1,6 +1,7 @@
 //! Explanations as text.
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_client::reason::Reason;
 use drydock_drain::explain::{Advice, Explanation, State, Turn, TurnState};
 use drydock_drain::times::{ago, until};
 use jiff::Timestamp;
@@ -39,6 +40,9 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
             text.wrapped("PDB", sentence);
         }
     }
+    for (index, sentence) in explanation.hook.iter().enumerate() {
+        text.wrapped(if index == 0 { "Hook" } else { "" }, sentence);
+    }
     if let Some(outcome) = &explanation.outcome {
         text.wrapped("Outcome", outcome);
     }
@@ -49,6 +53,11 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
         }
         if let Some(user) = &asker.user {
             line = format!("{line} (evictions by {user})");
+        }
+        if let Some(cause) = &asker.cause {
+            let deadline = asker.deadline.filter(|_| explanation.outcome.is_none());
+            let deadline = deadline.map(|at| format!("; the pod is deleted by {at:.0}"));
+            line = format!("{line} ({cause}{})", deadline.unwrap_or_default());
         }
         if index == 0 && explanation.requested_at.is_some() {
             line = format!("{line}, {} ago", ago(explanation.requested_at, now));
@@ -80,10 +89,11 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
             &format!("{failed} rejected{}", next.unwrap_or_default()),
         );
     }
-    for habit in &explanation.habits {
+    let is_awaited = blocked.is_some_and(|blocked| blocked.reason == Reason::BusyPod.as_str());
+    for habit in explanation.habits.iter().filter(|_| !is_awaited) {
         text.wrapped(
             "Note",
-            &format!("It has the annotation {habit}, which Drydock does not act on."),
+            &format!("It has the annotation {habit}, which does not keep it here."),
         );
     }
     text.advice(&explanation.advice);
@@ -108,6 +118,7 @@ fn details(turn: &Turn, now: Timestamp) -> Option<String> {
         .heartbeat
         .map(|at| format!("heartbeat {} ago", ago(Some(at), now)));
     let finish = turn.expected_finish.map(|finish| match until(finish, now) {
+        Some(until) if turn.is_hook => format!("waits {until} more at most, until {finish}"),
         Some(until) => format!("expects to be done in {until}"),
         None => "expected to be done by now".to_owned(),
     });

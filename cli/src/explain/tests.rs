@@ -13,6 +13,8 @@ use super::*;
 use crate::golden;
 use crate::terminal::Colour;
 
+mod hooks;
+
 fn now() -> Timestamp {
     "2026-01-01T00:10:00Z".parse().unwrap()
 }

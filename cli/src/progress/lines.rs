@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::nodemaintenance::Stage;
 
-use super::{NodeProgress, Snapshot};
+use super::{Intercepted, NodeProgress, Snapshot};
 use crate::output::counted;
 use crate::terminal::printable;
 
@@ -118,13 +119,24 @@ fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             )));
         }
     }
-    for held in after.intercepted.iter().map(|one| &one.held) {
+    for Intercepted {
+        held,
+        expected_finish,
+    } in &after.intercepted
+    {
         if !before
             .iter()
             .flat_map(|before| &before.intercepted)
             .any(|known| known.held == *held)
         {
-            let line = format!("{}: waiting for {}: {}", held.pod, held.reason, held.message);
+            let timeout = expected_finish.filter(|_| hook_name(&held.reason).is_some());
+            let until = timeout
+                .map(|at| format!(" until {at} at the latest"))
+                .unwrap_or_default();
+            let line = format!(
+                "{}: waiting for {}{until}: {}",
+                held.pod, held.reason, held.message
+            );
             lines.push(printable(line.trim_end_matches([':', ' '])));
         }
     }

@@ -64,6 +64,9 @@ pub struct Snapshot {
     pub staying: Vec<Held>,
     /// Some of the interceptors that it waits for.
     pub intercepted: Vec<Intercepted>,
+    /// Sentences about the hooks that block it, each with its command.
+    #[serde(skip)]
+    pub hook_hints: Vec<(String, Option<String>)>,
     /// Whether it waits for a replica of the controller to become the leader.
     #[serde(skip)]
     pub is_leader_changing: bool,
@@ -291,7 +294,8 @@ impl Snapshot {
             .iter()
             .chain(&self.blockers)
             .filter(|held| seen.insert(&held.reason));
-        for (text, command) in distinct.filter_map(|held| hint(&held.reason, &self.maintenance)) {
+        let hints = distinct.filter_map(|held| hint(&held.reason, &self.maintenance));
+        for (text, command) in hints.chain(self.hook_hints.iter().cloned()) {
             lines.extend(wrap(&text, columns));
             lines.extend(command.map(|command| format!("  {}", printable(&command))));
         }
@@ -379,6 +383,7 @@ impl Snapshot {
             blockers,
             staying,
             intercepted: Vec::new(),
+            hook_hints: Vec::new(),
             is_leader_changing: false,
             ignore_budgets_after_seconds: maintenance
                 .spec

@@ -1,5 +1,6 @@
 //! Progress as a screen: a bar for each node, the oldest blockers, and how long it may take.
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::times::{ago, seconds, until};
 use jiff::Timestamp;
@@ -78,7 +79,12 @@ fn interceptors(snapshot: &Snapshot, now: Timestamp, columns: usize, colour: Col
         }
         let mut held = one.held.clone();
         if let Some(left) = one.expected_finish.and_then(|finish| until(finish, now)) {
-            held.reason = format!("{} ({left} to go)", held.reason);
+            let bound = if hook_name(&held.reason).is_some() {
+                "at most "
+            } else {
+                ""
+            };
+            held.reason = format!("{} ({bound}{left} to go)", held.reason);
         }
         let shown = if held.message.is_empty() { 1 } else { 2 };
         lines.extend(

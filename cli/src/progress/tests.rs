@@ -48,6 +48,7 @@ fn snapshot(left: &[usize]) -> Snapshot {
         blockers: Vec::new(),
         staying: Vec::new(),
         intercepted: Vec::new(),
+        hook_hints: Vec::new(),
         is_leader_changing: false,
         ignore_budgets_after_seconds: None,
     }

@@ -6,14 +6,15 @@ use drydock_client::noderollout::{
 };
 use drydock_drain::explain::{Advice, does, patch, says};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
-use drydock_drain::rollout::{Activity, OwnNodes, Pool, Unavailable, is_retried};
+use drydock_drain::rollout::phrases::{HAS_NO_POD, LOSES_QUORUM, REJECTS_POD};
+use drydock_drain::rollout::{Activity, OwnNodes, Pool, Postponed, Unavailable, is_retried};
 use drydock_machinery::rollout::max_unavailable;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 use serde_json::json;
 
 use super::progress::{Progress, State};
-use super::settings::kubectl_arguments;
+use super::settings::{kubectl_arguments, uses_exec};
 use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, quoted};
 
@@ -41,7 +42,7 @@ pub(crate) struct Skippable {
 }
 
 impl Skippable {
-    pub(crate) fn of(rollout: &NodeRollout, nodes: &[&Node], own: &OwnNodes) -> Self {
+    pub(crate) fn of(rollout: &NodeRollout, nodes: &[&Node], own: &OwnNodes, postponed: &Postponed) -> Self {
         let pool = Pool::of(rollout, nodes);
         let mut unavailable = pool.unavailable(&Activity::default());
         if unavailable.len() < pool.limit() {
@@ -49,7 +50,10 @@ impl Skippable {
         }
         unavailable.retain(|_, cause| !matches!(cause, Unavailable::Active(_) | Unavailable::Failed(_)));
         Self {
-            next: pool.order(own).first().map(|member| member.name.to_owned()),
+            next: pool
+                .order(own, postponed)
+                .first()
+                .map(|member| member.name.to_owned()),
             unavailable: unavailable.into_keys().map(str::to_owned).collect(),
             limit: Some(pool.limit()),
         }
@@ -138,7 +142,7 @@ fn control_plane() -> Advice {
 
 /// Whether `OwnStore` is about a member of etcd that is down, and not about the node with the only copy.
 fn is_about_quorum(message: &str) -> bool {
-    message.contains("quorum")
+    message.contains(LOSES_QUORUM)
 }
 
 fn own_store(message: &str) -> Advice {
@@ -370,7 +374,7 @@ impl Adviser<'_> {
             quoted(&job.namespace)
         );
         let namespace = quoted(&job.namespace);
-        if self.message().contains("rejects the pod") || self.message().contains("has no pod") {
+        if self.message().contains(REJECTS_POD) || self.message().contains(HAS_NO_POD) {
             return vec![
                 does(
                     "Pod Security, a quota or a missing ServiceAccount rejects the Job's pod. Fix what the message names; a privileged pod needs a namespace that allows it. See its labels:",
@@ -445,9 +449,13 @@ impl Adviser<'_> {
         };
         match external.until {
             Until::Completed => Some(does(
-                format!(
-                    "{name} is drained, and waits for your work or for rollout start --exec. When your work is done:"
-                ),
+                if uses_exec(self.rollout) {
+                    format!(
+                        "{name} is drained, and waits for rollout start --exec. If you have done the work yourself:"
+                    )
+                } else {
+                    format!("{name} is drained, and waits for your work. When that is done:")
+                },
                 format!("kubectl drydock complete nm/{}", quoted(&node.maintenance)),
             )),
             Until::Rebooted => Some(says(format!(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty, REBOOT_REQUIRED_LABEL};
 use drydock_client::noderollout::{GateTime, NodeRollout, Phase};
 use drydock_drain::reboots;
-use drydock_drain::rollout::{Activity, OwnNodes, Pool, is_control_plane};
+use drydock_drain::rollout::{Activity, OwnNodes, Pool, Postponed, is_control_plane};
 use drydock_machinery::expression::EvaluateError;
 use drydock_machinery::rollout::{CompiledTrigger, Gates, Windows, max_unavailable};
 use jiff::Timestamp;
@@ -19,6 +19,7 @@ use super::text::opening;
 use crate::output::abridged;
 use crate::table::table;
 use crate::terminal::printable;
+use crate::trigger::short_form;
 
 /// A rollout and its nodes, before the controller has seen it.
 pub(crate) struct Preview<'a> {
@@ -52,12 +53,12 @@ impl<'a> Preview<'a> {
     }
 
     /// What `--dry-run` prints.
-    pub(crate) fn render(&self, own: &OwnNodes, now: Timestamp) -> String {
+    pub(crate) fn render(&self, own: &OwnNodes, postponed: &Postponed, now: Timestamp) -> String {
         let (spec, pool) = (&self.rollout.spec, self.pool());
         let gates = Gates::of(spec).unwrap_or_default();
         let unavailable = pool.unavailable(&Activity::default());
         let has_zones = !spec.topology_key.is_empty();
-        let mut order = pool.order(own);
+        let mut order = pool.order(own, postponed);
         order.retain(|member| {
             self.triggers
                 .get(member.name)
@@ -79,6 +80,14 @@ impl<'a> Preview<'a> {
                 own.servers
                     .contains(member.name)
                     .then(|| "runs Drydock's server".to_owned()),
+                postponed
+                    .busy
+                    .contains(member.name)
+                    .then(|| "has a busy pod".to_owned()),
+                postponed
+                    .last
+                    .contains(member.name)
+                    .then(|| "has a pod that a hook takes last".to_owned()),
                 unavailable.get(member.name).map(ToString::to_string),
                 closed.map(|gate| format!("waits while {gate}")),
                 inhibitor.map(|cause| format!("its reboot is blocked: {cause}")),
@@ -126,6 +135,7 @@ impl<'a> Preview<'a> {
             self.counts_only_labeled_nodes(),
             self.without_agent(),
             self.faulty_trigger(),
+            self.unknown_condition(),
             self.trips_at_once(),
             self.causes_its_alerts(),
         ];
@@ -175,6 +185,17 @@ impl<'a> Preview<'a> {
             Some(format!(
                 "the trigger cannot be evaluated on node {name}, which does not start: {error}. Test optional fields with has()."
             ))
+        })
+    }
+
+    /// Programs that set a condition usually report it as False on healthy nodes too, so a type that none has may be a typo.
+    fn unknown_condition(&self) -> Option<String> {
+        let form = short_form(&self.rollout.spec.trigger.as_ref()?.expression)?;
+        let type_ = form.strip_prefix("condition=")?.split('=').next()?;
+        let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref());
+        let mut conditions = statuses.flat_map(|status| status.conditions.iter().flatten());
+        (!self.nodes.is_empty() && conditions.all(|one| one.type_ != type_)).then(|| {
+            format!("no selected node has a condition of the type {type_}. Check its spelling, and that the program that sets it runs.")
         })
     }
 

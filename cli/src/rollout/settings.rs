@@ -1,13 +1,21 @@
 //! A rollout's trigger, breaker, gates and load balancers in words, for `explain`, `--dry-run` and the web page.
 
 use drydock_client::nodemaintenance::LoadBalancers;
-use drydock_client::noderollout::{Breaker, Gate, GateObjects, NodeRolloutSpec, Trigger};
+use drydock_client::noderollout::{Breaker, Gate, GateObjects, NodeRollout, NodeRolloutSpec, Trigger};
 use drydock_drain::times;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
 
 use crate::terminal::quoted;
 use crate::trigger::short_form;
+
+/// The annotation of a rollout that `rollout start --exec` has followed. The command itself is not stored.
+pub(crate) const USES_EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/uses-exec";
+
+pub(crate) fn uses_exec(rollout: &NodeRollout) -> bool {
+    let mut annotations = rollout.metadata.annotations.iter();
+    annotations.any(|all| all.contains_key(USES_EXEC_ANNOTATION))
+}
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Setting {

@@ -1,7 +1,7 @@
 use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{BlockedReason, NodeRollout, TRIGGER_GUARD};
-use drydock_drain::rollout::OwnNodes;
+use drydock_drain::rollout::{OwnNodes, Postponed};
 use drydock_machinery::rollout::set_guards;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -266,7 +266,10 @@ fn a_dry_run_has_the_order_and_the_next_window() {
         servers: ["a1".to_owned()].into(),
         ..OwnNodes::default()
     };
-    golden::check("rollout/dry-run.txt", &preview.render(&own, now()));
+    golden::check(
+        "rollout/dry-run.txt",
+        &preview.render(&own, &Postponed::default(), now()),
+    );
     assert!(preview.warnings()[0].ends_with(": a2"));
 }
 
@@ -320,7 +323,8 @@ fn a_dry_run_lists_the_triggered_nodes_and_counts_the_whole_pool() {
     ];
     let rollout = triggered(&json!({"status": null}));
     let preview = Preview::new(&rollout, &nodes);
-    let text = preview.render(&OwnNodes::default(), now()) + &preview.warnings().join("\n");
+    let text =
+        preview.render(&OwnNodes::default(), &Postponed::default(), now()) + &preview.warnings().join("\n");
     golden::check("rollout/dry-run-trigger.txt", &(text + "\n"));
     let typo = triggered(&json!({"spec": {"trigger": {"expression": "node.spec.typo"}}}));
     assert!(Preview::new(&typo, &nodes).warnings()[0].contains("no such key: typo"));
@@ -369,7 +373,12 @@ fn the_nodes_that_use_up_the_limit_can_be_skipped() {
     ];
     for (limit, expected) in [(1, vec!["b"]), (2, vec![])] {
         let rollout = rollout(&json!({"spec": {"maxUnavailable": limit}}));
-        let skippable = Skippable::of(&rollout, &Vec::from_iter(&nodes), &OwnNodes::default());
+        let skippable = Skippable::of(
+            &rollout,
+            &Vec::from_iter(&nodes),
+            &OwnNodes::default(),
+            &Postponed::default(),
+        );
         assert_eq!(skippable.unavailable, expected);
     }
 }
@@ -431,6 +440,26 @@ fn one_reason_with_two_causes_gets_the_advice_for_its_message() {
         assert!(
             advice.contains(expected) && !advice.contains(unexpected),
             "{advice}"
+        );
+    }
+}
+
+#[test]
+fn a_condition_type_that_no_node_has_gets_a_warning() {
+    let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "KernelDeadlock", "status": "False"}]}});
+    let nodes = [serde_json::from_value(node).unwrap()];
+    for (when, warns) in [
+        ("condition=KernelDeadlock", false),
+        ("condition=KernelDedlock", true),
+        ("taint=a", false),
+    ] {
+        let trigger = json!({"expression": crate::trigger::expression(when).unwrap()});
+        let rollout = serde_json::from_value(json!({"spec": {"trigger": trigger}})).unwrap();
+        let warnings = Preview::new(&rollout, &nodes).warnings().join("\n");
+        assert_eq!(
+            warnings.contains("no selected node has a condition"),
+            warns,
+            "{when}: {warnings}"
         );
     }
 }

@@ -51,6 +51,9 @@ export function Pod({ pod }: { pod: Explanation }) {
         .map((text) => (
           <p key={text}>{text}</p>
         ))}
+      {pod.hook?.map((text) => (
+        <p key={text}>{text}</p>
+      ))}
       {pod.ignoreBudgetsAfter && (
         <p>
           A requester bypasses PDBs <Time at={pod.ignoreBudgetsAfter} until />: the pod is deleted instead of
@@ -58,9 +61,10 @@ export function Pod({ pod }: { pod: Explanation }) {
         </p>
       )}
       {pod.cancellationForbidden && <p>The active interceptor forbids cancellation.</p>}
-      {pod.habits?.map((habit) => (
-        <p key={habit}>The pod has the annotation {habit}, which Drydock does not act on.</p>
-      ))}
+      {blocked?.reason !== "BusyPod" &&
+        pod.habits?.map((habit) => (
+          <p key={habit}>The pod has the annotation {habit}, which does not keep it here.</p>
+        ))}
       {pod.requestedAt && (
         <>
           <h3>Timeline</h3>
@@ -82,10 +86,15 @@ function Timeline({ pod }: { pod: Explanation }) {
             <Time at={pod.requestedAt} /> ago
           </span>
         </p>
-        {pod.askedBy.map(({ name, maintenances, user }) => (
+        {pod.askedBy.map(({ name, maintenances, user, cause, deadline }) => (
           <p key={name} class="muted">
-            by {maintenances?.join("; ") ?? name}
+            by {maintenances?.join("; ") ?? cause ?? name}
             {user && ` for ${user}`}
+            {deadline && !isFinished(pod) && (
+              <>
+                , which deletes the pod <Time at={deadline} until />
+              </>
+            )}
           </p>
         ))}
       </li>
@@ -127,7 +136,7 @@ function Step({ turn, pod }: { turn: Turn; pod: Explanation }) {
           <Time at={pod.nextAttempt} until />
         </p>
       ) : (
-        turn.message && <blockquote>{turn.message}</blockquote>
+        turn.message && turn.message !== pod.blocked?.message && <blockquote>{turn.message}</blockquote>
       )}
       {isActive && turn.heartbeat && !isRejected && (
         <p class="muted">
@@ -136,7 +145,7 @@ function Step({ turn, pod }: { turn: Turn; pod: Explanation }) {
       )}
       {isActive && turn.expectedFinish && (
         <p class="muted">
-          Expected to finish <Time at={turn.expectedFinish} until />
+          {turn.isHook ? "The wait ends" : "Expected to finish"} <Time at={turn.expectedFinish} until />
         </p>
       )}
       {isActive && turn.deadline && (

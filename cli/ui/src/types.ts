@@ -62,6 +62,7 @@ export type State = {
 
 export type Turn = {
   name: string;
+  isHook?: boolean;
   state: "Waiting" | "Active" | "Done" | "PassedOver" | "Canceled";
   since?: string;
   ended?: string;
@@ -86,7 +87,7 @@ export type Explanation = {
     | "Canceled"
     | "LeftAlone";
   requestedAt?: string;
-  askedBy: { name: string; maintenances?: string[]; user?: string }[];
+  askedBy: { name: string; maintenances?: string[]; user?: string; cause?: string; deadline?: string }[];
   turns: Turn[];
   blocked?: { reason: string; since?: string; message: string };
   cancellationForbidden?: boolean;
@@ -95,6 +96,7 @@ export type Explanation = {
   nextAttempt?: string;
   outcome?: string;
   budgets?: string[];
+  hook?: string[];
   habits?: string[];
   advice?: Advice[];
 };

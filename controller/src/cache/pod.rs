@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_drain::busy::{self, Busy};
 use drydock_drain::pods::{self, ComesBack, MIRROR_ANNOTATION};
 use drydock_drain::surge::{RELEASE_MARK, deletion_cost, is_start_failure};
 use drydock_machinery::interceptors::{declares_interceptors, is_misspelled_key};
@@ -159,6 +160,9 @@ pub struct PodSpec {
     /// The volumes that hold data.
     #[serde(default)]
     pub volumes: Vec<Volume>,
+    /// Whether its `restartPolicy` lets it end.
+    #[serde(rename = "restartPolicy", default, deserialize_with = "can_finish")]
+    pub can_finish: bool,
     /// The termination grace period.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
@@ -224,6 +228,9 @@ pub struct PodStatus {
     /// Pending, Running, Succeeded, Failed or Unknown.
     #[serde(default)]
     pub phase: Option<String>,
+    /// When the kubelet accepted it.
+    #[serde(rename = "startTime", default)]
+    pub start_time: Option<Time>,
     /// The condition Ready while it is True, and `PodScheduled` while it is False.
     #[serde(default)]
     pub conditions: Vec<PodCondition>,
@@ -244,6 +251,12 @@ pub struct PodStatus {
 
 fn is_set<'de, D: Deserializer<'de>>(text: D) -> Result<bool, D::Error> {
     Ok(Option::<String>::deserialize(text)?.is_some_and(|text| !text.is_empty()))
+}
+
+fn can_finish<'de, D: Deserializer<'de>>(policy: D) -> Result<bool, D::Error> {
+    Ok(busy::can_finish(
+        Option::<String>::deserialize(policy)?.as_deref(),
+    ))
 }
 
 fn has_start_failure<'de, D: Deserializer<'de>>(statuses: D) -> Result<bool, D::Error> {
@@ -403,6 +416,13 @@ impl Pod {
         pods::comes_back(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)
     }
 
+    /// Its mark, if it is still to finish.
+    #[must_use]
+    pub fn busy(&self) -> Option<Busy> {
+        let started = self.status.start_time.as_ref().map(|time| time.0);
+        (self.spec.can_finish && !self.is_terminal()).then(|| Busy::of(&self.metadata, started))?
+    }
+
     /// The names of its claims, also those of ephemeral volumes.
     pub fn claims(&self) -> impl Iterator<Item = String> {
         self.spec.volumes.iter().filter_map(|volume| match volume {
@@ -446,6 +466,7 @@ impl PodCondition {
 fn is_read(key: &str) -> bool {
     [MIRROR_ANNOTATION, REQUEST_EVICT_ONLY, EVICTION_IN_PROGRESS].contains(&key)
         || [RELEASE_MARK, deletion_cost::COST, deletion_cost::FORMER_COST].contains(&key)
+        || [busy::DO_NOT_DISRUPT, busy::SAFE_TO_EVICT].contains(&key)
         || declares_interceptors(key)
         || is_misspelled_key(key)
 }

@@ -3,13 +3,14 @@
 //! Commands run as printed, and change no object that somebody else would change back. Sentences repeat no free text
 //! of users.
 
+use drydock_client::evictionhook::NAME_LABEL;
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
 use serde_json::{Value, json};
 
 use super::steps::{Advice, does, patch, says};
-use super::{Explanation, Facts, State, TurnState, blocker, budget, order};
+use super::{Explanation, Facts, State, TurnState, blocker, budget, hooks, order};
 use crate::hints::hint;
 use crate::pods::{self, ComesBack};
 use crate::surge::Release;
@@ -149,13 +150,40 @@ impl Case<'_> {
             ),
             Reason::UnmanagedPod | Reason::EmptyDirPod => std::iter::once(self.evict("Save its data, then evict this pod:")).chain(self.consent()).collect(),
             Reason::LoadBalancer => vec![says("Wait: the node counts as drained when spec.loadBalancers.delaySeconds has passed.")],
-            Reason::HookSlot | Reason::HookJobPending | Reason::HookFailed | Reason::HookJob => {
-                vec![does("See what the hook waits for:", format!("kubectl describe evictionhooks -n {namespace}"))]
-            }
-            Reason::BusyPod => vec![says("Wait for the pod, remove its mark, or lower spec.busyPodTimeoutSeconds.")],
+            Reason::HookSlot | Reason::HookFailed => self.hooked(),
+            Reason::HookJobPending => self.intercepted(does(
+                "Make room for the pod of the hook's Job, or correct its CronJob. See the Jobs of hooks:",
+                format!("kubectl describe jobs -n {namespace} -l {NAME_LABEL}"),
+            )),
+            Reason::HookJob => self.or_skip(does("Wait: the Job ends, at the latest at its hook's timeout. See its log:", format!("kubectl logs {} -n {namespace}", self.explanation.pod))),
+            Reason::BusyPod => self.busy(),
             Reason::PodGroup => vec![does("Unblock the member of its group that must stay:", format!("kubectl get pods -n {namespace} -o wide"))],
             Reason::CancellationForbidden => vec![self.sources("Wait until the interceptor allows the cancellation, or the pod is gone. See who it is:")],
         }
+    }
+
+    fn busy(&self) -> Vec<Advice> {
+        let left = order::wait(self.facts).and_then(|wait| until(wait.until()?, self.facts.now));
+        let left = left
+            .map(|left| format!(", or its eviction is requested in {left}"))
+            .unwrap_or_default();
+        let mut advice = self.or_option(
+            self.evict("Or evict it now, and lose its work:"),
+            "Or stop waiting for all busy pods of the drain:",
+            &json!({"busyPodTimeoutSeconds": 0}),
+        );
+        advice.insert(0, says(format!("Wait: the pod finishes{left}.")));
+        advice
+    }
+
+    fn hooked(&self) -> Vec<Advice> {
+        let all = || {
+            does(
+                "See the hooks:",
+                format!("kubectl get evictionhooks -n {}", self.explanation.namespace),
+            )
+        };
+        self.intercepted(hooks::look(self.facts).unwrap_or_else(all))
     }
 
     fn interrupted(&self) -> Option<Vec<Advice>> {
@@ -179,7 +207,9 @@ impl Case<'_> {
                     .collect()
             }
             State::Canceled => vec![self.evict("Request it again, if the pod still has to be evicted:")],
-            State::Intercepted => self.intercepted(says("Wait for the active interceptor.")),
+            State::Intercepted => self.intercepted(
+                hooks::look(self.facts).unwrap_or_else(|| says("Wait for the active interceptor.")),
+            ),
             State::Pending | State::Evicting => {
                 vec![says("Wait: the controller is about to act on the request.")]
             }

@@ -67,6 +67,10 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
     }
     reported.or_else(|| match state {
         State::LeftAlone => order::stays(facts).map(|(reason, message)| found(reason, None, message)),
+        // A maintenance lists only its oldest blockers.
+        State::NotRequested => {
+            order::wait(facts).map(|wait| found(wait.reason().as_str(), None, &wait.describe()))
+        }
         State::Terminating => terminating(facts),
         State::Evicting => refused(facts, status?),
         _ => None,

@@ -3,13 +3,15 @@
 mod advice;
 mod blocked;
 mod budget;
+mod hooks;
 mod order;
 mod steps;
 mod turns;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::{
     CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
-    EvictionRequestStatus, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER,
+    EvictionRequestStatus, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER, TAINT_REQUESTER,
 };
 use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, OWN_POD, RELEASED, RESTORED, Stage};
 use jiff::Timestamp;
@@ -24,7 +26,7 @@ pub use self::steps::{Advice, does, patch, says};
 pub use self::turns::{Turn, TurnState};
 use crate::times::timestamp;
 use crate::workloads::Workloads;
-use crate::{pod_fields, pods};
+use crate::{pod_fields, pods, taints};
 
 /// What is known about a pod. At least one of pod and request is there.
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +76,8 @@ pub struct Surroundings {
     pub nodes: Vec<Node>,
     /// The workloads of its namespace.
     pub workloads: Workloads,
+    /// The hooks of its namespace.
+    pub hooks: Vec<EvictionHook>,
 }
 
 /// Where a pod is on its way out.
@@ -109,6 +113,12 @@ pub struct Asker {
     /// For the eviction bridge: the user who asked last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// For a taint or a preemption: which taint, or which pod.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// When that cause deletes the pod, whatever its interceptors and PDBs say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Timestamp>,
 }
 
 /// Why a pod is still there.
@@ -157,6 +167,9 @@ pub struct Explanation {
     /// What its budgets say, as sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub budgets: Vec<String>,
+    /// What the active hook does and who holds its slots, as sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hook: Vec<String>,
     /// Annotations by which other programs are told to leave it alone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub habits: Vec<String>,
@@ -219,6 +232,11 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         next_attempt: timestamp(eviction.next_attempt_time.as_ref()).filter(|_| !is_final),
         outcome: outcome(status),
         budgets: budgets.into_iter().map(crate::budgets::describe).collect(),
+        hook: if is_final {
+            Vec::new()
+        } else {
+            hooks::sentences(facts)
+        },
         habits: facts.pod.map_or_else(Vec::new, pod_fields::habits),
         advice: Vec::new(),
     };
@@ -320,7 +338,11 @@ fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
                 }
             }
             let is_bridge = requester.name == EVICTION_BRIDGE_REQUESTER;
+            let is_taint = requester.name == TAINT_REQUESTER;
+            let taint = is_taint.then(|| taints::noticed_key(request)).flatten();
             Asker {
+                cause: taint.map(|key| format!("the node's taint {key}")),
+                deadline: timestamp(requester.deadline.as_ref()).filter(|_| is_taint),
                 name: requester.name.clone(),
                 maintenances,
                 user: is_bridge.then(|| asked_by_user(request)).flatten(),

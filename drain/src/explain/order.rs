@@ -1,12 +1,12 @@
 //! A pod's place in the plans of its node.
 
-use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType};
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType, Stage};
 use drydock_client::reason::Reason;
 use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Facts;
-use crate::plan::{Exemption, Protection, Rules, Treatment};
+use crate::plan::{self, Exemption, Protection, Rules, Treatment, Wait};
 use crate::pods::{self, Profile};
 use crate::{agent, pod_fields};
 
@@ -68,6 +68,24 @@ pub(super) fn protections<'a>(
             Treatment::Block(_, protection) => Some((one, protection)),
             Treatment::Evict(_) | Treatment::Stay(_) => None,
         })
+}
+
+/// The wait of the drains for the pod to finish, while it lasts.
+pub(super) fn wait(facts: &Facts<'_>) -> Option<Wait> {
+    let started = |one: &NodeMaintenance| {
+        let mut stages = one.status.as_ref()?.stage_statuses.iter();
+        let start = stages
+            .find(|stage| stage.name == Stage::Drain)?
+            .start_timestamp
+            .as_ref()?;
+        Some((Rules::of(&one.spec), start.0))
+    };
+    let drains: Vec<_> = facts.draining().filter_map(started).collect();
+    let wait = plan::wait(
+        &Profile::of(facts.pod?),
+        drains.iter().map(|(rules, start)| (rules, *start)),
+    );
+    wait.filter(|wait| wait.until().is_none_or(|until| facts.now < until))
 }
 
 /// A pod that the drain takes only after an entry that PDBs alone block, which an entry timeout would end.

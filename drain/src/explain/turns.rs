@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{
     CANCELED, DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EvictionRequest, EvictionRequestStatus,
     IMPERATIVE_EVICTION, InterceptorStatus,
@@ -32,6 +33,9 @@ pub enum TurnState {
 pub struct Turn {
     /// The name of the interceptor.
     pub name: String,
+    /// Whether it is a hook, whose `expected_finish` is its timeout or its next attempt.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_hook: bool,
     /// Where it is.
     pub state: TurnState,
     /// When it began.
@@ -92,14 +96,25 @@ pub(super) fn turns(request: &EvictionRequest, status: &EvictionRequestStatus) -
                     from.checked_add(SignedDuration::from_secs(i64::from(window)))
                         .ok()
                 });
+            let is_hook = hook_name(&target.name).is_some();
+            // Missed heartbeats do not end a hook.
+            let deadline = deadline.and_then(|own| {
+                request
+                    .spec
+                    .deadline()
+                    .into_iter()
+                    .chain((!is_hook).then_some(own))
+                    .min()
+            });
             Turn {
                 name: target.name.clone(),
+                is_hook,
                 state,
                 since,
                 ended,
                 heartbeat,
                 expected_finish: timestamp(report.expected_finish_time.as_ref()).filter(|_| is_active),
-                deadline: deadline.map(|own| request.spec.deadline().unwrap_or(own).min(own)),
+                deadline,
                 message: report.message.clone(),
             }
         })

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 
 fn declared(pod: &Value, rules: &[EvictionInterceptor], built_in: &[RuleSource<'_>]) -> Declared {
-    of_pod(pod, rules, None, built_in, &AllowedNames::default())
+    of_pod(pod, rules, &[], None, built_in, &AllowedNames::default())
 }
 
 /// `NAME=PRIORITY` of all but imperative eviction.

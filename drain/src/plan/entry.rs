@@ -8,13 +8,13 @@ use drydock_machinery::selector::Selector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
-/// The label by which Cluster API leaves a pod alone when it drains a machine. An entry that leaves this value out
-/// keeps the other entries from the pods that it would select without the label, except for entries that select them by it.
-pub const DRAIN_LABEL: &str = "cluster.x-k8s.io/drain";
-/// The value.
+use crate::busy::{DRAIN_LABEL, WAIT_COMPLETED};
+
+/// The value of [`DRAIN_LABEL`] by which Cluster API leaves a pod alone. An entry that leaves this value out keeps the
+/// other entries from the pods that it would select without the label, except for entries that select them by it.
 pub const SKIP: &str = "skip";
 /// The values under which Cluster API does not evict a pod.
-const NOT_EVICTED: [&str; 2] = [SKIP, "wait-completed"];
+const NOT_EVICTED: [&str; 2] = [SKIP, WAIT_COMPLETED];
 
 /// The position of an entry in the common order of all plans: by pod type, then priority, then entries with a selector
 /// in the order of their plan, then the entry without one.

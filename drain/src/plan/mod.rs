@@ -11,7 +11,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::pods::Profile;
 
-pub use entry::{DRAIN_LABEL, Entry, PlanPosition, SKIP, TargetedFrom, entries};
+pub use crate::busy::DRAIN_LABEL;
+pub use entry::{Entry, PlanPosition, SKIP, TargetedFrom, entries};
 
 /// The message of a drained node, and of a maintenance whose nodes are all drained. Node agents read it.
 pub const DRAINED_MESSAGE: &str = "Drained";
@@ -52,6 +53,59 @@ impl Protection {
         match self {
             Self::Unmanaged => "unmanagedPods",
             Self::EmptyDir => "emptyDirPods",
+        }
+    }
+}
+
+/// Why a drain lets a pod finish before it requests its eviction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    /// The pod is busy.
+    Busy {
+        /// The key of its annotation or label.
+        mark: &'static str,
+        /// When the wait ends.
+        until: Timestamp,
+    },
+    /// The pod belongs to the Job of a hook, which has a timeout of its own.
+    HookJob {
+        /// When the drain escalates.
+        until: Option<Timestamp>,
+    },
+}
+
+impl Wait {
+    /// When the drain stops waiting.
+    #[must_use]
+    pub const fn until(self) -> Option<Timestamp> {
+        match self {
+            Self::Busy { until, .. } => Some(until),
+            Self::HookJob { until } => until,
+        }
+    }
+
+    /// The reason of its blocker.
+    #[must_use]
+    pub const fn reason(self) -> Reason {
+        match self {
+            Self::Busy { .. } => Reason::BusyPod,
+            Self::HookJob { .. } => Reason::HookJob,
+        }
+    }
+
+    /// The message of its blocker. The time comes first, since narrow screens cut the end.
+    #[must_use]
+    pub fn describe(self) -> String {
+        match self {
+            Self::Busy { mark, until } => {
+                format!("The drain waits until {until:.0} for the pod to finish: it is marked with {mark}.")
+            }
+            Self::HookJob { until } => {
+                let until = until
+                    .map(|until| format!(" until {until:.0}"))
+                    .unwrap_or_default();
+                format!("The drain waits{until} for the pod to finish: it runs the Job of an EvictionHook.")
+            }
         }
     }
 }
@@ -179,6 +233,33 @@ impl Rules {
         )
     }
 
+    /// The wait for a pod that the drain takes, which may be over. `start` is when the drain began.
+    ///
+    /// Either step of the escalation ends it, so a pod that only poses as a hook's blocks no longer than under a PDB.
+    fn wait(&self, pod: &Profile<'_>, start: Timestamp) -> Option<Wait> {
+        if pod.deleted.is_some() || !pod.is(&PodType::Default) {
+            return None;
+        }
+        let steps = self.spec.escalation.iter();
+        let steps = steps.flat_map(|one| {
+            [
+                one.skip_interceptors_after_seconds,
+                one.ignore_budgets_after_seconds,
+            ]
+        });
+        let escalation = after(start, steps.flatten().min());
+        if pod.is_hook_job() {
+            return Some(Wait::HookJob { until: escalation });
+        }
+        let busy = pod.busy?;
+        let seconds = self.spec.busy_pod_timeout_seconds.filter(|seconds| *seconds > 0);
+        let others = escalation.into_iter().chain(busy.until);
+        Some(Wait::Busy {
+            mark: busy.mark,
+            until: others.fold(after(start, seconds)?, Timestamp::min),
+        })
+    }
+
     /// What exempts the pod whatever the entries are.
     fn exemption(&self, pod: &Profile<'_>) -> Option<Exemption> {
         let label = |key: &str| pod.labels.get(key).map(String::as_str);
@@ -213,6 +294,21 @@ impl Rules {
             (pod.has_empty_dir && blocks(&self.spec.empty_dir_pods)).then_some(Protection::EmptyDir)
         }
     }
+}
+
+/// The wait for a pod, which may be over, under the drains that take it, each with its start. The most impatient one
+/// decides, since it may be for a shutdown.
+pub fn wait<'a>(pod: &Profile<'_>, drains: impl Iterator<Item = (&'a Rules, Timestamp)>) -> Option<Wait> {
+    if pod.busy.is_none() && !pod.is_hook_job() {
+        return None;
+    }
+    let waits = drains
+        .filter(|(rules, _)| rules.takes(pod))
+        .map(|(rules, start)| rules.wait(pod, start));
+    let waits: Vec<Wait> = waits.collect::<Option<_>>()?;
+    waits
+        .into_iter()
+        .min_by_key(|wait| (wait.until().is_none(), wait.until()))
 }
 
 /// When an option in seconds that counts from `since` takes effect; `None` if it is not set.

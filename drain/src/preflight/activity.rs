@@ -1,5 +1,6 @@
 //! Whether the program of an interceptor seems to run.
 
+use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
 
@@ -25,7 +26,7 @@ const SILENT_AFTER_SECONDS: i64 = 120;
 /// What the requests of the cluster say about an interceptor.
 #[must_use]
 pub fn heard(name: &str, requests: &[EvictionRequest], now: Timestamp) -> Heard {
-    if !is_own_interceptor(name) {
+    if !is_own_interceptor(name) || hook_name(name).is_some() {
         return Heard::BuiltIn;
     }
     let reports = requests

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, STATEFUL_SET_INTERCEPTOR};
 use drydock_client::nodemaintenance::{Escalation, NodeMaintenance, NodeMaintenanceSpec};
@@ -59,6 +60,8 @@ pub struct Facts {
     pub namespaces: BTreeMap<String, Namespace>,
     /// All rules that register interceptors.
     pub rules: Vec<EvictionInterceptor>,
+    /// The hooks of these namespaces.
+    pub hooks: Vec<EvictionHook>,
     /// All eviction requests.
     pub requests: Vec<EvictionRequest>,
     /// All maintenances.
@@ -93,6 +96,7 @@ impl Facts {
         interceptors::of_pod(
             &found.object,
             &self.rules,
+            &self.hooks,
             self.namespace(&found.pod),
             built_in.as_slice(),
             &AllowedNames::default(),
@@ -139,6 +143,15 @@ impl Facts {
 
     pub(super) fn escalation(&self) -> Escalation {
         self.spec.escalation.clone().unwrap_or_default()
+    }
+
+    /// The seconds of the two steps of the escalation, either of which ends a hook's block.
+    pub(super) fn hook_steps(&self) -> [Option<i32>; 2] {
+        let steps = self.escalation();
+        [
+            steps.skip_interceptors_after_seconds,
+            steps.ignore_budgets_after_seconds,
+        ]
     }
 
     pub(super) fn is_own(&self, pod: &Pod) -> bool {

@@ -15,7 +15,8 @@ use super::report::Severity::{Notes, Warns};
 use super::room::Room;
 use crate::interceptors::Declared;
 use crate::surge::{
-    self, ABORT_AFTER, Consent, Deployment, FullWait, Method, Mode, Obstacle, PodFacts, Skip,
+    self, ABORT_AFTER, Consent, Deployment, FullWait, InvalidAnnotation, Method, Mode, Obstacle, PodFacts,
+    Skip,
 };
 use crate::{budgets, pod_fields, pods};
 
@@ -62,6 +63,29 @@ impl Handover {
             Self::Paced(_) | Self::None(_) => Vec::new(),
         }
     }
+}
+
+/// The annotations about surge that the controller ignores, on the pod's workload and its namespace.
+pub(super) fn invalid_annotations(facts: &Facts, pod: &Pod) -> Vec<Finding> {
+    let Some(workload) = facts.workloads.of(pod).filter(|_| facts.surge != Mode::Off) else {
+        return Vec::new();
+    };
+    let mut faults = vec![
+        (workload.name.clone(), surge::opt_in(&workload.metadata).err()),
+        (workload.name.clone(), surge::timeout(&workload.metadata).err()),
+    ];
+    if workload.deployment.is_some() {
+        faults.push((workload.name.clone(), surge::max_surge(&workload.metadata).err()));
+        if let Some(namespace) = facts.namespace(pod) {
+            let name = format!("namespace/{}", pod_fields::namespace(pod));
+            faults.push((name.clone(), surge::opt_in(&namespace.metadata).err()));
+            faults.push((name, surge::max_surge(&namespace.metadata).err()));
+        }
+    }
+    let finding = |(name, fault): (String, Option<InvalidAnnotation>)| {
+        Some(Warns.finding("InvalidAnnotation", format!("{name}: {}", fault?)))
+    };
+    faults.into_iter().filter_map(finding).collect()
 }
 
 fn missing_pre_stop(facts: &Facts, pod: &Pod) -> Option<Finding> {

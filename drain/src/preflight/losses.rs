@@ -1,29 +1,51 @@
 //! What is lost with a pod.
 
+use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
 use drydock_machinery::placement::{Volumes, claims};
+use jiff::Timestamp;
 
 use super::facts::FoundPod;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
-use crate::pod_fields;
+use crate::busy::NOT_WAITING;
+use crate::plan::{self, Rules, Wait};
 use crate::pods::{self, Profile};
+use crate::{pod_fields, times};
 
-pub(super) fn check(found: &FoundPod, volumes: &Volumes) -> Vec<Finding> {
-    let pod = &found.pod;
-    let mut findings = Vec::new();
+/// The wait of a drain that starts now.
+fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
+    let message = match wait {
+        Wait::Busy { mark, until } => format!(
+            "The pod is marked with {mark}. The drain waits up to {} for it to finish, until {until:.0}, and then evicts it.",
+            times::until(until, now)?
+        ),
+        Wait::HookJob { until } => until.is_none_or(|until| now < until).then(|| wait.describe())?,
+    };
+    Some(Warns.finding(wait.reason().as_str(), message))
+}
+
+pub(super) fn check(found: &FoundPod, rules: &Rules, volumes: &Volumes, now: Timestamp) -> Vec<Finding> {
+    let (pod, profile) = (&found.pod, Profile::of(&found.pod));
+    let wait = plan::wait(&profile, [(rules, now)].into_iter()).and_then(|wait| waiting(wait, now));
+    let waits = wait.is_some();
+    let mut findings = Vec::from_iter(wait);
+    if profile.is_busy(now) && profile.is(&PodType::Default) && rules.spec.busy_pod_timeout_seconds.is_none()
+    {
+        findings.push(Warns.finding(Reason::BusyPod.as_str(), NOT_WAITING));
+    }
     match pods::workload(&pod.metadata) {
         None => findings.push(Warns.finding(
             "Unmanaged",
             "Nothing creates these pods again: they have no controller.",
         )),
-        Some(("Job", name)) => findings.push(Warns.finding(
+        Some(("Job", name)) if !waits => findings.push(Warns.finding(
             "Job",
             format!("job/{name} loses the unsaved work of these pods, and may count them as failed."),
         )),
         Some(_) => {}
     }
-    if Profile::of(pod).has_empty_dir {
+    if profile.has_empty_dir {
         findings.push(Notes.finding("EmptyDir", "What these pods have in emptyDir volumes is lost."));
     }
     for claim in claims(pod) {
@@ -48,7 +70,7 @@ pub(super) fn check(found: &FoundPod, volumes: &Volumes) -> Vec<Finding> {
         let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. They are not checked.";
         findings.push(Warns.finding(Reason::PodGroup.as_str(), message));
     }
-    for habit in pod_fields::habits(pod) {
+    for habit in pod_fields::habits(pod).into_iter().filter(|_| !waits) {
         findings.push(Notes.finding(
             "Annotated",
             format!("The pods have the annotation {habit}, which node autoscalers respect. Drydock evicts them anyway."),

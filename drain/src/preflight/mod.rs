@@ -6,6 +6,7 @@ mod availability;
 mod disruptions;
 mod facts;
 mod handover;
+mod hooks;
 mod losses;
 mod nodes;
 mod report;
@@ -93,7 +94,7 @@ pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
         .iter()
         .rposition(|entry| entry.wire.pod_type == PodType::Default)
         .unwrap_or_default();
-    let mut simulation = Simulation::new(facts, &placement, now);
+    let mut simulation = Simulation::new(facts, &rules, &placement, now);
     // The last entry that the drain reaches.
     let mut reached = usize::MAX;
     for target in targets(facts, &rules, &placement, &mut report) {

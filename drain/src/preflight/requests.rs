@@ -98,8 +98,14 @@ impl<'a> Requests<'a> {
         let reason = Reason::parse(&condition.reason)?;
         let severity = match reason {
             R::Webhook if self.facts.escalation().ignore_budgets_after_seconds.is_some() => Warns,
-            R::Webhook | R::ClockSkew | R::Restored | R::NotDeleting => Blocks,
-            R::Throttled | R::EvictionFailed | R::ReplacementUnschedulable | R::ReplacementNotReady => Warns,
+            R::HookFailed if self.facts.hook_steps() != [None; 2] => Warns,
+            R::Webhook | R::HookFailed | R::ClockSkew | R::Restored | R::NotDeleting => Blocks,
+            R::Throttled
+            | R::EvictionFailed
+            | R::HookSlot
+            | R::HookJobPending
+            | R::ReplacementUnschedulable
+            | R::ReplacementNotReady => Warns,
             // These follow from the objects and the options, or are no reasons of a request.
             R::Budget
             | R::MultipleBudgets
@@ -126,9 +132,6 @@ impl<'a> Requests<'a> {
             | R::EmptyDirPod
             | R::PodGroup
             | R::LoadBalancer
-            | R::HookSlot
-            | R::HookJobPending
-            | R::HookFailed
             | R::HookJob
             | R::BusyPod
             | R::CancellationForbidden => return None,

@@ -11,13 +11,15 @@ use super::admission::Admission;
 use super::availability::{Move, service};
 use super::disruptions::Disruptions;
 use super::facts::{Facts, FoundPod};
-use super::handover::{Handover, Moment, Replicas};
+use super::handover::{Handover, Moment, Replicas, invalid_annotations};
+use super::hooks::Hooks;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::requests::Requests;
 use super::room::{NoRoom, Room};
 use super::{losses, termination};
 use crate::interceptors::Declared;
+use crate::plan::Rules;
 use crate::pods::{self, ComesBack};
 use crate::{pod_fields, shell, surge};
 
@@ -33,12 +35,14 @@ pub(super) enum End {
 
 pub(super) struct Simulation<'a> {
     facts: &'a Facts,
+    rules: &'a Rules,
     placement: &'a Placement<'a>,
     room: Room<'a>,
     admission: Admission<'a>,
     /// By namespace and workload.
     pub(super) replicas: BTreeMap<(&'a str, String), Replicas>,
     disruptions: Disruptions<'a>,
+    hooks: Hooks<'a>,
     requests: Requests<'a>,
     /// Namespace and name of the claims that only one node can mount.
     exclusive: BTreeSet<(&'a str, &'a str)>,
@@ -47,7 +51,12 @@ pub(super) struct Simulation<'a> {
 }
 
 impl<'a> Simulation<'a> {
-    pub(super) fn new(facts: &'a Facts, placement: &'a Placement<'a>, now: Timestamp) -> Self {
+    pub(super) fn new(
+        facts: &'a Facts,
+        rules: &'a Rules,
+        placement: &'a Placement<'a>,
+        now: Timestamp,
+    ) -> Self {
         let exclusive = facts.claims.iter().filter(|one| surge::is_exclusive(one));
         let mut replicas: BTreeMap<_, Replicas> = BTreeMap::new();
         for key in facts.all_pods.iter().filter_map(service) {
@@ -55,7 +64,9 @@ impl<'a> Simulation<'a> {
         }
         Self {
             facts,
+            rules,
             replicas,
+            hooks: Hooks::new(facts, placement),
             admission: Admission::new(facts),
             placement,
             room: Room::new(placement, &facts.all_pods),
@@ -116,12 +127,16 @@ impl<'a> Simulation<'a> {
             Some(Blocks) => End::BlockedByBudget,
             Some(Warns) | None => End::Gone,
         };
-        let replacement = self.replace(pod, end == End::Gone, handover.is_surged());
+        let by_hooks = self.hooks.check(pod, !self.disruptions.of(pod).is_empty());
+        let is_evicted = unless_blocked(&by_hooks, end) == End::Gone;
+        findings.extend(by_hooks);
+        let replacement = self.replace(pod, is_evicted, handover.is_surged());
         // The advice for applications does not fit own pods, which have their finding.
         if !facts.is_own(pod) {
             findings.extend(replacement);
-            findings.extend(losses::check(found, self.placement.volumes));
+            findings.extend(losses::check(found, self.rules, self.placement.volumes, self.now));
             findings.extend(handover.findings(facts, pod));
+            findings.extend(invalid_annotations(facts, pod));
             let is_ignored = facts
                 .escalation()
                 .ignore_budgets_after_seconds
@@ -174,6 +189,7 @@ impl<'a> Simulation<'a> {
     /// Records that the pod is evicted, and that no replacement runs.
     fn lose(&mut self, pod: &'a Pod, cause: String) {
         self.disruptions.lose(pod);
+        self.hooks.lose(pod);
         self.room.remove(pod);
         if let Some(replicas) = service(pod).and_then(|key| self.replicas.get_mut(&key)) {
             replicas.lost += 1;

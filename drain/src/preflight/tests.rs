@@ -6,6 +6,7 @@ use super::*;
 use crate::surge::{Mode, SURGE_ANNOTATION};
 use crate::workloads::Workloads;
 
+mod hooks;
 mod surges;
 
 const PAST: &str = "2026-01-01T00:00:00Z";
@@ -36,7 +37,7 @@ fn scene(pods: &str) -> Scene {
         "drain": ["a"], "spec": {}, "surge": "annotated", "nodes": [node("a"), node("b")], "namespace": {},
         "pods": pods.chars().enumerate().map(pod).collect::<Vec<_>>(),
         "deployment": {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": pods.len()}},
-        "budgets": [], "claims": [], "volumes": [], "quotas": [], "ranges": [], "services": [], "rules": [], "requests": [], "maintenances": [], "own": [],
+        "budgets": [], "claims": [], "volumes": [], "quotas": [], "ranges": [], "services": [], "rules": [], "hooks": [], "requests": [], "maintenances": [], "own": [],
     }))
 }
 
@@ -116,6 +117,7 @@ impl Scene {
             volumes: typed(part("volumes")),
             namespaces: [("shop".to_owned(), typed(part("namespace")))].into(),
             rules: typed(part("rules")),
+            hooks: typed(part("hooks")),
             requests: typed(part("requests")),
             maintenances: typed(part("maintenances")),
             own: typed(part("own")),

@@ -2,8 +2,11 @@
 
 mod activity;
 mod marks;
+pub mod objects;
 mod own_nodes;
+pub mod phrases;
 mod pool;
+mod postponed;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -13,6 +16,7 @@ pub use activity::{Activity, Unavailable};
 pub use marks::{Marks, is_protection_annotation};
 pub use own_nodes::OwnNodes;
 pub use pool::{Member, Pool, is_control_plane};
+pub use postponed::{LastPods, Postponed, waits_for_busy_pods};
 pub use state::{
     Selection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,
     is_retried, subject, until,

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use super::activity::{Activity, Unavailable};
 use super::marks::Marks;
 use super::own_nodes::OwnNodes;
+use super::postponed::Postponed;
 use super::state::{Selection, entries, holds_slot, is_finished, is_retried, name_of, subject, until};
 use super::trigger::TriggerRecord;
 
@@ -48,18 +49,24 @@ pub struct Member<'a> {
 
 /// Orders zones. Each field that is true puts a zone later, and the first field weighs most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(clippy::struct_excessive_bools, reason = "the fields of a sort key")]
 struct ZoneRank {
     has_no_active_node: bool,
     has_not_begun: bool,
     has_waiting_server: bool,
+    has_last_pod: bool,
+    has_busy_pod: bool,
 }
 
 /// Orders the waiting members of a zone in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(clippy::struct_excessive_bools, reason = "the fields of a sort key")]
 struct MemberRank<'a> {
     is_first_attempt: bool,
     is_server: bool,
     is_worker: bool,
+    has_last_pod: bool,
+    has_busy_pod: bool,
     name: &'a str,
 }
 
@@ -156,14 +163,17 @@ impl<'a> Pool<'a> {
     /// The waiting members in the order of their start.
     ///
     /// A zone that has begun comes first, and one with a server of Drydock last. Within a zone, retries come first, then the
-    /// control plane, which may not be older than its nodes, and Drydock's servers last.
+    /// control plane, which may not be older than its nodes, and Drydock's servers last. Postponed nodes, and their zones,
+    /// follow the others of the same rank.
     #[must_use]
-    pub fn order(&self, own: &OwnNodes) -> Vec<&Member<'a>> {
+    pub fn order(&self, own: &OwnNodes, postponed: &Postponed) -> Vec<&Member<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
         let untouched = ZoneRank {
             has_no_active_node: true,
             has_not_begun: true,
             has_waiting_server: false,
+            has_last_pod: false,
+            has_busy_pod: false,
         };
         for member in &self.members {
             let Some(node) = member.node else { continue };
@@ -178,8 +188,12 @@ impl<'a> Pool<'a> {
                     is_first_attempt,
                     is_server: is_first_attempt && is_server,
                     is_worker: !is_control_plane(node),
+                    has_last_pod: postponed.last.contains(member.name),
+                    has_busy_pod: postponed.busy.contains(member.name),
                     name: member.name,
                 };
+                zone.has_last_pod |= rank.has_last_pod;
+                zone.has_busy_pod |= rank.has_busy_pod;
                 waiting.push((rank, member));
             }
         }

@@ -6,7 +6,7 @@ use drydock_machinery::rollout::{child_spec, selector_of};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, from_value, json};
 
-use super::{Activity, Marks, OwnNodes, Pool};
+use super::{Activity, Marks, OwnNodes, Pool, Postponed};
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -112,7 +112,7 @@ fn zones_go_one_by_one_with_the_control_plane_first_and_the_server_last() {
     let order = |fields: &[(&str, Value)]| {
         let rollout = rollout(fields);
         let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
-        pool.order(&own)
+        pool.order(&own, &Postponed::default())
             .iter()
             .map(|one| one.name)
             .collect::<Vec<_>>()
@@ -123,6 +123,25 @@ fn zones_go_one_by_one_with_the_control_plane_first_and_the_server_last() {
     assert_eq!(order(std::slice::from_ref(&key)), "b2 b1 c1 c2 a2 a1");
     let begun = ("/status/nodes", json!([entry("c1", "Draining", "")]));
     assert_eq!(order(&[key, begun]), "c2 b2 b1 a2 a1");
+}
+
+#[test]
+fn nodes_with_busy_pods_follow_the_others_and_those_with_last_pods_follow_them() {
+    let zoned = |name: &str| node(name, &[("/metadata/labels/zone", json!(name[..1]))]);
+    let nodes = ["a1", "a2", "b1", "b2", "c1"].map(zoned);
+    let postponed = Postponed {
+        busy: BTreeSet::from(["b1".to_owned()]),
+        last: BTreeSet::from(["a1".to_owned()]),
+    };
+    for (key, expected) in [("", "a2 b2 c1 b1 a1"), ("zone", "c1 b2 b1 a2 a1")] {
+        let rollout = rollout(&[("/spec/topologyKey", json!(key))]);
+        let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
+        let order = pool.order(&OwnNodes::default(), &postponed);
+        assert_eq!(
+            order.iter().map(|one| one.name).collect::<Vec<_>>().join(" "),
+            expected
+        );
+    }
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_client::noderollout::{NodeRollout, Phase, Retry, Until};
-use drydock_drain::rollout::{Selection, entries, is_retried, until};
+use drydock_client::noderollout::{NodeRollout, Phase, Retry};
+use drydock_drain::rollout::{Selection, entries, is_retried};
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
@@ -19,6 +19,7 @@ use crate::commands::read;
 use crate::error::Error;
 use crate::output::{abridged, print, print_as};
 use crate::rollout::progress::{Progress, State};
+use crate::rollout::settings::uses_exec;
 use crate::terminal::{note, printable, quoted};
 
 /// How often a conditional write is tried. Each status update of the controller is a conflict.
@@ -76,11 +77,10 @@ fn report_change(target: &Target, object: &Value, done: &str) -> Result<(), Erro
     Ok(())
 }
 
-/// For a rollout that is about to drain nodes for an external action. Whether that is `--exec` is not stored.
+/// For a rollout that is about to drain nodes for `--exec`.
 fn exec_reminder(rollout: &NodeRollout) -> Option<&'static str> {
-    let is_external = until(rollout).is_some_and(|until| until != Until::Drained);
-    (is_external && rollout.spec.paused != Some(true)).then_some(
-        "If it was started with --exec and that rollout start has exited, repeat it: drained nodes wait for the command until --action-timeout.",
+    (uses_exec(rollout) && rollout.spec.paused != Some(true)).then_some(
+        "If its rollout start --exec has exited, repeat it: drained nodes wait for the command until --action-timeout.",
     )
 }
 
@@ -280,17 +280,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_running_rollout_with_an_external_action_reminds_of_exec() {
-        let external = |until: &str| json!({"external": {"until": until}});
-        for (action, paused, reminds) in [
-            (external("Completed"), false, true),
-            (external("Rebooted"), false, true),
-            (external("Completed"), true, false),
-            (external("Drained"), false, false),
-            (json!({"reboot": {}}), false, false),
-        ] {
-            let rollout = typed(json!({"spec": {"action": action, "paused": paused}})).unwrap();
-            assert_eq!(exec_reminder(&rollout).is_some(), reminds, "{action} {paused}");
+    fn only_a_running_rollout_that_uses_exec_reminds_of_it() {
+        let key = crate::rollout::settings::USES_EXEC_ANNOTATION;
+        for (key, paused, reminds) in [(key, false, true), (key, true, false), ("other", false, false)] {
+            let spec = json!({"action": {"external": {}}, "paused": paused});
+            let rollout = typed(json!({"metadata": {"annotations": {key: "true"}}, "spec": spec})).unwrap();
+            assert_eq!(exec_reminder(&rollout).is_some(), reminds, "{key} {paused}");
         }
     }
 

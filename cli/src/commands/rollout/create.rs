@@ -8,14 +8,33 @@ use kube::api::{ListParams, ObjectMeta};
 use serde_json::{Value, json};
 
 use crate::api::{DryRun, Session};
+use crate::commands::maintenance::with_busy_pod_default;
 use crate::error::Error;
 use crate::terminal::note;
 
 const FLAG: &str = "--exclude-from-load-balancers";
 
 /// Strictly, since an older server would drop a trigger or a gate, and take nodes that it must not.
-pub(super) async fn create(session: &Session, name: &str, mut spec: NodeRolloutSpec) -> Result<Value, Error> {
+pub(super) async fn create(
+    session: &Session,
+    name: &str,
+    mut spec: NodeRolloutSpec,
+    default_busy_pod_timeout: Option<i32>,
+) -> Result<Value, Error> {
     set_guards(&mut spec);
+    with_busy_pod_default(default_busy_pod_timeout, |seconds| {
+        let mut spec = spec.clone();
+        spec.template.busy_pod_timeout_seconds = spec.template.busy_pod_timeout_seconds.or(seconds);
+        with_load_balancers(session, name, spec)
+    })
+    .await
+}
+
+async fn with_load_balancers(
+    session: &Session,
+    name: &str,
+    mut spec: NodeRolloutSpec,
+) -> Result<Value, Error> {
     let is_default = spec.load_balancers.is_none() && reboots(&spec.action);
     spec.load_balancers.take_if(|options| !options.exclude);
     if !is_default || !has_load_balancers(session).await {
@@ -94,7 +113,13 @@ mod tests {
                 return (200, json!({"metadata": {}, "items": vec![json!({}); services]}));
             }
             for field in unknown {
-                let is_dropped = object["spec"].as_object_mut().unwrap().remove(*field).is_some();
+                let parent = if field.starts_with("busy") {
+                    "/spec/template"
+                } else {
+                    "/spec"
+                };
+                let parent = object.pointer_mut(parent).and_then(Value::as_object_mut);
+                let is_dropped = parent.and_then(|fields| fields.remove(*field)).is_some();
                 if is_dropped && uri.query().unwrap().contains("fieldValidation=Strict") {
                     let message = format!("strict decoding error: unknown field \"spec.{field}\"");
                     return (400, json!({"code": 400, "message": message}));
@@ -118,7 +143,9 @@ mod tests {
             (1, json!({"loadBalancers": {"exclude": false}}), false),
             (0, json!({}), false),
         ] {
-            let created = create(&server(services, &[]), "r", spec(&changes)).await.unwrap();
+            let created = create(&server(services, &[]), "r", spec(&changes), None)
+                .await
+                .unwrap();
             assert_eq!(
                 created["spec"]["loadBalancers"]["exclude"] == true,
                 is_excluded,
@@ -129,13 +156,14 @@ mod tests {
 
     #[tokio::test]
     async fn an_older_server_gets_no_rollout_without_a_field_that_was_asked_for() {
-        let old = server(1, &["loadBalancers", "trigger"]);
-        create(&old, "r", spec(&json!({}))).await.unwrap();
+        let old = server(1, &["loadBalancers", "trigger", "busyPodTimeoutSeconds"]);
+        create(&old, "r", spec(&json!({})), Some(60)).await.unwrap();
         for changes in [
             json!({"trigger": {"expression": "node.x"}}),
             json!({"loadBalancers": {"exclude": true}}),
+            json!({"template": {"busyPodTimeoutSeconds": 5}}),
         ] {
-            let error = create(&old, "r", spec(&changes)).await.unwrap_err();
+            let error = create(&old, "r", spec(&changes), Some(60)).await.unwrap_err();
             assert!(matches!(error, Error::UnknownField(_)), "{changes}: {error}");
         }
     }

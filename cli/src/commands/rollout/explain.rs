@@ -4,7 +4,7 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 
-use super::read::{observe, or_too_old, own_nodes, prefixed};
+use super::read::{observe, or_too_old, own_nodes, postponed, prefixed};
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::commands::repeat::{Is, repeat};
@@ -59,7 +59,13 @@ async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Exp
     if progress.state == State::Waiting
         && let Ok(nodes) = session.all::<Node>(None).await
     {
-        skippable = Skippable::of(&rollout, &Vec::from_iter(&nodes), &own_nodes(session).await);
+        let postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
+        skippable = Skippable::of(
+            &rollout,
+            &Vec::from_iter(&nodes),
+            &own_nodes(session).await,
+            &postponed,
+        );
     }
     Ok(Explained::new(
         &rollout,

@@ -5,6 +5,7 @@ mod create;
 mod exec;
 mod explain;
 mod follow;
+mod gates;
 mod job;
 mod read;
 mod start;

@@ -1,12 +1,17 @@
 //! Reads that the commands for rollouts share.
 
+use std::collections::BTreeSet;
+
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::pod_fields;
-use drydock_drain::rollout::OwnNodes;
+use drydock_drain::pods::Profile;
+use drydock_drain::rollout::{LastPods, OwnNodes, Postponed, waits_for_busy_pods};
 use drydock_machinery::clock::Clock;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt as _;
 
 use crate::api::{DRYDOCK, Session, is_served};
-use crate::commands::installation;
+use crate::commands::{installation, read};
 use crate::components::component;
 use crate::doctor::SERVER;
 use crate::error::Error;
@@ -49,6 +54,44 @@ pub(super) async fn own_nodes(session: &Session) -> OwnNodes {
         servers: pods.iter().map(|pod| pod_fields::node(pod).to_owned()).collect(),
         ..OwnNodes::default()
     }
+}
+
+/// Those of the nodes that have a busy pod, as far as the user may read them.
+pub(super) async fn busy_nodes(session: &Session, nodes: &[Node], clock: &dyn Clock) -> BTreeSet<String> {
+    let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
+    let pods: Vec<Pod> = read::pods_on(session, &names).await.unwrap_or_default();
+    let now = session.cluster_time(clock);
+    let busy = pods.iter().filter(|pod| Profile::of(pod).is_busy(now));
+    let found: BTreeSet<&str> = busy.map(pod_fields::node).collect();
+    names
+        .into_iter()
+        .filter(|name| found.contains(name.as_str()))
+        .collect()
+}
+
+/// The nodes that the rollout takes later, as far as the user may read pods and hooks.
+pub(super) async fn postponed(
+    session: &Session,
+    rollout: &NodeRollout,
+    nodes: &[Node],
+    clock: &dyn Clock,
+) -> Postponed {
+    let mut postponed = Postponed::default();
+    if waits_for_busy_pods(rollout) {
+        postponed.busy = busy_nodes(session, nodes, clock).await;
+    }
+    let hooks = session.all(None).await.unwrap_or_default();
+    let last = LastPods::of(&hooks);
+    for namespace in last.namespaces() {
+        let pods: Vec<Pod> = session.all(Some(namespace)).await.unwrap_or_default();
+        let pods = pods
+            .iter()
+            .filter(|pod| !pod_fields::is_terminal(pod) && last.contains(namespace, pod.labels()));
+        postponed
+            .last
+            .extend(pods.map(|pod| pod_fields::node(pod).to_owned()));
+    }
+    postponed
 }
 
 /// An older server responds with 404, and under its roles the host with 403. Neither names the cause.

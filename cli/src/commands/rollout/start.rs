@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
+use drydock_drain::busy::NOT_WAITING;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{Gates, child_spec};
 use k8s_openapi::api::core::v1::Node;
@@ -13,8 +14,8 @@ use super::change::update;
 use super::create::create;
 use super::exec::Runner;
 use super::follow::{Goal, follow};
-use super::job;
-use super::read::own_nodes;
+use super::read::{busy_nodes, own_nodes, postponed};
+use super::{gates, job};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{Format, StartFlags};
 use crate::commands::drain::own_entries;
@@ -25,6 +26,7 @@ use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview::Preview;
 use crate::rollout::progress::{Progress, State, describe};
+use crate::rollout::settings::{USES_EXEC_ANNOTATION, uses_exec};
 use crate::terminal::{note, printable, quoted};
 
 pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock) -> Result<(), Error> {
@@ -49,6 +51,12 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
             note(&printable(&warning));
         }
     }
+    if !flags.timeout.is_zero()
+        && rollout.spec.template.busy_pod_timeout_seconds.is_none()
+        && !Box::pin(busy_nodes(session, &nodes, clock)).await.is_empty()
+    {
+        note(&format!("Warning: {NOT_WAITING}"));
+    }
     let progress = Progress::of(&rollout);
     if matches!(progress.state, State::Stopped | State::Paused) {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
@@ -58,7 +66,9 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         ));
     }
     if session.dry_run != DryRun::None {
-        let text = preview.render(&own_nodes(session).await, session.cluster_time(clock));
+        let postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
+        let mut text = preview.render(&own_nodes(session).await, &postponed, session.cluster_time(clock));
+        text += &Box::pin(gates::states(session, &rollout.spec)).await;
         if is_text {
             return print(&text);
         }
@@ -66,6 +76,7 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         return Ok(());
     }
     if let Some(command) = &flags.exec {
+        record_exec(session, &rollout).await;
         let is_quiet = output.is_some_and(|format| format != Format::Wide);
         let mut runner = Runner::new(session, &rollout, command, is_quiet, clock);
         let following = follow(
@@ -91,6 +102,15 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         note(&format!("To follow it:\n  {status}"));
     }
     Ok(())
+}
+
+/// Only advice depends on the annotation, so a failure does not stop the command.
+async fn record_exec(session: &Session, rollout: &NodeRollout) {
+    if !uses_exec(rollout) {
+        let metadata = json!({"uid": rollout.metadata.uid, "annotations": {USES_EXEC_ANNOTATION: "true"}});
+        let patch = json!({"metadata": metadata});
+        drop(session.patch::<NodeRollout>(&rollout.name_any(), &patch).await);
+    }
 }
 
 /// Returns the object, and what was done to it.
@@ -144,7 +164,10 @@ async fn start(
                 remove(session, old).await?;
                 done = "created, in place of a complete one";
             }
-            (create(session, name, spec).await?, done)
+            (
+                Box::pin(create(session, name, spec, flags.default_busy_pod_timeout())).await?,
+                done,
+            )
         }
     })
 }

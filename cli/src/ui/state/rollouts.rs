@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::{NodeRollout, Phase};
-use drydock_drain::rollout::{OwnNodes, Pool, is_complete};
+use drydock_drain::rollout::{OwnNodes, Pool, Postponed, is_complete};
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
@@ -29,7 +29,7 @@ pub(super) fn explained<'a>(
         let progress = Progress::of(rollout);
         let mut skippable = Skippable::default();
         if progress.state == State::Waiting && !nodes.is_empty() {
-            skippable = Skippable::of(rollout, nodes, &OwnNodes::default());
+            skippable = Skippable::of(rollout, nodes, &OwnNodes::default(), &Postponed::default());
             // The order depends on where Drydock runs, which the page does not know.
             skippable.next = None;
         }

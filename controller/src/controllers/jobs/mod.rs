@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use drydock_drain::rollout::phrases::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
 use http::header::WARNING;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
@@ -51,7 +52,7 @@ impl Unusable {
             Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
             Self::PodSecurity(warning) => {
                 let warning = cut(warning, MAX_CAUSE_BYTES);
-                format!("The namespace rejects the pod of {name}: it {warning}.")
+                format!("The namespace {REJECTS_POD} of {name}: it {warning}.")
             }
         }
     }

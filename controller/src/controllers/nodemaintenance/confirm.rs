@@ -200,30 +200,47 @@ impl Confirmer {
         if due.is_empty() {
             return doubted;
         }
-        // The API cannot select attachments by node, so all nodes of a round share one list.
-        let attachments = if due.iter().any(|(.., premises)| premises.vacancy.includes_volumes) {
-            let listed = Attachments::read(&self.context.clients.host).await;
-            listed.map_err(|error| format!("cannot list VolumeAttachments: {error}"))
-        } else {
-            Ok(Attachments::default())
-        };
+        // The API cannot select attachments by node, so the nodes of a round that need them share one list.
+        let mut listed = None;
         let pods = observed.state.pods.iter().chain(&observed.job_pods);
         let cached: CachedPods<'_> = pods.map(|pod| (pod.uid.as_str(), &pod.labels)).collect();
         let mut reads = Vec::new();
         for (index, name, premises) in due {
-            let attachments = Some(&attachments).filter(|_| premises.vacancy.includes_volumes);
-            let read = self.read_contents(name.clone(), &cached, attachments);
+            let attached = if premises.vacancy.includes_volumes {
+                self.attached_to(&name, &mut listed).await
+            } else {
+                Ok(Vec::new())
+            };
+            let read = self.read_contents(name.clone(), &cached, attached);
             reads.push((index, Subject::Contents(name), Some(premises), read));
         }
         doubted.extend(self.read_all(reads).await);
         doubted
     }
 
+    /// The volumes of the node, from the cache if that has caught up. `listed` keeps the round's list of all attachments.
+    async fn attached_to(
+        &self,
+        node: &str,
+        listed: &mut Option<Result<Attachments, String>>,
+    ) -> Result<Vec<String>, String> {
+        if let Some(volumes) = self.volumes.confirmed(node) {
+            return Ok(volumes);
+        }
+        let all = if let Some(all) = listed {
+            all
+        } else {
+            let read = Attachments::read(&self.context.clients.host).await;
+            listed.insert(read.map_err(|error| format!("cannot list VolumeAttachments: {error}")))
+        };
+        Ok(all.as_ref().map_err(String::clone)?.of(node))
+    }
+
     async fn read_contents(
         &self,
         node: String,
         cached: &CachedPods<'_>,
-        attachments: Option<&Result<Attachments, String>>,
+        attached: Result<Vec<String>, String>,
     ) -> Result<(), String> {
         let listed = reads::pods_on(&self.context.clients.host, &node).await;
         let pods = listed.map_err(|error| format!("cannot list its pods: {error}"))?;
@@ -235,11 +252,7 @@ impl Confirmer {
                 "the controller's watch of pods has not delivered pod {namespace}/{name} as it is now"
             ));
         }
-        let Some(attachments) = attachments else {
-            return Ok(());
-        };
-        let attached = attachments.as_ref().map_err(String::clone)?.of(&node);
-        match self.volumes.unused(attached, pods.iter()).first() {
+        match self.volumes.unused(attached?, pods.iter()).first() {
             Some(volume) => Err(format!("volume {volume} is still attached")),
             None => Ok(()),
         }

@@ -3,11 +3,12 @@
 //! change that concerns a node gives it a new version.
 
 use std::borrow::Borrow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex};
 
 use drydock_client::evictionrequest::EvictionRequest;
+use jiff::Timestamp;
 
 use super::request_facts::has_maintenance_requester;
 use super::successor::Life;
@@ -30,6 +31,8 @@ struct Indexes {
     pods: HashSet<ByUid>,
     /// Those that belong to a group, by [`group_of`].
     groups: HashMap<String, HashSet<ByUid>>,
+    /// Those that have the mark of a busy pod.
+    busy: HashSet<ByUid>,
     /// Unfinished requests with the requester of maintenances.
     active_requests: HashSet<ObjectKey>,
     /// The last version of a node. No two changes have the same.
@@ -200,6 +203,16 @@ impl ClusterIndex {
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
+    /// The nodes with a pod that is busy now.
+    #[must_use]
+    pub fn nodes_with_busy_pods(&self, now: Timestamp) -> BTreeSet<String> {
+        let indexes = lock(&self.indexes);
+        let pods = indexes.busy.iter().map(|pod| &pod.0);
+        pods.filter(|pod| pod.busy().is_some_and(|busy| busy.lasts(now)))
+            .filter_map(|pod| pod.spec.node_name.clone())
+            .collect()
+    }
+
     /// The name of the node of the pod with this UID, if it is bound.
     #[must_use]
     pub fn node_of(&self, uid: &str) -> Option<String> {
@@ -243,6 +256,9 @@ impl Indexes {
                 .or_default()
                 .replace(ByUid(Arc::clone(pod)));
         }
+        if pod.busy().is_some() {
+            self.busy.replace(ByUid(Arc::clone(pod)));
+        }
         self.pods.replace(ByUid(Arc::clone(pod)));
     }
 
@@ -261,6 +277,7 @@ impl Indexes {
         {
             self.groups.remove(&group);
         }
+        self.busy.remove(pod.uid());
         self.pods.remove(pod.uid());
     }
 

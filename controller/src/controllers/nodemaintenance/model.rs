@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus, PodType, Stage};
 use drydock_drain::agent::{Agent, NODE_UID_ANNOTATION};
+use drydock_drain::busy::Busy;
 use drydock_drain::plan::Rules;
 use drydock_drain::pods::{ComesBack, Profile};
 use jiff::Timestamp;
@@ -285,6 +286,8 @@ pub struct PodProperties {
     pub has_own_interceptor: bool,
     /// Its `PodGroup`, as `NAMESPACE/NAME`.
     pub group: Option<String>,
+    /// Its mark, if it can finish.
+    pub busy: Option<Busy>,
 }
 
 /// The controller that owns a pod, in the namespace of the pod.
@@ -312,6 +315,8 @@ impl PodProperties {
             has_controller: self.controller.is_some(),
             has_empty_dir: self.has_empty_dir,
             has_own_interceptor: self.has_own_interceptor,
+            is_of_job: self.controller.as_ref().is_some_and(|one| one.kind == "Job"),
+            busy: self.busy,
         }
     }
 }

@@ -523,6 +523,7 @@ pub fn pod_properties(pod: &Pod) -> PodProperties {
         has_claims: pod.claims().next().is_some(),
         has_own_interceptor: false,
         group: group_of(pod),
+        busy: pod.busy(),
     }
 }
 

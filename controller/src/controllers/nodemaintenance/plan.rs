@@ -34,6 +34,7 @@ mod targets;
 mod timer;
 mod vacancies;
 mod volumes;
+mod waits;
 
 use jiff::Timestamp;
 

@@ -1,9 +1,10 @@
 //! Which volumes are attached to a node. `status.volumesAttached` of the node cannot tell: Kubernetes removes a volume
 //! from it before the detach begins.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -16,6 +17,9 @@ use crate::registry::Registry;
 use crate::runtime::api::{Error, for_each_listed};
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::sync::lock;
+
+/// For how many nodes the last departure is remembered. Forgetting one costs a list.
+const MAX_DEPARTURES: usize = 10_000;
 
 /// The names of the attached volumes, by node and attachment.
 #[derive(Debug, Default)]
@@ -51,12 +55,48 @@ impl Attachments {
     }
 }
 
+/// Whether the watch of attachments is known to have caught up with a node. The API cannot select attachments by node, so
+/// the alternative is to list those of the whole cluster for each drained node.
+///
+/// A watch delivers changes in order. Once it shows a detach that began after a node's last pod with a claim began to leave,
+/// it has shown all attachments of those pods. The detach of that very pod's volume is such a proof.
+#[derive(Debug, Default)]
+struct Progress {
+    /// The latest `deletionTimestamp` of an attachment that the watch has delivered.
+    last_detach: Option<Timestamp>,
+    /// By node.
+    departures: HashMap<String, Timestamp>,
+}
+
+impl Progress {
+    fn pod_changed(&mut self, change: &Change<Pod>, now: Timestamp) {
+        let is_staying = |pod: &&Arc<Pod>| !pod.is_terminating() && !pod.is_terminal();
+        if let Some(old) = change.old.as_ref().filter(is_staying)
+            && !change.new.iter().any(|new| is_staying(&new))
+            && old.claims().next().is_some()
+        {
+            if self.departures.len() >= MAX_DEPARTURES {
+                self.departures.clear();
+            }
+            self.departures
+                .extend(old.spec.node_name.clone().map(|node| (node, now)));
+        }
+    }
+
+    fn has_caught_up(&self, node: &str) -> bool {
+        // Stored times are whole seconds.
+        let times = self.last_detach.zip(self.departures.get(node));
+        times.is_some_and(|(detach, departure)| detach.as_second() >= departure.as_second())
+    }
+}
+
 /// The attached volumes, and the claims that name them.
 #[derive(Debug)]
 pub(super) struct Volumes {
     attachments: Store<VolumeAttachment>,
     claims: Store<PersistentVolumeClaim>,
     attached: Mutex<Attachments>,
+    progress: Mutex<Progress>,
 }
 
 impl Volumes {
@@ -69,12 +109,25 @@ impl Volumes {
             attachments: registry.watch().store(),
             claims: registry.watch().store(),
             attached: Mutex::default(),
+            progress: Mutex::default(),
         });
+        let (this, clock) = (Arc::clone(&volumes), Arc::clone(&registry.context.clock));
+        registry
+            .informers
+            .pods
+            .add_handler(move |change: &Change<Pod>| lock(&this.progress).pod_changed(change, clock.now()));
         let this = Arc::clone(&volumes);
         registry
             .watch()
             .add_handler(move |change: &Change<VolumeAttachment>| {
                 lock(&this.attached).apply(change.old.as_deref(), change.new.as_deref());
+                let detaches = change
+                    .states()
+                    .filter_map(|one| one.metadata.deletion_timestamp.as_ref());
+                if let Some(latest) = detaches.map(|time| time.0).max() {
+                    let mut progress = lock(&this.progress);
+                    progress.last_detach = progress.last_detach.max(Some(latest));
+                }
                 change.states().for_each(|one| changed(&one.spec.node_name));
             });
         volumes
@@ -90,6 +143,12 @@ impl Volumes {
     /// The volumes that the cache shows as attached to the node, in a stable order.
     pub(super) fn attached_to(&self, node: &str) -> Vec<String> {
         lock(&self.attached).of(node)
+    }
+
+    /// [`Self::attached_to`], if the cache is known to have all attachments of the pods that have left the node.
+    pub(super) fn confirmed(&self, node: &str) -> Option<Vec<String>> {
+        let has_caught_up = lock(&self.progress).has_caught_up(node);
+        has_caught_up.then(|| self.attached_to(node))
     }
 
     /// Those of the volumes that none of the pods uses.
@@ -119,6 +178,7 @@ fn keep_identity(metadata: &mut ObjectMeta) {
         namespace: metadata.namespace.take(),
         uid: metadata.uid.take(),
         resource_version: metadata.resource_version.take(),
+        deletion_timestamp: metadata.deletion_timestamp.take(),
         ..ObjectMeta::default()
     };
 }

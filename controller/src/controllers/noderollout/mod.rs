@@ -108,6 +108,8 @@ impl Controller {
             nodes: nodes.iter().map(Arc::as_ref).collect(),
             maintenances: maintenances.iter().map(Arc::as_ref).collect(),
             pods: &self.pods,
+            pod_store: &stores.pods,
+            hooks: &stores.hooks,
             workloads: &self.workloads,
             own: &own,
             watch_failure: stores.nodes.unavailable().or_else(|| stores.pods.unavailable()),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{Gate, GateTime, NodeRollout, NodeRolloutStatus, Phase};
 use drydock_drain::reboots::userspace_boot_id;
@@ -20,6 +21,7 @@ use crate::cache::request_labels::RequestLabels;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
 use crate::runtime::events::EventContent;
+use crate::runtime::informer::Store;
 
 /// What a round starts from.
 #[derive(Debug)]
@@ -32,6 +34,10 @@ pub struct Cluster<'a> {
     pub maintenances: Vec<&'a NodeMaintenance>,
     /// The cached pods, by node.
     pub pods: &'a ClusterIndex,
+    /// The cached pods, by namespace.
+    pub pod_store: &'a Store<Pod>,
+    /// The cached hooks.
+    pub hooks: &'a Store<EvictionHook>,
     /// The cached pods, by workload.
     pub workloads: &'a Tally,
     /// Drydock's own pods.

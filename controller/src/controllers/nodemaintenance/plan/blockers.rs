@@ -140,6 +140,7 @@ fn of_protected(protected: Protected<'_>, since: Timestamp) -> Cause<'_> {
                 format!("{loss}. To evict it, set spec.{field} of maintenance {maintenance} to Evict.");
             (since, protection.reason().as_str(), message.into())
         }
+        Protected::Finishing(wait) => (since, wait.reason().as_str(), wait.describe().into()),
         Protected::GroupUnknown(cause) => (since, Reason::PodGroup.as_str(), cause.into()),
         Protected::GroupMember { group, member } => {
             let message = format!(

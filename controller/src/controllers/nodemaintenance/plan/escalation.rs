@@ -19,9 +19,13 @@ pub(super) enum Ignored {
     BudgetNotComputable,
 }
 
+/// When the drain began. Its first plan records this time.
+pub(super) fn start_of(maintenance: &Maintenance, now: Timestamp) -> Timestamp {
+    maintenance.drain_start().unwrap_or(whole_seconds(now).0)
+}
+
 pub(super) fn terms_of(maintenance: &Maintenance, now: Timestamp) -> Terms {
-    // The first plan of a drain records this start.
-    let start = maintenance.drain_start().unwrap_or(whole_seconds(now).0);
+    let start = start_of(maintenance, now);
     let spec = &maintenance.rules.spec;
     let escalation = spec.escalation.clone().unwrap_or_default();
     Terms {

@@ -11,6 +11,7 @@ use super::ids::{ByNode, NodeId, PodId};
 use super::remaining::Remaining;
 use super::targets::{Protected, Targets};
 use super::timer::Timer;
+use super::waits;
 
 /// No event reports that a group has been read.
 const UNREAD_RETRY_SECONDS: i32 = 1;
@@ -81,9 +82,9 @@ pub(super) fn spread<'a>(
             }
             let drains: Vec<_> = node.drains.iter().map(|drain| drain.id).collect();
             let stays = *staying.entry(drains).or_insert_with(|| {
-                members
-                    .iter()
-                    .find(|other| !may_leave(cluster, &targets, node, **other))
+                members.iter().find(|other| {
+                    !may_leave(cluster, &targets, node, **other) || waits::of(node, **other, timer).is_some()
+                })
             });
             if let Some(other) = stays {
                 let member = other.facts.name.as_str();

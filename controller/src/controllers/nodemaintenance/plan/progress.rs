@@ -34,7 +34,7 @@ impl<'a> Progress<'a> {
             .nodes
             .map(|node| Remaining::of(cluster.state, node, returning[node.id].clone(), timer));
         let entries = Entries::advance(cluster, &remaining, timer);
-        let targets = Targets::find(cluster, &remaining, &entries);
+        let targets = Targets::find(cluster, &remaining, &entries, timer);
         let (targets, groups) = groups::spread(cluster, &remaining, targets, timer);
         Self {
             drain_targets: cluster

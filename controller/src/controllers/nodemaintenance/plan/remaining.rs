@@ -145,9 +145,12 @@ impl<'a> Remaining<'a> {
         timer: &Timer,
     ) {
         let ignored = escalation::ignored(node, pod, timer);
-        match ignored {
-            Some(reason) => self.ignored.push((pod, reason)),
-            None => self.count(state, pod, Some(&from), self.is_in_backoff(node, pod, timer.now)),
+        if let Some(reason) = ignored {
+            self.ignored.push((pod, reason));
+        } else {
+            // Anybody can label a pod as a hook's, so it delays later entries no longer than a PDB would.
+            let is_deferred = self.is_in_backoff(node, pod, timer.now) || pod.profile().is_hook_job();
+            self.count(state, pod, Some(&from), is_deferred);
         }
         self.planned.push((pod, from));
         let controller = pod.facts.controller.as_ref();
@@ -180,14 +183,8 @@ impl<'a> Remaining<'a> {
         }
     }
 
-    /// Counts the pod. With `from`, that entry waits for it.
-    fn count(
-        &mut self,
-        state: &ClusterState,
-        pod: Pod<'a>,
-        from: Option<&TargetedFrom>,
-        is_in_backoff: bool,
-    ) {
+    /// Counts the pod. With `from`, that entry waits for it. A deferred pod stalls the entry until it is requested.
+    fn count(&mut self, state: &ClusterState, pod: Pod<'a>, from: Option<&TargetedFrom>, is_deferred: bool) {
         if pod.is_tolerant_daemon_set_pod {
             let name = pod.facts.controller.as_ref().map_or("", |one| one.name.as_str());
             *self
@@ -210,7 +207,7 @@ impl<'a> Remaining<'a> {
             self.has_default_pods |= pod.profile().is(&PodType::Default);
             self.had_claims |= pod.has_claims;
             let is_by_budget = pod.blocked_reason().is_some_and(Reason::is_by_budget);
-            self.delay(from, is_by_budget || (is_in_backoff && !pod.is_requested()));
+            self.delay(from, is_by_budget || (is_deferred && !pod.is_requested()));
         }
     }
 

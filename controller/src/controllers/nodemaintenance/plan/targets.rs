@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
-use drydock_drain::plan::{Protection, Treatment};
+use drydock_drain::plan::{Protection, Treatment, Wait};
 
 use super::cluster::{Cluster, Node, Pod};
 use super::entries::Entries;
 use super::ids::{ByNode, ByPod, NodeId, PodId};
 use super::remaining::Remaining;
+use super::timer::Timer;
+use super::waits;
 use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 
 /// Why a pod blocks the drain instead of being evicted.
@@ -17,6 +19,8 @@ use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 pub(super) enum Protected<'a> {
     /// An option of the maintenance of this name says so.
     ByOption(Protection, &'a str),
+    /// The drain lets it finish.
+    Finishing(Wait),
     /// Its pod group has not been read, for this reason.
     GroupUnknown(&'a str),
     /// Its pod group can only be disrupted together, and this member has to stay.
@@ -35,6 +39,7 @@ impl<'a> Targets<'a> {
         cluster: &Cluster<'a>,
         remaining: &ByNode<Remaining<'a>>,
         entries: &Entries<'_>,
+        timer: &Timer,
     ) -> Self {
         let mut is_targeted = cluster.pods.map(|_| false);
         let mut protected = BTreeMap::new();
@@ -46,7 +51,7 @@ impl<'a> Targets<'a> {
                 is_targeted[pod.id] = from.is_reached(entries.reached(node.id));
             }
             let taken = planned.iter().map(|(pod, _)| pod).chain(deferred);
-            protected.extend(taken.filter_map(|pod| Some((pod.id, protection(node, *pod)?))));
+            protected.extend(taken.filter_map(|pod| Some((pod.id, protection(node, *pod, timer)?))));
         }
         for pod in due_own_pods(cluster, remaining, &is_targeted) {
             is_targeted[pod] = true;
@@ -59,13 +64,14 @@ impl<'a> Targets<'a> {
 }
 
 /// One maintenance that blocks on a pod protects it, even if another would evict it.
-fn protection<'a>(node: &Node<'a>, pod: Pod<'_>) -> Option<Protected<'a>> {
+fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<Protected<'a>> {
     node.drains
         .iter()
         .find_map(|drain| match drain.facts.rules.treat(&pod.profile()) {
             Treatment::Block(_, protection) => Some(Protected::ByOption(protection, &drain.facts.name)),
             _ => None,
         })
+        .or_else(|| waits::of(node, pod, timer).map(Protected::Finishing))
 }
 
 /// What the other Default pods of a node are doing.

@@ -182,6 +182,49 @@ async fn an_undelivered_attachment_keeps_the_daemon_set_pods() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn attachments_are_listed_only_without_a_detach_that_follows_the_last_pod() {
+    for (is_recent, lists) in [(true, 0), (false, 3)] {
+        let names = ["a", "b", "c"];
+        let mut world = World::with_nodes(&names);
+        for node in names {
+            world.add_pod(node, node);
+            let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": node}}]);
+            world.write(PODS, node, &json!({"spec": {"volumes": volumes}}));
+            let spec = json!({"attacher": "csi", "nodeName": node, "source": {"persistentVolumeName": node}});
+            world.write(
+                ATTACHMENTS,
+                node,
+                &json!({"spec": spec, "status": {"attached": true}}),
+            );
+        }
+        world.drain(
+            "m",
+            &json!({"volumeDetachTimeoutSeconds": 300, "daemonSetPods": "Ignore"}),
+        );
+        world.settle().await;
+        for node in names {
+            assert!(!world.is_drained("m"));
+            let before = drydock_machinery::clock::Clock::now(&*world.clock);
+            world.run_for(2).await;
+            world.delete(PODS, node);
+            world.run_for(2).await;
+            let after = drydock_machinery::clock::Clock::now(&*world.clock);
+            let detach = if is_recent { after } else { before };
+            world.write(
+                ATTACHMENTS,
+                node,
+                &json!({"metadata": {"deletionTimestamp": detach}}),
+            );
+            world.run_for(1).await;
+            world.delete(ATTACHMENTS, node);
+            world.run_for(3).await;
+        }
+        assert!(world.is_drained("m"));
+        assert_eq!(world.lists(ATTACHMENTS).min(3), lists);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_that_fails_confirms_nothing() {
     for resource in [PODS, NODES, MAINTENANCES] {
         let mut world = World::with_nodes(&["one"]);

@@ -1,28 +1,19 @@
-//! Gates on objects: the expression must hold for each of them, and there must be at least one.
+//! Reads the objects of a gate.
 
 use drydock_client::noderollout::GateObjects;
-use drydock_machinery::rollout::Gates;
-use drydock_machinery::selector::Selector;
+pub(super) use drydock_drain::rollout::objects::check;
+use drydock_drain::rollout::objects::{describe, items, path, query};
 use http::StatusCode;
 use kube::Client;
 use serde_json::Value;
 
 use super::fetch::{Error, get};
 
-/// How many objects a gate may select.
-const MAX_OBJECTS: usize = 500;
-
 /// Lists the objects with a consistent read.
 pub(super) async fn list(host: &Client, target: &GateObjects) -> Result<Vec<Value>, Error> {
-    let mut query = vec![("limit", MAX_OBJECTS.to_string())];
-    if !target.name.is_empty() {
-        query.push(("fieldSelector", format!("metadata.name={}", target.name)));
-    }
-    if let Some(selector) = &target.label_selector {
-        let selector = Selector::try_from(selector).map_err(|errors| Error::Invalid(errors.to_string()))?;
-        query.push(("labelSelector", selector.to_string()));
-    }
-    let mut list = match get(host, &path(target)?, &query).await {
+    let query = query(target).map_err(Error::Invalid)?;
+    let path = path(target).map_err(Error::Invalid)?;
+    let list = match get(host, &path, &query).await {
         Err(Error::Rejected(StatusCode::FORBIDDEN, _)) => {
             return Err(Error::Invalid(format!(
                 "the controller may not list {}. Add a rule to the chart value rollouts.gateRules",
@@ -42,71 +33,5 @@ pub(super) async fn list(host: &Client, target: &GateObjects) -> Result<Vec<Valu
         }
         list => list?,
     };
-    let next_page = list.pointer("/metadata/continue").and_then(Value::as_str);
-    let has_more = next_page.is_some_and(|token| !token.is_empty());
-    match list.get_mut("items").map(Value::take) {
-        Some(Value::Array(items)) if !has_more && items.len() <= MAX_OBJECTS => Ok(items),
-        Some(Value::Array(_)) => Err(Error::Invalid(format!(
-            "it selects more than {MAX_OBJECTS} objects"
-        ))),
-        _ => Err(Error::Invalid("the response is not a list".to_owned())),
-    }
-}
-
-/// The path of the collection. The server validates all of this too, but the controller's permissions must not depend on it.
-fn path(target: &GateObjects) -> Result<String, Error> {
-    let (group, version) = target.group_version();
-    let mut segments = if group.is_empty() {
-        vec!["api", version]
-    } else {
-        vec!["apis", group, version]
-    };
-    if !target.namespace.is_empty() {
-        segments.extend(["namespaces", target.namespace.as_str()]);
-    }
-    segments.push(&target.resource);
-    let is_name = |segment: &&str| {
-        let is_allowed =
-            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
-        !segment.is_empty() && !segment.starts_with('.') && segment.bytes().all(is_allowed)
-    };
-    if !segments.iter().all(is_name) {
-        return Err(Error::Invalid(
-            "its apiVersion, namespace or resource is invalid".to_owned(),
-        ));
-    }
-    if group.is_empty() && target.resource == "secrets" {
-        return Err(Error::Invalid("a gate cannot read Secrets".to_owned()));
-    }
-    Ok(format!("/{}", segments.join("/")))
-}
-
-/// Why the gate of this name is closed for these objects; `None` if it is open. Blocks.
-pub(super) fn check(gates: &Gates, gate: &str, target: &GateObjects, objects: &[Value]) -> Option<String> {
-    if objects.is_empty() {
-        return Some(format!("Gate {gate:?} finds no {}.", describe(target)));
-    }
-    objects.iter().find_map(|object| {
-        let closed = gates.check_object(gate, object).err()?;
-        let parts = ["/metadata/namespace", "/metadata/name"].into_iter();
-        let name: Vec<&str> = parts
-            .filter_map(|pointer| object.pointer(pointer)?.as_str())
-            .collect();
-        Some(format!("On {} {}, {closed}.", target.resource, name.join("/")))
-    })
-}
-
-/// The selected objects in words, such as `configmaps named freeze in namespace ops`.
-fn describe(target: &GateObjects) -> String {
-    let mut words = vec![target.resource.as_str()];
-    if !target.name.is_empty() {
-        words.extend(["named", target.name.as_str()]);
-    }
-    if target.label_selector.is_some() {
-        words.push("with its labels");
-    }
-    if !target.namespace.is_empty() {
-        words.extend(["in namespace", target.namespace.as_str()]);
-    }
-    words.join(" ")
+    items(list).map_err(Error::Invalid)
 }

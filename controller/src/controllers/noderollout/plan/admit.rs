@@ -105,7 +105,7 @@ pub(super) fn admit<'a>(
         pass.poll(POLL);
         return Err(NeedsRead);
     }
-    let mut waiting = pool.order(&pass.index.own);
+    let mut waiting = pool.order(&pass.index.own, &pass.index.postponed(rollout));
     waiting.retain(|member| may_start(member));
     // The zone of a deleted node is not known.
     let known = active.iter().find(|member| member.node.is_some());

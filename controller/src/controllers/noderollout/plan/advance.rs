@@ -6,8 +6,10 @@ use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
     FAILED_ANNOTATION, JobAction, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
 };
+use drydock_client::reason::Reason;
 use drydock_drain::agent::Agent;
 use drydock_drain::reboots;
+use drydock_drain::rollout::phrases::HAS_NO_POD;
 use drydock_drain::rollout::{Marks, Pool, holds_slot, is_deleting, is_restored, is_retried, until};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::batch::v1::Job;
@@ -30,6 +32,8 @@ use crate::runtime::conditions::whole_seconds;
 const JOB_POLL: i32 = 2;
 /// How long a node that is going down may still look ready, in seconds.
 const SHUTDOWN_GRACE: i32 = 120;
+/// The reason of a node whose drain waits for a busy pod.
+const BUSY: &str = Reason::BusyPod.as_str();
 
 /// What becomes of the node. `taken` has the nodes that cannot be its replacement.
 ///
@@ -124,6 +128,15 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
             .boot_id(rollout, node)?
             .clone_into(&mut step.entry.boot_id);
     }
+    // The wait for busy pods has its own timeout, and that of the drain starts after it.
+    if step.entry.reason == BUSY {
+        return Ok(step);
+    }
+    if attempt.entry.reason == BUSY && step.entry.phase == Phase::Draining {
+        step.entry.phase_time = Some(whole_seconds(attempt.pass.now));
+        attempt.pass.poll(1);
+        return Ok(step);
+    }
     let seconds = rollout
         .spec
         .timeouts
@@ -165,7 +178,8 @@ fn blocker(attempt: &Attempt<'_>) -> Step {
     }
     let status = attempt.child.and_then(|child| child.status.as_ref());
     let mut blockers = status.iter().flat_map(|status| &status.blockers);
-    match blockers.find(|blocker| blocker.reason != OWN_POD) {
+    let busy = blockers.clone().find(|blocker| blocker.reason == BUSY);
+    match busy.or_else(|| blockers.find(|blocker| blocker.reason != OWN_POD)) {
         Some(blocker) if blocker.pod.is_empty() => attempt.stay().because(&blocker.reason, &blocker.message),
         Some(blocker) => {
             let message = format!("Pod {}/{}: {}", blocker.namespace, blocker.pod, blocker.message);
@@ -378,7 +392,7 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Ste
         {
             attempt.wait(
                 &NodeReason::JobTemplate,
-                &format!("Job {name} has no pod. {cause}"),
+                &format!("Job {name} {HAS_NO_POD}. {cause}"),
             )
         }
         _ => attempt.wait(&NodeReason::Action, &awaited(attempt)),

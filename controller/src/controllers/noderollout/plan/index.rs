@@ -6,7 +6,9 @@ use std::sync::{Arc, OnceLock};
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::pods;
-use drydock_drain::rollout::{Activity, OwnNodes, Pool, is_complete};
+use drydock_drain::rollout::{
+    Activity, LastPods, OwnNodes, Pool, Postponed, is_complete, waits_for_busy_pods,
+};
 use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
 use kube::ResourceExt;
 
@@ -115,6 +117,24 @@ impl<'a> Index<'a> {
     /// The cached pods of a node.
     pub(super) fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
         self.cluster.pods.contents_of(node).pods
+    }
+
+    /// The nodes that the rollout takes later. This reads only busy pods, and the namespaces of hooks with `group.last`.
+    pub(super) fn postponed(&self, rollout: &NodeRollout) -> Postponed {
+        let mut postponed = Postponed::default();
+        if waits_for_busy_pods(rollout) {
+            postponed.busy = self.cluster.pods.nodes_with_busy_pods(self.cluster.now);
+        }
+        let hooks = self.cluster.hooks.all();
+        let last = LastPods::of(hooks.iter().map(Arc::as_ref));
+        for namespace in last.namespaces() {
+            let pods = self.cluster.pod_store.in_namespace(namespace).into_iter();
+            let pods = pods.filter(|pod| !pod.is_terminal() && last.contains(namespace, Pod::labels(pod)));
+            postponed
+                .last
+                .extend(pods.filter_map(|pod| pod.spec.node_name.clone()));
+        }
+        postponed
     }
 
     /// Why the caches cannot be used to start a node.

@@ -3,6 +3,7 @@
 
 use drydock_client::noderollout::{BlockedReason, Phase};
 use drydock_drain::pods;
+use drydock_drain::rollout::phrases::LOSES_QUORUM;
 use drydock_drain::rollout::{Activity, Pool, Unavailable, entries, holds_slot, is_control_plane, subject};
 use k8s_openapi::api::core::v1::Node;
 
@@ -157,7 +158,7 @@ impl Quorum<'_> {
             format!("Unavailable: {}.", first_names(down))
         };
         let message = format!(
-            "Without node {node}, Drydock's store would lose its quorum: {available} of {size} members would be left. {cause}"
+            "Without node {node}, Drydock's {LOSES_QUORUM}: {available} of {size} members would be left. {cause}"
         );
         Err(Unmet::Because(BlockedReason::OwnStore, message))
     }

@@ -11,6 +11,7 @@ mod recovery;
 mod released_records;
 mod returning;
 mod status;
+mod waits;
 mod withheld;
 mod worked_example;
 

@@ -11,7 +11,7 @@ const CRITICAL: i32 = 2_000_000_000;
 
 impl Cluster {
     /// Two nodes, and a drain of the first with these options.
-    fn with_options(options: Value) -> Self {
+    pub(super) fn with_options(options: Value) -> Self {
         let mut cluster = Self::default();
         cluster.node("one");
         cluster.node("two");
@@ -20,17 +20,17 @@ impl Cluster {
     }
 
     /// Adds another drain of the first node.
-    fn join(&mut self, options: Value) {
+    pub(super) fn join(&mut self, options: Value) {
         let index = self.maintenance(&format!("m{}", self.state.maintenances.len()), &[0], &[]);
         self.set_options(index, options);
     }
 
-    fn set_options(&mut self, maintenance: usize, options: Value) {
+    pub(super) fn set_options(&mut self, maintenance: usize, options: Value) {
         self.state.maintenances[maintenance].rules = Rules::of(&typed(options)).into();
     }
 
     /// Adds a pod to the first node. Its name is also its UID, its label `app` and its controller.
-    fn app(&mut self, name: &str, pod_type: &PodType) -> &mut PodFacts {
+    pub(super) fn app(&mut self, name: &str, pod_type: &PodType) -> &mut PodFacts {
         self.typed_pods(0, 1, pod_type, 0);
         let pod = self.state.pods.last_mut().unwrap();
         (pod.name, pod.uid) = (name.to_owned(), name.to_owned());
@@ -42,7 +42,7 @@ impl Cluster {
         pod
     }
 
-    fn remove(&mut self, name: &str) {
+    pub(super) fn remove(&mut self, name: &str) {
         self.state.pods.retain(|pod| pod.name != name);
         self.state.requests.remove(name);
     }
@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     /// Settles. Returns the requested pods and, of the first maintenance, the blockers and whether it is drained.
-    fn settled(&mut self) -> String {
+    pub(super) fn settled(&mut self) -> String {
         self.settle();
         let requested = self.state.pods.iter().filter(|pod| {
             self.state
@@ -86,7 +86,7 @@ impl Cluster {
 
     /// Moves the clock to the next plan, which must be due in this many seconds and not take effect before.
     #[track_caller]
-    fn wake_after(&mut self, seconds: i64) {
+    pub(super) fn wake_after(&mut self, seconds: i64) {
         let before = self.settled();
         self.elapsed += seconds - 1;
         assert_eq!(self.settled(), before);

@@ -3,6 +3,7 @@ mod failures;
 mod integrations;
 mod lagging;
 mod pods;
+mod postponed;
 mod quorum;
 mod simulation;
 mod starts;

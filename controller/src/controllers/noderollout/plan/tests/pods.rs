@@ -50,8 +50,13 @@ impl World {
             "metadata": {"name": name, "uid": name}, "spec": {"nodeName": node}, "status": {"conditions": [ready]},
         });
         merge(&mut value["metadata"], metadata);
-        let new = Arc::new(pod(&value));
-        let old = self.pods.insert(name.to_owned(), Arc::clone(&new));
+        self.put_object(&value);
+    }
+
+    /// Adds or replaces any pod.
+    pub(super) fn put_object(&mut self, value: &Value) {
+        let new = Arc::new(pod(value));
+        let old = self.pods.insert(new.name().to_owned(), Arc::clone(&new));
         self.deliver(Change { old, new: Some(new) });
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
 use drydock_drain::rollout::{Marks, condition, entries};
@@ -29,7 +30,7 @@ use crate::controllers::noderollout::model::{Cluster, Details, Live, Plan, Read,
 use crate::controllers::noderollout::plan::Planner;
 use crate::controllers::noderollout::workloads::Tally;
 use crate::fixtures::{merge, typed};
-use crate::runtime::informer::Change;
+use crate::runtime::informer::{Change, Store};
 
 pub(super) type Objects<K> = BTreeMap<String, Arc<K>>;
 
@@ -46,6 +47,7 @@ pub(super) struct World {
     pub(super) cached_nodes: Option<Objects<Node>>,
     pub(super) cached_maintenances: Option<Objects<NodeMaintenance>>,
     pub(super) pods: Objects<Pod>,
+    pub(super) hooks: Vec<EvictionHook>,
     /// The changes that the watch of pods has not delivered, while it is held back.
     pub(super) held_pod_changes: Option<Vec<Change<Pod>>>,
     pub(super) index: ClusterIndex,
@@ -271,11 +273,16 @@ impl World {
         }
         let nodes = self.cached_nodes.as_ref().unwrap_or(&self.nodes);
         let maintenances = self.cached_maintenances.as_ref().unwrap_or(&self.maintenances);
+        let hooked = self.pods.values().filter(|_| !self.hooks.is_empty());
+        let pod_store = Store::synced_with(hooked.map(|pod| Pod::clone(pod)).collect());
+        let hooks = Store::synced_with(self.hooks.clone());
         let cluster = Cluster {
             rollouts: self.rollouts.values().map(Arc::as_ref).collect(),
             nodes: nodes.values().map(Arc::as_ref).collect(),
             maintenances: maintenances.values().map(Arc::as_ref).collect(),
             pods: &self.index,
+            pod_store: &pod_store,
+            hooks: &hooks,
             workloads: &self.tally,
             own: &self.own,
             watch_failure: self.watch_failure.clone(),

@@ -1,0 +1,16 @@
+//! The pods that a drain lets finish before it requests their eviction: busy pods, and the pods of hooks' Jobs.
+
+use drydock_drain::plan::{Wait, wait};
+
+use super::cluster::{Node, Pod};
+use super::escalation::start_of;
+use super::timer::Timer;
+
+/// The wait of the node's drains for the pod, while it lasts.
+pub(super) fn of(node: &Node<'_>, pod: Pod<'_>, timer: &Timer) -> Option<Wait> {
+    let drains = node
+        .drains
+        .iter()
+        .map(|drain| (&*drain.facts.rules, start_of(drain.facts, timer.now)));
+    wait(&pod.profile(), drains).filter(|wait| !timer.is_due(wait.until()))
+}

@@ -1,0 +1,112 @@
+//! Busy pods: those that can finish, and that ask node autoscalers not to disrupt them until then.
+
+use drydock_machinery::duration::parse_go_duration;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+/// Karpenter's annotation: `true`, or a duration from the start of the pod.
+pub const DO_NOT_DISRUPT: &str = "karpenter.sh/do-not-disrupt";
+/// The annotation of the cluster autoscaler, which protects with the value `false`.
+pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
+/// The label by which Cluster API treats a pod differently when it drains a machine.
+pub const DRAIN_LABEL: &str = "cluster.x-k8s.io/drain";
+/// The value of that label for a pod that is to finish.
+pub const WAIT_COMPLETED: &str = "wait-completed";
+
+/// What the plugin says when a drain does not wait for a busy pod.
+pub const NOT_WAITING: &str = "Busy pods are evicted before they finish. --busy-pod-timeout waits for them.";
+
+/// The mark of a busy pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Busy {
+    /// The key of the annotation or label.
+    pub mark: &'static str,
+    /// When the mark expires.
+    pub until: Option<Timestamp>,
+}
+
+/// Whether a pod with this `restartPolicy` ends when its containers have succeeded.
+#[must_use]
+pub fn can_finish(restart_policy: Option<&str>) -> bool {
+    matches!(restart_policy, Some("Never" | "OnFailure"))
+}
+
+impl Busy {
+    /// The longest-lasting mark of a pod that [can finish](can_finish). `started` is its `status.startTime`.
+    #[must_use]
+    pub fn of(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
+        let annotation = |key: &str| pod.annotations.as_ref()?.get(key).map(String::as_str);
+        let label = pod.labels.as_ref().and_then(|labels| labels.get(DRAIN_LABEL));
+        let lasting = |mark| Some(Self { mark, until: None });
+        if pod.deletion_timestamp.is_some() {
+            None
+        } else if annotation(DO_NOT_DISRUPT) == Some("true") {
+            lasting(DO_NOT_DISRUPT)
+        } else if annotation(SAFE_TO_EVICT) == Some("false") {
+            lasting(SAFE_TO_EVICT)
+        } else if label.is_some_and(|value| value == WAIT_COMPLETED) {
+            lasting(DRAIN_LABEL)
+        } else {
+            // Karpenter ignores any other value, and protects a pod that has not started yet.
+            let nanoseconds = parse_go_duration(annotation(DO_NOT_DISRUPT)?).ok();
+            let length = SignedDuration::from_nanos(nanoseconds.filter(|count| *count > 0)?);
+            Some(Self {
+                mark: DO_NOT_DISRUPT,
+                until: started.and_then(|started| started.checked_add(length).ok()),
+            })
+        }
+    }
+
+    /// Whether the mark has not expired.
+    #[must_use]
+    pub fn lasts(&self, now: Timestamp) -> bool {
+        self.until.is_none_or(|until| now < until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn mark(metadata: Value, started: Option<Timestamp>) -> Option<(&'static str, Option<i64>)> {
+        let busy = Busy::of(&from_value(metadata).unwrap(), started)?;
+        Some((busy.mark, busy.until.map(Timestamp::as_second)))
+    }
+
+    #[test]
+    fn only_the_values_that_protect_mark_a_pod() {
+        let start = Some(Timestamp::UNIX_EPOCH);
+        for (key, value, until) in [
+            (DO_NOT_DISRUPT, "true", Some(None)),
+            (DO_NOT_DISRUPT, "1h30m", Some(Some(5400))),
+            (DO_NOT_DISRUPT, "false", None),
+            (DO_NOT_DISRUPT, "0s", None),
+            (DO_NOT_DISRUPT, "-1h", None),
+            (DO_NOT_DISRUPT, "1d", None),
+            (SAFE_TO_EVICT, "false", Some(None)),
+            (SAFE_TO_EVICT, "true", None),
+            (DRAIN_LABEL, WAIT_COMPLETED, None),
+        ] {
+            let found = mark(json!({"annotations": {key: value}}), start);
+            assert_eq!(found, until.map(|until| (key, until)), "{key}={value}");
+        }
+        let labeled = |value: &str| mark(json!({"labels": {DRAIN_LABEL: value}}), start);
+        assert_eq!(labeled(WAIT_COMPLETED), Some((DRAIN_LABEL, None)));
+        assert_eq!(labeled("skip"), None);
+    }
+
+    #[test]
+    fn a_duration_ends_neither_another_mark_nor_before_the_start() {
+        let both = json!({"annotations": {DO_NOT_DISRUPT: "1s", SAFE_TO_EVICT: "false"}});
+        assert_eq!(
+            mark(both, Some(Timestamp::UNIX_EPOCH)),
+            Some((SAFE_TO_EVICT, None))
+        );
+        let mut timed = json!({"annotations": {DO_NOT_DISRUPT: "1s"}});
+        assert_eq!(mark(timed.clone(), None), Some((DO_NOT_DISRUPT, None)));
+        timed["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        assert_eq!(mark(timed, None), None);
+    }
+}

@@ -1,0 +1,152 @@
+//! EvictionHooks in words, for reports to people.
+
+use drydock_client::evictionhook::{ACCEPTED, EvictionHook, Phase, Slot, hook_name};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::{shell, times};
+
+/// How many holders of slots a sentence names.
+const MAX_HOLDERS: usize = 5;
+
+/// The name of a hook.
+#[must_use]
+pub fn name(hook: &EvictionHook) -> &str {
+    hook.metadata.name.as_deref().unwrap_or_default()
+}
+
+/// The namespace of a hook.
+#[must_use]
+pub fn namespace(hook: &EvictionHook) -> &str {
+    hook.metadata.namespace.as_deref().unwrap_or_default()
+}
+
+/// The hook that an interceptor of a pod in this namespace stands for.
+#[must_use]
+pub fn find<'a>(
+    hooks: &'a [EvictionHook],
+    in_namespace: &str,
+    interceptor: &str,
+) -> Option<&'a EvictionHook> {
+    let wanted = hook_name(interceptor)?;
+    hooks
+        .iter()
+        .find(|hook| name(hook) == wanted && namespace(hook) == in_namespace)
+}
+
+/// The slots that are taken.
+#[must_use]
+pub fn slots(hook: &EvictionHook) -> &[Slot] {
+    hook.status.as_ref().map_or(&[], |status| &status.slots)
+}
+
+/// The condition of this type, if it is False.
+#[must_use]
+pub fn unmet<'a>(hook: &'a EvictionHook, type_: &str) -> Option<&'a Condition> {
+    let mut conditions = hook.status.as_ref()?.conditions.iter();
+    conditions.find(|one| one.type_ == type_ && one.status == "False")
+}
+
+/// Why the hook cannot work.
+#[must_use]
+pub fn fault(hook: &EvictionHook) -> Option<String> {
+    let Condition { reason, message, .. } = unmet(hook, ACCEPTED)?;
+    Some(format!("{} is not accepted ({reason}): {message}", title(hook)))
+}
+
+fn title(hook: &EvictionHook) -> String {
+    format!("EvictionHook {}/{}", namespace(hook), name(hook))
+}
+
+/// What the hook does, for how long, and to how many pods at a time.
+#[must_use]
+pub fn describe(hook: &EvictionHook) -> String {
+    let spec = &hook.spec;
+    let action = match (&spec.wait, &spec.http, &spec.job) {
+        (Some(wait), ..) if wait.until.is_empty() => Some("waits for the pod to finish".to_owned()),
+        (Some(_), ..) => Some("waits for the pod to meet its expression".to_owned()),
+        (_, Some(http), _) => Some(format!("calls the pod's port {}", http.port)),
+        (.., Some(job)) => Some(format!("runs a Job from the CronJob {}", job.from_cron_job)),
+        _ => None,
+    };
+    let action = action.map(|action| {
+        let condition = if spec.when.is_empty() {
+            ""
+        } else {
+            " if spec.when is true"
+        };
+        let timeout = times::seconds(
+            spec.timeout_seconds
+                .unwrap_or_default()
+                .try_into()
+                .unwrap_or_default(),
+        );
+        let failure = if spec.blocks_on_failure() {
+            "blocks the eviction"
+        } else {
+            "lets the eviction continue"
+        };
+        format!("{action}{condition}, for up to {timeout}; a failure or the timeout {failure}")
+    });
+    let group = spec.effective_group().map(|group| {
+        let limit = match &group.max_unavailable {
+            None | Some(IntOrString::Int(1)) => "one pod".to_owned(),
+            Some(IntOrString::Int(count)) => format!("{count} pods"),
+            Some(IntOrString::String(percent)) => format!("{percent} of its pods"),
+        };
+        match group.topology_key.as_str() {
+            "" => format!("takes {limit} at a time"),
+            key => format!("takes {limit} at a time, in one value of {key} at a time"),
+        }
+    });
+    let parts: Vec<String> = action.into_iter().chain(group).collect();
+    format!("{} {}.", title(hook), parts.join(". It "))
+}
+
+/// Who holds the slots of the group, and what each waits for until when.
+#[must_use]
+pub fn holders(hook: &EvictionHook) -> Option<String> {
+    let holder = |slot: &Slot| {
+        let time = match (&slot.phase, &slot.deadline, &slot.next_attempt_time) {
+            (Phase::Running, Some(deadline), _) => format!(" until {} at the latest", deadline.0),
+            (Phase::Failed, _, Some(next)) => format!(", retried at {}", next.0),
+            _ => String::new(),
+        };
+        format!("{} ({}{time})", slot.pod, slot.phase)
+    };
+    let all = slots(hook);
+    let mut names: Vec<String> = all.iter().take(MAX_HOLDERS).map(holder).collect();
+    names.extend((all.len() > MAX_HOLDERS).then(|| format!("{} more", all.len() - MAX_HOLDERS)));
+    (!names.is_empty()).then(|| format!("Slots of {} are held by {}.", title(hook), names.join(", ")))
+}
+
+/// The command that prints the log of the slot's last Job.
+#[must_use]
+pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
+    (!slot.job.is_empty()).then(|| {
+        let (job, namespace) = (shell::quoted(&slot.job), shell::quoted(namespace(hook)));
+        format!("kubectl logs job/{job} -n {namespace}")
+    })
+}
+
+/// A sentence and the command for the log of each Job that has failed.
+pub fn failed_jobs(hook: &EvictionHook) -> impl Iterator<Item = (String, String)> {
+    let failed = slots(hook).iter().filter(|slot| slot.phase == Phase::Failed);
+    failed.filter_map(move |slot| {
+        let text = format!(
+            "The Job of {} has failed for pod {}. See its log:",
+            title(hook),
+            slot.pod
+        );
+        Some((text, log_command(hook, slot)?))
+    })
+}
+
+/// The command that shows the status and the events of a hook.
+#[must_use]
+pub fn describe_command(namespace: &str, name: &str) -> String {
+    format!(
+        "kubectl describe {}",
+        shell::object("evictionhook", name, namespace)
+    )
+}

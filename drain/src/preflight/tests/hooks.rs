@@ -1,0 +1,118 @@
+//! Hooks, and the pods that a drain lets finish.
+
+use drydock_client::evictionhook::NAME_LABEL;
+
+use super::*;
+use crate::busy::DO_NOT_DISRUPT;
+use crate::surge::MAX_SURGE_ANNOTATION;
+
+fn hooked(pods: &str) -> Scene {
+    let spec = json!({"podSelector": {"matchLabels": {"app": "web"}}, "timeoutSeconds": 600, "job": {"fromCronJob": "handover"}});
+    scene(pods).with(
+        "hooks",
+        json!([{"metadata": {"name": "db", "namespace": "shop"}, "spec": spec}]),
+    )
+}
+
+#[test]
+fn a_busy_pod_is_waited_for_or_the_flag_is_named() {
+    let busy = scene("a")
+        .owned_by("Job")
+        .with("pods.0.spec.restartPolicy", "Never")
+        .with("pods.0.status.startTime", PAST)
+        .with("pods.0.metadata.annotations", json!({DO_NOT_DISRUPT: "true"}));
+    busy.finds("?BusyPod ?Job Annotated").says("--busy-pod-timeout");
+    busy.with("spec.busyPodTimeoutSeconds", 0).finds("?Job Annotated");
+    let waiting = busy.with("spec.busyPodTimeoutSeconds", 2700);
+    waiting
+        .finds("?BusyPod")
+        .says("up to 45m for it to finish, until 2026-01-01T01:45:00Z");
+    waiting
+        .with("pods.0.spec.restartPolicy", "Always")
+        .finds("?Job Annotated");
+    let lasting = |text: &str| waiting.with("pods.0.metadata.annotations", json!({DO_NOT_DISRUPT: text}));
+    lasting("70m")
+        .finds("?BusyPod")
+        .says("until 2026-01-01T01:10:00Z");
+    lasting("1h").finds("?Job");
+    busy.with(
+        "pods.0.metadata",
+        json!({"labels": {NAME_LABEL: "db"}, "ownerReferences": [{"kind": "Job", "controller": true}]}),
+    )
+    .finds("?HookJob");
+}
+
+#[test]
+fn a_hook_is_described_with_its_slots_and_needs_a_pdb() {
+    hooked("ab")
+        .finds("?HookWithoutBudget FewerReplicas Hook")
+        .says("CronJob handover, for up to 10m");
+    let protected = hooked("ab").pdb(2, 1);
+    let slot = json!({"pod": "web-1", "uid": "1", "phase": "Failed", "job": "j", "nextAttemptTime": PAST});
+    let failed = protected.with("hooks.0.status.slots", json!([slot]));
+    failed
+        .finds("Hook Protected")
+        .says("held by web-1 (Failed, retried at 2026-01-01T00:00:00Z)");
+    failed.says("kubectl logs job/j -n shop");
+    protected
+        .with("hooks.0.metadata.namespace", "other")
+        .finds("Protected");
+    protected
+        .with("spec.escalation.skipInterceptorsAfterSeconds", 0)
+        .finds("Protected");
+}
+
+#[test]
+fn a_hook_that_is_not_accepted_blocks_only_if_it_must_run() {
+    let condition = json!({"type": "Accepted", "status": "False", "reason": "CronJobNotFound", "message": "m", "lastTransitionTime": PAST});
+    let faulty = hooked("ab")
+        .pdb(2, 1)
+        .with("hooks.0.status.conditions", json!([condition]));
+    faulty.finds("!HookNotAccepted Hook Protected");
+    for (path, value) in [
+        ("hooks.0.spec.onFailure", json!("Continue")),
+        ("hooks.0.spec.when", json!("false")),
+        ("spec.escalation.skipInterceptorsAfterSeconds", json!(60)),
+    ] {
+        faulty.with(path, value).finds("?HookNotAccepted Hook Protected");
+    }
+}
+
+#[test]
+fn two_members_with_local_volumes_cannot_share_a_maintenance() {
+    let term = json!({"matchExpressions": [{"key": "host", "operator": "In", "values": ["a"]}]});
+    let local = hooked("aa")
+        .volume(&json!({"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}))
+        .owned_by("StatefulSet");
+    let blocked = |scene: &Scene| {
+        let findings = scene.predict().findings.into_iter();
+        findings
+            .filter(|one| one.severity == Blocks)
+            .map(|one| (one.check, one.pods.join(" ")))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(blocked(&local), [("HookGroupUsedUp", "shop/web-1".to_owned())]);
+    for scene in [
+        hooked("aa"),
+        local.with("hooks.0.spec.group.maxUnavailable", 2),
+        local.owned_by("Job"),
+    ] {
+        assert_eq!(blocked(&scene), []);
+    }
+    hooked("ab")
+        .with("pods.1.status.conditions", json!([]))
+        .says("HookGroupExhausted");
+}
+
+#[test]
+fn an_invalid_annotation_about_surge_is_named() {
+    for object in ["deployment", "namespace"] {
+        scene("abb")
+            .with(
+                &format!("{object}.metadata.annotations"),
+                json!({MAX_SURGE_ANNOTATION: "lots"}),
+            )
+            .finds("?InvalidAnnotation FewerReplicas")
+            .says("lots");
+    }
+}

@@ -1,0 +1,56 @@
+//! The nodes that a rollout takes later because of their pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::evictionhook::EvictionHook;
+use drydock_client::noderollout::NodeRollout;
+use drydock_machinery::interceptors::hook::Selection;
+
+/// The names of the nodes that come after the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Postponed {
+    /// Those with a busy pod, which may finish meanwhile.
+    pub busy: BTreeSet<String>,
+    /// Those with a pod that the group of a hook takes last. They come after the busy ones.
+    pub last: BTreeSet<String>,
+}
+
+/// Whether the drains of the rollout wait for busy pods. Otherwise those do not change its order.
+#[must_use]
+pub fn waits_for_busy_pods(rollout: &NodeRollout) -> bool {
+    rollout.spec.template.busy_pod_timeout_seconds > Some(0)
+}
+
+/// The hooks that have `group.last`, by namespace.
+#[derive(Debug, Default)]
+pub struct LastPods<'a>(BTreeMap<&'a str, Vec<Selection>>);
+
+impl<'a> LastPods<'a> {
+    /// Compiles the selectors. An invalid hook orders nothing.
+    #[must_use]
+    pub fn of(hooks: impl IntoIterator<Item = &'a EvictionHook>) -> Self {
+        let mut all = Self::default();
+        for hook in hooks {
+            if hook.spec.group.as_ref().is_some_and(|group| group.last.is_some()) {
+                let namespace = hook.metadata.namespace.as_deref().unwrap_or_default();
+                all.0
+                    .entry(namespace)
+                    .or_default()
+                    .extend(Selection::of(hook).ok());
+            }
+        }
+        all
+    }
+
+    /// The only namespaces that can have such pods.
+    pub fn namespaces(&self) -> impl Iterator<Item = &'a str> {
+        self.0.keys().copied()
+    }
+
+    /// Whether a hook takes the pod with these labels last.
+    #[must_use]
+    pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+        let mut hooks = self.0.get(namespace).into_iter().flatten();
+        hooks.any(|hook| hook.selects(labels) && hook.is_last(labels))
+    }
+}
