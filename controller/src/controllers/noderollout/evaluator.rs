@@ -4,12 +4,12 @@ use drydock_client::noderollout::{NodeRollout, Trigger};
 use drydock_drain::rollout::TriggerRecord;
 use drydock_machinery::rollout::CompiledTrigger;
 use k8s_openapi::api::core::v1::Node;
-use serde_json::json;
+use serde_json::Value;
 
 use super::children::uid_of;
 
 /// What one trigger says about one version of a node.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Evaluation {
     /// The UID of the rollout.
     pub rollout: String,
@@ -43,17 +43,13 @@ impl Evaluator {
         Self { sources, compiled }
     }
 
-    /// Evaluates every trigger on the node. Blocks.
-    pub(super) fn evaluate(&self, node: &Node) -> Vec<Evaluation> {
-        if self.sources.is_empty() {
-            return Vec::new();
-        }
-        let value = json!(node);
+    /// Evaluates every trigger on the node, which `value` gives as JSON. Blocks.
+    pub(super) fn evaluate<'a>(&self, node: &Node, value: impl Fn() -> &'a Value) -> Vec<Evaluation> {
         let all = self.sources.iter().zip(&self.compiled);
         all.map(|((uid, _), compiled)| Evaluation {
             rollout: uid.clone(),
             result: match compiled {
-                Ok(trigger) => trigger.evaluate(&value).map_err(|error| error.to_string()),
+                Ok(trigger) => trigger.evaluate(value()).map_err(|error| error.to_string()),
                 Err(error) => Err(error.clone()),
             },
             record: TriggerRecord::of(node, uid),

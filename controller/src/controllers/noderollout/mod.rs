@@ -2,6 +2,7 @@
 //! live reads until it has enough, and writes. Start at [`Controller::reconcile`]; the rules are in [`plan`].
 
 mod act;
+mod changes;
 pub mod children;
 pub mod evaluator;
 mod gates;
@@ -27,6 +28,7 @@ use jiff::Timestamp;
 use kube::Api;
 use kube::api::ListParams;
 
+use self::changes::Changes;
 use self::children::uid_of;
 use self::evaluator::Evaluator;
 use self::gates::ClusterGates;
@@ -44,8 +46,7 @@ use crate::runtime::work_queue::Outcome;
 
 /// Collects a burst of changes into one round, and lets the caches see the writes of the last one.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// A round visits every node, so in a large cluster it waits this long per node if that is longer. This bounds the CPU that node
-/// heartbeats cost a rollout with a trigger or gates.
+/// A round visits every node, so in a large cluster it waits this long per node if that is longer.
 const DEBOUNCE_PER_NODE: Duration = Duration::from_micros(200);
 /// When a round follows one whose write lost against another.
 const CONFLICT_RETRY: Duration = Duration::from_millis(250);
@@ -63,6 +64,7 @@ pub struct Controller {
     workloads: Arc<Tally>,
     own_pods: Lookup,
     cluster_gates: ClusterGates,
+    changes: Arc<Mutex<Changes>>,
     memory: Mutex<Memory>,
 }
 
@@ -76,6 +78,8 @@ struct Memory {
     /// How many nodes the last round visited.
     nodes: usize,
     done_writes: DoneWrites,
+    /// When the last round expected the next, if it was completed.
+    next: Option<Timestamp>,
 }
 
 impl Controller {
@@ -83,6 +87,9 @@ impl Controller {
     pub async fn reconcile(&self) -> Outcome {
         let size = u32::try_from(lock(&self.memory).nodes).unwrap_or(u32::MAX);
         tokio::time::sleep(DEBOUNCE.max(DEBOUNCE_PER_NODE.saturating_mul(size))).await;
+        if let Some(next) = Box::pin(self.last_plan_holds_until()).await {
+            return Outcome::Wait(Some(next));
+        }
         let Context { stores, clock, .. } = &*self.context;
         let rollouts = match self.list().await {
             Ok(rollouts) => rollouts,
@@ -117,14 +124,7 @@ impl Controller {
             labels: &self.context.labels,
             now,
         };
-        let reader = Reader {
-            context: &self.context,
-            cluster_gates: &self.cluster_gates,
-            now,
-            rollouts: &rollouts,
-            gates: Arc::clone(&memory.gates),
-            evaluator: Arc::clone(&memory.evaluator),
-        };
+        let reader = self.reader(&memory, &rollouts, now);
         let mut live = Live {
             details: take(&mut memory.details),
             rejections: take(&mut memory.last.rejections),
@@ -154,10 +154,44 @@ impl Controller {
         };
         memory.nodes = nodes.len();
         memory.note_writes(last, done, now);
-        memory.keep_details(live.details, |name| version(name).filter(|_| is_running));
-        *lock(&self.memory) = memory;
+        memory.details = live.details;
+        memory
+            .details
+            .retain(|name, _| is_running && stores.nodes.get("", name).is_some());
         let retry = retry.and_then(|delay| clock.now().checked_add(delay).ok());
-        Outcome::Wait(next.into_iter().chain(retry).min())
+        let next = next.into_iter().chain(retry).min();
+        *lock(&self.memory) = Memory { next, ..memory };
+        Outcome::Wait(next)
+    }
+
+    /// When the next round is due, if only heartbeats have come since the last, and they change no gate or trigger.
+    async fn last_plan_holds_until(&self) -> Option<Timestamp> {
+        let (changes, now) = (take(&mut *lock(&self.changes)), self.context.clock.now());
+        let (next, reads, reader) = {
+            let mut memory = lock(&self.memory);
+            let next = memory.next.take().filter(|next| *next > now)?;
+            (
+                next,
+                changes.reads(&memory.details)?,
+                self.reader(&memory, &[], now),
+            )
+        };
+        let (requested, mut live) = (reads.len(), Live::default());
+        reader.read(reads, &mut live).await;
+        let mut memory = lock(&self.memory);
+        memory.next = changes::refresh(&mut memory.details, live.details, requested).then_some(next);
+        memory.next
+    }
+
+    fn reader<'a>(&'a self, memory: &Memory, rollouts: &'a [NodeRollout], now: Timestamp) -> Reader<'a> {
+        Reader {
+            context: &self.context,
+            cluster_gates: &self.cluster_gates,
+            now,
+            rollouts,
+            gates: Arc::clone(&memory.gates),
+            evaluator: Arc::clone(&memory.evaluator),
+        }
     }
 
     /// The slots are in the status of rollouts, so a cache will not do. The list also shows that the server is up.
@@ -199,13 +233,6 @@ impl Memory {
             }
         }
         self.last = executed;
-    }
-
-    /// Keeps the details of the nodes that have not changed. `version` gives the resource version of a cached node.
-    fn keep_details(&mut self, details: HashMap<String, Details>, version: impl Fn(&str) -> Option<String>) {
-        self.details = details;
-        self.details
-            .retain(|name, details| version(name).is_some_and(|cached| Some(cached) == details.version));
     }
 
     /// Compiles the gates if those of a rollout have changed, and then forgets what they said of nodes.

@@ -1,5 +1,6 @@
 //! The input and the output of the planner.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 
 use drydock_client::evictionhook::EvictionHook;
@@ -14,7 +15,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::evaluator::Evaluation;
+use super::evaluator::{Evaluation, Evaluator};
 use super::workloads::{Tally, WorkloadKey};
 use crate::cache::pod::Pod;
 use crate::cache::request_labels::RequestLabels;
@@ -181,18 +182,18 @@ impl Details {
         }
     }
 
-    /// Reads a complete Node, and evaluates the gates of each rollout on it. Blocks.
-    pub fn of<'a>(
+    /// Reads a complete Node, and evaluates the gates and the trigger of each rollout on it. Blocks.
+    pub(super) fn of<'a>(
         node: &Node,
         gates: impl IntoIterator<Item = (&'a str, &'a Result<Gates, String>)>,
+        triggers: &Evaluator,
     ) -> Self {
         let mut closed = HashMap::new();
-        let mut value = None;
+        let value = LazyCell::new(|| json!(node));
         for (uid, gates) in gates {
-            let value = value.get_or_insert_with(|| json!(node));
             for when in [GateTime::Before, GateTime::After] {
                 let cause = match gates {
-                    Ok(gates) => gates.check(&when, value).err().map(|gate| gate.to_string()),
+                    Ok(gates) => gates.check(&when, &value).err().map(|gate| gate.to_string()),
                     Err(error) => Some(format!("the gates do not compile: {error}")),
                 };
                 closed.extend(cause.map(|cause| ((uid.to_owned(), when), cause)));
@@ -207,7 +208,7 @@ impl Details {
             heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
             ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
             closed,
-            triggers: Vec::new(),
+            triggers: triggers.evaluate(node, || &*value),
         }
     }
 }

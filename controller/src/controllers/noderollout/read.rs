@@ -170,10 +170,7 @@ impl Reader<'_> {
         // Gates may compute for long.
         let evaluated = tokio::task::spawn_blocking(move || {
             let gates = gates.iter().map(|(uid, (_, gates))| (uid.as_str(), gates));
-            let details = node.as_ref().map(|node| Details {
-                triggers: evaluator.evaluate(node),
-                ..Details::of(node, gates)
-            });
+            let details = node.as_ref().map(|node| Details::of(node, gates, &evaluator));
             (details, node)
         });
         let mut found = Live::default();

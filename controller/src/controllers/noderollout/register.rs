@@ -55,7 +55,8 @@ impl Register for Flags {
         let context = Arc::clone(&registry.context);
         let queue = registry.queue("noderollouts", |()| false);
         let workloads = Arc::default();
-        let rollouts = add_handlers(registry, &queue, &workloads);
+        let changes = Arc::default();
+        let rollouts = add_handlers(registry, &queue, &workloads, &changes);
         context.metrics.of::<RolloutMetrics>();
         context.metrics.register_collector(Named(rollouts.clone()));
         context.metrics.add_counts(move || counts(&rollouts));
@@ -73,6 +74,7 @@ impl Register for Flags {
                 warm_up: self.prometheus_warm_up.0,
             }),
             workloads,
+            changes,
             context,
         };
         registry.workers(1, queue, controller, |controller, ()| async move {

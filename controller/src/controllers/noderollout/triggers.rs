@@ -8,6 +8,7 @@ use drydock_client::noderollout::{NodeRollout, Phase};
 use drydock_drain::rollout::{Marks, entries, is_complete, subject};
 use k8s_openapi::api::core::v1::Node;
 
+use super::changes::Changes;
 use super::children::name_of;
 use super::workloads::{Tally, WorkloadKey, key_of, workload_of};
 use crate::cache::pod::Pod;
@@ -60,20 +61,33 @@ impl Interest {
         interest
     }
 
-    fn is_in_node(&self, change: &Change<Node>) -> bool {
+    /// Records the change if it matters, and returns whether it does.
+    fn note_node(&self, change: &Change<Node>, changes: &mut Changes) -> bool {
         let Some(node) = change.latest() else { return false };
+        if self.needs_round(change, node) {
+            changes.require_round();
+        } else if self.has_gates {
+            // The cache lacks most of what gates and triggers read.
+            changes.add_heartbeat(name_of(&**node));
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn needs_round(&self, change: &Change<Node>, node: &Node) -> bool {
         if !self.is_running {
             // The rollout that marked it may be gone.
             return Marks::of(node) != Marks::default();
         }
-        // The cache lacks boot IDs and most of what gates read, so for those any new version counts.
         let is_unchanged = matches!((&change.old, &change.new), (Some(old), Some(new))
             if old.spec == new.spec
                 && old.status == new.status
                 && old.metadata.uid == new.metadata.uid
                 && old.metadata.labels == new.metadata.labels
                 && old.metadata.annotations == new.metadata.annotations);
-        !is_unchanged || self.has_gates || self.nodes.contains(name_of(&**node))
+        // The cache lacks boot IDs, so any new version of a started node counts.
+        !is_unchanged || self.nodes.contains(name_of(node))
     }
 
     fn is_in_pod(&self, pod: &Pod, is_recounted: bool) -> bool {
@@ -116,43 +130,52 @@ pub(super) fn add_handlers(
     registry: &mut Registry,
     queue: &Arc<WorkQueue<()>>,
     tally: &Arc<Tally>,
+    changes: &Arc<Mutex<Changes>>,
 ) -> Store<NodeRollout> {
     let interest = Arc::new(Mutex::new(Interest::default()));
-    let shared = || (Arc::clone(queue), Arc::clone(&interest));
+    let shared = || {
+        let (queue, changes) = (Arc::clone(queue), Arc::clone(changes));
+        let queue_round = move || {
+            lock(&changes).require_round();
+            queue.add(());
+        };
+        (queue_round, Arc::clone(&interest))
+    };
     let informer = registry.watch::<NodeRollout>();
     let store = informer.store();
     informer.add_handler({
-        let ((queue, interest), store) = (shared(), store.clone());
+        let ((queue_round, interest), store) = (shared(), store.clone());
         move |_: &Change<NodeRollout>| {
             *lock(&interest) = Interest::of(&store);
-            queue.add(());
+            queue_round();
         }
     });
     registry.informers.nodes.add_handler({
-        let (queue, interest) = shared();
+        let (queue, interest, changes) = (Arc::clone(queue), Arc::clone(&interest), Arc::clone(changes));
         move |change: &Change<Node>| {
-            if lock(&interest).is_in_node(change) {
+            let matters = lock(&interest).note_node(change, &mut lock(&changes));
+            if matters {
                 queue.add(());
             }
         }
     });
     registry.informers.maintenances.add_handler({
-        let (queue, interest) = shared();
+        let (queue_round, interest) = shared();
         move |change: &Change<NodeMaintenance>| {
             if lock(&interest).is_running && is_news(change) {
-                queue.add(());
+                queue_round();
             }
         }
     });
     registry.informers.pods.add_handler({
-        let ((queue, interest), tally) = (shared(), Arc::clone(tally));
+        let ((queue_round, interest), tally) = (shared(), Arc::clone(tally));
         move |change: &Change<Pod>| {
             let is_recounted = tally.pod_changed(change);
             if change
                 .states()
                 .any(|pod| lock(&interest).is_in_pod(pod, is_recounted))
             {
-                queue.add(());
+                queue_round();
             }
         }
     });

@@ -323,10 +323,10 @@ impl World {
                     .map(|one| (uid_of(&**one), Ok(Gates::of(&one.spec).unwrap())))
                     .collect();
                 let node = self.nodes.get(&name).map(|node| Node::clone(node));
-                let details = node.as_ref().map(|node| Details {
-                    triggers: self.evaluator.evaluate(node),
-                    ..Details::of(node, gates.iter().map(|(uid, gates)| (*uid, gates)))
-                });
+                let gates = gates.iter().map(|(uid, gates)| (*uid, gates));
+                let details = node
+                    .as_ref()
+                    .map(|node| Details::of(node, gates, &self.evaluator));
                 live.details
                     .extend(details.map(|details| (name.clone(), details)));
                 live.nodes.insert(name, node);

@@ -1,0 +1,120 @@
+//! What has changed since the last round.
+//!
+//! A round visits every node, and every node sends heartbeats. So a heartbeat only has that node's gates and triggers evaluated
+//! again, and a round follows if a result differs.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::model::{Details, Read};
+
+/// With more heartbeats than this, a round is due: it reads the nodes in batches.
+const MAX_HEARTBEATS: usize = 256;
+
+/// The changes that the watches have delivered.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    needs_round: bool,
+    /// The nodes that have not started, and have changed only in what the cache does not keep.
+    heartbeats: BTreeSet<String>,
+}
+
+impl Changes {
+    pub(super) fn require_round(&mut self) {
+        self.needs_round = true;
+    }
+
+    pub(super) fn add_heartbeat(&mut self, node: &str) {
+        if self.heartbeats.len() < MAX_HEARTBEATS {
+            self.heartbeats.insert(node.to_owned());
+        } else {
+            self.needs_round = true;
+        }
+    }
+
+    /// The reads that show whether the last plan still holds; `None` if it does not. No plan has depended on a node that is
+    /// not among the `known`.
+    pub(super) fn reads(self, known: &HashMap<String, Details>) -> Option<BTreeSet<Read>> {
+        let nodes = self
+            .heartbeats
+            .into_iter()
+            .filter(|name| known.contains_key(name));
+        (!self.needs_round).then(|| nodes.map(Read::Node).collect())
+    }
+}
+
+/// Replaces the `known` details with those that were read. Returns whether all `requested` nodes were, with the same results.
+pub(super) fn refresh(
+    known: &mut HashMap<String, Details>,
+    read: HashMap<String, Details>,
+    requested: usize,
+) -> bool {
+    let mut is_same = read.len() == requested;
+    for (name, new) in read {
+        is_same &= known
+            .get(&name)
+            .is_some_and(|old| old.closed == new.closed && old.triggers == new.triggers);
+        known.insert(name, new);
+    }
+    is_same
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_client::noderollout::GateTime;
+    use drydock_drain::rollout::TriggerRecord;
+
+    use super::super::evaluator::Evaluation;
+    use super::*;
+
+    fn n1(version: &str, is_triggered: bool, closed: Option<&str>) -> HashMap<String, Details> {
+        let details = Details {
+            version: Some(version.to_owned()),
+            closed: closed
+                .map(|gate| (("r".to_owned(), GateTime::Before), gate.to_owned()))
+                .into_iter()
+                .collect(),
+            triggers: vec![Evaluation {
+                rollout: "r".to_owned(),
+                result: Ok(is_triggered),
+                record: TriggerRecord::default(),
+            }],
+            ..Details::default()
+        };
+        [("n1".to_owned(), details)].into()
+    }
+
+    #[test]
+    fn a_heartbeat_saves_the_round_only_if_gates_and_triggers_say_the_same() {
+        for (read, expected) in [
+            (n1("2", false, None), true),
+            (n1("2", true, None), false),
+            (n1("2", false, Some("disk")), false),
+        ] {
+            let mut known = n1("1", false, None);
+            assert_eq!(refresh(&mut known, read, 1), expected);
+            assert_eq!(known["n1"].version.as_deref(), Some("2"));
+        }
+        assert!(
+            !refresh(&mut n1("1", false, None), HashMap::new(), 1),
+            "the read has failed"
+        );
+    }
+
+    #[test]
+    fn only_a_few_heartbeats_and_nothing_else_can_save_a_round() {
+        let known = n1("1", false, None);
+        let heartbeats = |count| {
+            let mut changes = Changes::default();
+            (0..count).for_each(|number| changes.add_heartbeat(&format!("n{number}")));
+            changes
+        };
+        assert_eq!(
+            heartbeats(3).reads(&known),
+            Some([Read::Node("n1".to_owned())].into())
+        );
+        assert_eq!(heartbeats(MAX_HEARTBEATS + 1).reads(&known), None);
+        let mut changes = heartbeats(3);
+        changes.require_round();
+        assert_eq!(changes.reads(&known), None);
+    }
+}
