@@ -7,8 +7,20 @@ installer_nodes() {
   system get pods -l app.kubernetes.io/name=drydock-installer -o json | jq -j '[.items[].spec.nodeName] | sort | join(" ")'
 }
 is_served_by() { prints "$1 $1" kubectl get "${api_services[@]}" -o 'jsonpath={.items[*].spec.service.name}'; }
-# Each switch adds one to the generation of each APIService.
-generations() { kubectl get "${api_services[@]}" -o json | jq '[.items[].metadata.generation] | add'; }
+# record_switches: from now on; was_served_by COMPONENT... then compares the Services that each APIService has named.
+record_switches() {
+  local name
+  for name in "${api_services[@]}"; do
+    kubectl get "$name" --watch -o 'jsonpath={.spec.service.name}{"\n"}' >"$CLUSTER/${name#*/}.targets" 2>/dev/null &
+  done
+  eventually 30 was_served_by apiserver
+}
+was_served_by() {
+  local name
+  for name in "${api_services[@]}"; do
+    prints "$(printf 'drydock-%s\n' "$@")" uniq "$CLUSTER/${name#*/}.targets" || return
+  done
+}
 stand_in_answers() { mentions 'a stand-in answers' fails kubectl get nm --request-timeout=5s; }
 
 # is_true_or_fails PATH TEXT: a response of Drydock's API has this text, or is a server error, or does not come.

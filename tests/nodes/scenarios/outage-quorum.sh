@@ -5,7 +5,7 @@ source tests/nodes/outages.sh
 
 hosts load "$CLUSTER/tools/images/etcd.tar"
 install_drydock --set storage.backend=etcd
-before=$(generations)
+record_switches
 read -r survivor second <<<"$(installer_nodes)"
 first=$(printf '%s\n' n1 n2 n3 | grep -vx -e "$survivor" -e "$second")
 kubectl create -f - <<YAML
@@ -23,7 +23,7 @@ step "Without one node, the other servers serve"
 hosts off "$first"
 kubectl wait "node/$first" --for=condition=Ready=Unknown --timeout=2m
 eventually 60 is_available
-prints "$before" generations
+was_served_by apiserver
 
 step "Without two, the stand-in answers"
 hosts off "$second"
@@ -37,4 +37,4 @@ hosts on "$first"
 hosts on "$second"
 eventually 180 kubectl get nm planned
 no_request_failed
-prints $((before + 4)) generations
+eventually 10 was_served_by apiserver stand-in apiserver

@@ -10,14 +10,14 @@ hosts load "$CLUSTER"/old/*.tar
 names() { system get secret drydock-apiserver-serving -o json | jq -r '.data["tls.crt"] | @base64d' | openssl x509 -noout -ext subjectAltName; }
 
 helm install drydock "$release/deploy/chart" -n drydock-system --create-namespace --wait --set image.tag=old
-before=$(generations)
+record_switches
 
 step "With the old values, the upgrade adds the stand-in and its name, and switches nothing"
 upgrade_drydock --set image.tag=
 eventually 60 prints "n1 n2" installer_nodes
 eventually 30 mentions drydock-stand-in names
 eventually 60 is_available
-prints "$before" generations
+was_served_by apiserver
 
 step "An upgrade breaks the server, and Helm does not take the stand-in for it"
 fails upgrade_drydock --set 'apiserver.extraArgs={--no-such-flag}' --timeout 40s

@@ -19,13 +19,14 @@ fi
 # Drydock gets n1 and n2, and n3 is drained.
 kubectl label nodes n1 n2 pool=system
 install_drydock --set nodeSelector.pool=system
-node=$(server_node) before=$(generations)
+node=$(server_node)
+record_switches
 prints "n1 n2" installer_nodes
 
 step "A restart of the server switches nothing"
 system delete pod drydock-apiserver-0
 eventually 120 is_available
-prints "$before" generations
+was_served_by apiserver
 
 step "A drain waits for a PDB, and a namespace has a request"
 start_blocked_drain n3
@@ -61,7 +62,7 @@ eventually 180 is_available
 echo "The API was back $((SECONDS - back)) s after the node."
 finish_blocked_drain n3
 no_request_failed
-prints $((before + 4)) generations
+eventually 10 was_served_by apiserver stand-in apiserver
 
 step "The request of the deleted namespace is removed"
 eventually 60 prints "" kubectl get er -n doomed -o name

@@ -46,7 +46,7 @@ pub(super) struct Installation<'a> {
 }
 
 pub(super) struct Installer {
-    process: Process,
+    pub(super) process: Process,
     port: u16,
 }
 
@@ -115,7 +115,7 @@ impl Installer {
     }
 
     /// Waits until it is ready, then stops it.
-    pub(super) async fn finish(self) -> Result<()> {
+    async fn finish(self) -> Result<()> {
         self.reports("200 OK").await?;
         self.stop().await
     }

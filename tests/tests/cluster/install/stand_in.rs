@@ -150,7 +150,6 @@ async fn an_outage_blocks_no_namespace_deletion_and_loses_nothing() -> Result<()
         cluster.apply(owned).await?;
         endpoints_are(cluster, &["dead", "one", "two"]).await?;
         cluster.shows("/openapi/v3", "coordination.k8s.io/v1alpha1").await?;
-        let generation = cluster.get(CURRENT).await?["metadata"]["generation"].as_i64();
 
         cluster.drydock.kill_part(Part::ApiServer);
         cluster.set_server_ready(false).await?;
@@ -179,11 +178,13 @@ async fn an_outage_blocks_no_namespace_deletion_and_loses_nothing() -> Result<()
         cluster.drydock.start_part(Part::ApiServer).await?;
         cluster.set_server_ready(true).await?;
         installers[1].responds("/metrics", "\ndrydock_installer_stand_in_active 0").await?;
+        let mut logs = String::new();
         for installer in installers {
-            installer.finish().await?;
+            installer.reports("200 OK").await?;
+            logs += &std::fs::read_to_string(installer.process.log())?;
+            installer.stop().await?;
         }
-        let switches = cluster.get(CURRENT).await?["metadata"]["generation"].as_i64();
-        ensure!(switches == generation.map(|before| before + 2), "{generation:?}, {switches:?}");
+        ensure!(logs.matches("switched the APIService").count() == 4, "{logs}");
         cluster.get(&path_of(&owner)).await?;
         cluster.get(OWNED).await?;
         cluster.delete(OWNED).await?;
