@@ -258,7 +258,7 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
         .run("kubectl apply -f deploy/namespace.yaml -f deploy/rbac/ -f deploy/controller/ -f deploy/apiserver/service.yaml -f deploy/apiserver/statefulset.yaml")
         .await?;
     follow(&shell, "upgrade", "plain").await?;
-    let identities = "kubectl -n drydock-system get sts,pvc,services -o 'jsonpath={.items[*].metadata.uid}'";
+    let identities = "kubectl -n drydock-system get sts,pvc,services --field-selector 'metadata.name!=drydock-stand-in' -o 'jsonpath={.items[*].metadata.uid}'";
     let before = shell.run(identities).await?;
     follow(&shell, "upgrade", "adopt").await?;
     follow(&shell, "upgrade", "helm").await?;
