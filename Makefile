@@ -32,7 +32,7 @@ build: tools ## Builds the programs into bin/
 
 .PHONY: run
 run: PROFILE := dev
-run demo: PROGRAMS := drydock-apiserver drydock-controller kubectl-drydock backup-interceptor
+run demo: PROGRAMS := drydock-apiserver drydock-controller kubectl-drydock
 run: tools ## Runs server and controller without a cluster, with demo objects; Ctrl-C stops it
 	$(build_programs)
 	@deploy/demo/run.sh run
@@ -294,8 +294,10 @@ bench-limits: tools ## Measures large collections and a full store, or the rows 
 	$(build_programs)
 	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" bin/drydock-limits $(ONLY)
 
+bench_on_nodes = DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) tests/nodes/scenario.sh $(1) bin "$(CARGO_TARGET_DIR)/bench-images" 4
+
 .PHONY: bench-traffic
-bench-traffic: root build image-tools ## Counts the requests that fail in drains of real nodes; needs root
+bench-traffic: root build image-tools ## Counts failed requests, writes and jobs in drains of real nodes, or runs the rows of the latter two that match ONLY; needs root
 	@deploy/images/build.sh bin "$(CARGO_TARGET_DIR)/bench-images"
-	@DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) tests/nodes/scenario.sh lost-requests bin "$(CARGO_TARGET_DIR)/bench-images" 4 \
-	  "$$(tests/cluster/build.sh descheduler)"
+	@$(if $(ONLY),,$(call bench_on_nodes,lost-requests) "$$(tests/cluster/build.sh descheduler)")
+	@$(call bench_on_nodes,lost-writes) "$$(examples/postgresql/image.sh)" "$(ONLY)"

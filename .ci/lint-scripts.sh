@@ -15,6 +15,6 @@ done
 
 python=$(tests/clients/python/build.sh)
 "$python" -m ruff check --quiet --no-cache examples tests/nodes tests/run.py
-"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null tests/run.py examples/python tests/nodes/systemd.py
+"$python" -m mypy --strict --ignore-missing-imports --no-error-summary --cache-dir /dev/null tests/run.py examples/{python,postgresql,http-handover} tests/nodes/*.py
 
 cli/ui/run.sh lint

@@ -63,6 +63,27 @@ async fn scenario(name: &str, nodes: u8, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// A scenario that runs the workloads of `examples/`.
+async fn example(name: &str, nodes: u8) -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    let image = run(&mut script("examples/postgresql/image.sh")).await?;
+    scenario(name, nodes, &[&image]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_ci_job_and_a_worker_finish_their_work_in_a_drain() -> Result<()> {
+    example("hooks", 2).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn postgresql_loses_no_write_while_every_node_reboots() -> Result<()> {
+    example("postgresql", 3).await
+}
+
 #[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn every_node_is_drained_under_load_and_no_request_fails() -> Result<()> {

@@ -5,6 +5,7 @@ mod encodings;
 mod examples;
 mod generated;
 mod gitops;
+mod hook_examples;
 mod informers;
 mod kubectl;
 mod python;

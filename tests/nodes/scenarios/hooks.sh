@@ -1,0 +1,59 @@
+# shellcheck shell=bash
+# The examples of a CI job and of an HTTP hand-over: a drain interrupts no work.
+source tests/nodes/examples.sh
+
+# events_of POD: what a worker has logged, on one line.
+events_of() { sed -nE 's/^task (.*)/\1/p; s/.*"([A-Z]+) \/handover.* ([0-9]{3}) .*/\1:\2/p' "$CLUSTER/$1.log" | uniq | tr '\n' ' '; }
+
+step "Install Drydock on n2, with the bridge"
+kubectl label node n2 pool=system
+hosts load "$patroni/patroni.tar"
+for node in n1 n2; do
+  nsenter --mount --net --target "$(cat "$CLUSTER/$node.pid")" ctr --namespace k8s.io images tag docker.io/library/{patroni:1,python:3}
+done
+install_drydock --set nodeSelector.pool=system,bridge.enabled=true
+
+step "With the plugin's defaults, the CI job finishes"
+only_on n1 start_build
+drain_with_defaults n1 &
+eventually 25 mentions BusyPod kubectl get nm drain-n1 -o 'jsonpath={.status.blockers}'
+wait $!
+prints 1 starts_of_build
+kubectl delete job build --cascade=foreground
+complete_drain drain-n1
+
+step "With its hook, it also finishes under kubectl drain"
+kubectl apply -f examples/ci-job/hook.yaml
+bridge_is_called
+only_on n1 start_build
+kubectl_drain n1
+prints 1 starts_of_build
+kubectl uncordon n1
+
+step "A worker takes tasks again after a canceled eviction"
+only_on n1 eval 'kubectl apply -k examples/http-handover && kubectl rollout status deployment/worker --timeout=2m'
+read -r first second <<<"$(kubectl get pods -l app=worker -o 'jsonpath={.items[*].metadata.name}')"
+logs=()
+for pod in "$first" "$second"; do
+  kubectl logs --follow "$pod" >"$CLUSTER/$pod.log" &
+  logs+=($!)
+done
+# The eviction is requested and withdrawn early in a task.
+eventually 30 mentions 'finished started $' events_of "$first"
+show kubectl drydock evict "$first"
+eventually 30 mentions POST:202 events_of "$first"
+show kubectl drydock evict "$first" --withdraw
+eventually 60 mentions 'POST:202 .*DELETE:200 .*started' events_of "$first"
+
+step "In a drain, each worker finishes its task and starts no other"
+drain n1
+wait "${logs[@]}"
+for pod in "$first" "$second"; do mentions 'finished (POST:202 )?POST:200 $' events_of "$pod"; done
+eventually 60 is_settled worker
+complete_drain drain-n1
+
+# These nodes do not enforce NetworkPolicies.
+step "The ingress rule selects the controllers"
+selector=$(kubectl get networkpolicy worker-admin -o json \
+  | jq -r '.spec.ingress[0].from[0].podSelector.matchLabels | to_entries | map("\(.key)=\(.value)") | join(",")')
+mentions pod/drydock-controller- system get pods -l "$selector" -o name
