@@ -1,4 +1,4 @@
-# A web application with three pods, and a database pod whose disruption budget allows no eviction.
+# A web application with three pods, and a database pod. Its PDB allows no eviction, and its hook waits for a backup.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -51,3 +51,14 @@ metadata:
 spec:
   maxUnavailable: 0
   selector: { matchLabels: { app: database } }
+---
+apiVersion: coordination.k8s.io/v1alpha3
+kind: EvictionHook
+metadata:
+  name: backup
+  namespace: default
+spec:
+  podSelector: { matchLabels: { app: database } }
+  wait:
+    until: pod.metadata.?annotations[?'example.com/backup'].orValue('') == 'done'
+  timeoutSeconds: 3600

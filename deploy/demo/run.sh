@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Starts the server in standalone mode, the controller and the example interceptor on loopback, with two nodes and a
-# small application.
+# Starts the server in standalone mode and the controller on loopback, with two nodes and a small application.
 #
 #   run.sh run    leaves them running and prints commands to try; Ctrl-C stops everything
 #   run.sh demo   runs these commands, checks their effects, and exits with an error if one is missing
@@ -55,9 +54,7 @@ eventually 30 "the server did not become ready" kubectl get --raw /readyz
 "$bin/drydock-controller" --kubeconfig "$state/kubeconfig" --leader-elect --leader-elect-resource-namespace default \
   --bind-address 127.0.0.1 --secure-port 0 >"$state/controller.log" 2>&1 &
 children+=($!)
-"$bin/backup-interceptor" default >"$state/interceptor.log" 2>&1 &
-children+=($!)
-kubectl apply -f "$here/interceptor.yaml" -f "$here/nodes.yaml" -f "$here/application.yaml" >/dev/null ||
+kubectl apply -f "$here/nodes.yaml" -f "$here/application.yaml" >/dev/null ||
   fail "the application could not be applied"
 eventually 30 "the pods did not start" \
   kubectl wait --for=jsonpath='{.status.phase}'=Running pod/web-1 pod/web-2 pod/web-3 pod/database-0 --timeout=1s
@@ -66,16 +63,17 @@ if [ "$mode" = run ]; then
   cat <<TEXT
 
 Drydock runs in standalone mode, without a cluster; nodes and pods are simulated. All files are in $state.
-There are two nodes and a small application. An interceptor waits for the database's backup, and its PDB allows no eviction.
+There are two nodes and a small application. A hook waits for the database's backup, and its PDB allows no eviction.
 In another terminal:
 
   export KUBECONFIG=$state/kubeconfig PATH=$bin:$(dirname "$kubectl_path"):\$PATH
   kubectl get pods -o wide                       # where the pods run
+  kubectl get evictionhook backup -o yaml        # what the database waits for
   kubectl drydock ui &                           # prints the URL of a live web page; open it
   kubectl drydock preflight node-a               # what would block a drain
   kubectl drydock drain node-a --wait            # take node-a out of service, and watch
   kubectl drydock explain database-0             # in another terminal: why it is still there
-  kubectl annotate pod database-0 example.com/backup=done   # let the interceptor complete
+  kubectl annotate pod database-0 example.com/backup=done   # end the hook's wait
   kubectl delete pdb database                    # unblock the database
   kubectl drydock complete drain-node-a --wait   # return node-a to service
 
@@ -90,11 +88,12 @@ requests_name_the_budget() { kubectl get evictionrequests.coordination.k8s.io -o
 explains() { kubectl drydock explain database-0 | tr -s "[:space:]" " " | grep "$1"; }
 
 show get pods -o wide
+show get evictionhooks
 show drydock interceptors database-0
 show drydock preflight node-a && fail "nothing blocks, in spite of the budget of the database"
 show drydock drain node-a --name replace-disk --reason 'a disk is to be replaced'
 eventually 30 "the web pods did not leave node-a" gone web-1 web-2
-eventually 30 "the interceptor does not wait for the backup" explains 'Waiting for the backup'
+eventually 30 "the hook does not wait for the backup" explains 'Waiting for .*example.com/backup'
 show drydock explain database-0
 show annotate pod database-0 example.com/backup=done
 eventually 30 "no request reports that a budget blocks the database" requests_name_the_budget
