@@ -89,6 +89,13 @@ surge:
   # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. Empty: the Deployment's maxSurge.
   maxSurge: ""
 
+balance:
+  # Keep the topology spread of annotated Deployments and ReplicaSets in a scale-down: docs/concepts/disruptions.md.
+  enabled: false
+
+# Keys of NoExecute taints. A pod that tolerates one for a limited time runs its interceptors during that time: docs/concepts/disruptions.md.
+noticeTaints: []
+
 rollouts:
   # Existing namespaces in which the controller may create the Jobs of rollouts.
   jobNamespaces: []

@@ -1,6 +1,7 @@
 //! The rules of a drain as pure functions, so that the plugin predicts what the controller does.
 
 pub mod agent;
+pub mod balance;
 pub mod budgets;
 pub mod busy;
 pub mod explain;

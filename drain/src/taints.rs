@@ -1,6 +1,7 @@
 //! Requests for pods that tolerate a `NoExecute` taint for a limited time.
 
 use drydock_client::evictionrequest::EvictionRequest;
+use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use serde_json::Value;
 
 /// The annotation of such a request: JSON with the taint's key in `by`, and the end of the toleration in `until`.
@@ -8,6 +9,19 @@ pub const TAINT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/taint";
 
 /// The taints of a node that may be back soon. Pods tolerate them in order to stay, so they never lead to a request.
 pub const OUTAGE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+
+/// The `NoExecute` taints of a node.
+pub fn no_execute(node: &Node) -> impl Iterator<Item = &Taint> {
+    let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    taints.filter(|taint| taint.effect == "NoExecute")
+}
+
+/// Whether a toleration ends after a time. Those of [`OUTAGE_TAINTS`], which nearly every pod has, do not count.
+#[must_use]
+pub fn is_limited(toleration: &Toleration) -> bool {
+    let key = toleration.key.as_deref().unwrap_or_default();
+    toleration.toleration_seconds.is_some() && !OUTAGE_TAINTS.contains(&key)
+}
 
 /// The key of the taint for which the pod was requested.
 #[must_use]

@@ -33,6 +33,8 @@ list! {
     static_pods: interceptors::static_pods::Flags,
     workloads: interceptors::workloads::register::Flags,
     hooks: interceptors::hooks::register::Flags,
+    balance: integrations::balance::register::Flags,
+    taints: integrations::taints::register::Flags,
     bridge: integrations::bridge::register::Flags,
     // After the bridge, on which a default depends.
     descheduler: integrations::descheduler::register::Flags,

@@ -59,6 +59,8 @@ async fn a_controller_that_is_off_watches_nothing() {
             "{resource}: {on:?} {off:?}"
         );
     }
+    let balanced = watched(&["--surge=off", "--balance", "--notice-taints=spot"]).await;
+    assert!(balanced.difference(&off).eq(["deployments", "replicasets"]));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drydock_drain::busy::{self, Busy};
 use drydock_drain::pods::{self, ComesBack, MIRROR_ANNOTATION};
 use drydock_drain::surge::{RELEASE_MARK, deletion_cost, is_start_failure};
+use drydock_drain::{balance, taints};
 use drydock_machinery::interceptors::{declares_interceptors, is_misspelled_key};
 use k8s_openapi::api::core::v1::{ContainerStateWaiting, PersistentVolumeClaimVolumeSource, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
@@ -28,6 +29,8 @@ pub struct Pod {
     pub status: PodStatus,
     /// Whether whoever created it named its node, so that no scheduler placed it.
     pub is_placed_by_creator: bool,
+    /// When it was bound to its node; without the condition `PodScheduled`, when it was created.
+    pub bound_at: Option<jiff::Timestamp>,
 }
 
 /// A pod as sent: what is read of it. Everything else is skipped without being decoded.
@@ -98,8 +101,14 @@ impl From<SentPod> for Pod {
             .iter()
             .flatten()
             .any(|entry| entry.fields_v1.has_node_name());
+        let scheduled = status.conditions.iter().find(|one| one.type_ == "PodScheduled");
+        let bound_at = scheduled.and_then(|one| one.since.as_ref());
+        let bound_at = bound_at
+            .or(metadata.creation_timestamp.as_ref())
+            .map(|time| time.0);
+        let has_limited = spec.tolerations.iter().any(taints::is_limited);
         spec.tolerations.retain(|toleration| {
-            pods::tolerates_drain_taint(toleration) || pods::tolerates_cordon(toleration)
+            has_limited || pods::tolerates_drain_taint(toleration) || pods::tolerates_cordon(toleration)
         });
         spec.tolerations.shrink_to_fit();
         spec.volumes.retain(|volume| *volume != Volume::Other);
@@ -113,6 +122,7 @@ impl From<SentPod> for Pod {
             spec,
             status,
             is_placed_by_creator,
+            bound_at,
         }
     }
 }
@@ -154,7 +164,7 @@ pub struct PodSpec {
     /// The resolved priority; absent is zero.
     #[serde(default)]
     pub priority: Option<i32>,
-    /// The tolerations: those of the drain taint and of unschedulable nodes.
+    /// The tolerations: those of the drain taint and of unschedulable nodes, or all if one ends after a time.
     #[serde(default)]
     pub tolerations: Vec<Toleration>,
     /// The volumes that hold data.
@@ -467,6 +477,7 @@ fn is_read(key: &str) -> bool {
     [MIRROR_ANNOTATION, REQUEST_EVICT_ONLY, EVICTION_IN_PROGRESS].contains(&key)
         || [RELEASE_MARK, deletion_cost::COST, deletion_cost::FORMER_COST].contains(&key)
         || [busy::DO_NOT_DISRUPT, busy::SAFE_TO_EVICT].contains(&key)
+        || key == balance::OWN_COST
         || declares_interceptors(key)
         || is_misspelled_key(key)
 }

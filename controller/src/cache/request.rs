@@ -8,8 +8,9 @@ use std::sync::LazyLock;
 use drydock_client::evictionrequest::{
     CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
     EvictionRequestSpec, EvictionRequestStatus, INSTIGATORS_FINALIZER, NODE_MAINTENANCE_REQUESTER,
-    RESTORED_ANNOTATION, Requester,
+    RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
 };
+use drydock_drain::taints::TAINT_ANNOTATION;
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -31,11 +32,17 @@ const LASTING_ANNOTATIONS: [&str; 3] = [
     EVICTION_BRIDGE_ANNOTATION,
 ];
 /// Those that count until then.
-const PASSING_ANNOTATIONS: [&str; 3] = [RESTORED_ANNOTATION, EVACUATORS_ANNOTATION, NOMINATIONS_ANNOTATION];
-const OWN_REQUESTERS: [&str; 3] = [
+const PASSING_ANNOTATIONS: [&str; 4] = [
+    RESTORED_ANNOTATION,
+    EVACUATORS_ANNOTATION,
+    NOMINATIONS_ANNOTATION,
+    TAINT_ANNOTATION,
+];
+const OWN_REQUESTERS: [&str; 4] = [
     NODE_MAINTENANCE_REQUESTER,
     EVICTION_BRIDGE_REQUESTER,
     NOMINATIONS_REQUESTER,
+    TAINT_REQUESTER,
 ];
 /// How many requesters are kept whether or not a decision depends on them.
 const REQUESTERS_KEPT: usize = 5;
@@ -256,8 +263,10 @@ mod tests {
         }
         requesters.extend(OWN_REQUESTERS.map(|name| json!({"name": name})));
         let kept = trimmed(&json!({"spec": {"requesters": requesters}}));
-        let expected =
-            [0, 1, 2, 3, 4, 50, 60, 70, 97, 98, 99].map(|n| typed::<Requester>(requesters[n].clone()));
+        let expected = [0, 1, 2, 3, 4, 50, 60, 70]
+            .into_iter()
+            .chain(97..requesters.len());
+        let expected: Vec<Requester> = expected.map(|n| typed(requesters[n].clone())).collect();
         assert_eq!(kept.spec.requesters, expected);
         assert!(!has_all_requesters(&kept));
         let names: std::collections::BTreeSet<_> = requester_names(&kept).collect();

@@ -11,6 +11,11 @@
 {{- else if gt (int .Values.apiserver.replicas) 1 }}
   {{- fail "apiserver.replicas above 1 needs storage.backend=etcd: only one process can open the embedded store" }}
 {{- end }}
+{{- range .Values.noticeTaints }}
+  {{- if has . (list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable") }}
+    {{- fail (printf "noticeTaints may not have %s: a short outage would evict the pods that tolerate it in order to stay" .) }}
+  {{- end }}
+{{- end }}
 {{- with .Values.networkPolicy }}
   {{- if and .enabled (not (or .controlPlane.cidrs .controlPlane.konnectivity .controlPlane.cilium)) }}
     {{- fail "set cidrs, konnectivity or cilium in networkPolicy.controlPlane: otherwise kube-apiserver cannot reach Drydock" }}

@@ -27,11 +27,15 @@ pub fn lower(pod: &ObjectMeta) -> Value {
 /// The patch that restores the cost, unless the pod has changed. A cost that somebody has set since stays.
 #[must_use]
 pub fn restore(pod: &ObjectMeta) -> Value {
-    let cost = match annotation(pod, COST) {
-        Some(LOWEST) => annotation(pod, FORMER_COST).filter(|cost| cost.parse::<i32>().is_ok()),
-        edited => edited,
-    };
-    patch(pod, cost, None)
+    patch(pod, unlowered(pod), None)
+}
+
+/// The cost that the pod would have if Drydock had not lowered it.
+pub(crate) fn unlowered(pod: &ObjectMeta) -> Option<&str> {
+    match (annotation(pod, COST), annotation(pod, FORMER_COST)) {
+        (Some(LOWEST), Some(former)) => former.parse::<i32>().is_ok().then_some(former),
+        (cost, _) => cost,
+    }
 }
 
 fn patch(pod: &ObjectMeta, cost: Option<&str>, former: Option<&str>) -> Value {

@@ -26,6 +26,7 @@ pub use self::deployment::{
 pub use self::raise::{RAISE_ANNOTATION, Raise};
 pub use self::release::{RELEASE_MARK, Release, controller_of, is_marked, undo_release};
 pub use self::serving::{is_backend, lacks_pre_stop};
+pub(crate) use self::settings::switch;
 pub use self::settings::{
     DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION, MaxSurge,
     Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION, UnknownMode, max_surge, opt_in, timeout,
@@ -33,6 +34,6 @@ pub use self::settings::{
 pub use self::topology::{Layout, Obstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, FullWait, is_start_failure};
 
-fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     object.annotations.as_ref()?.get(key).map(String::as_str)
 }

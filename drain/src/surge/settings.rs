@@ -118,7 +118,12 @@ pub struct InvalidAnnotation {
 ///
 /// If it is neither true nor false.
 pub fn opt_in(object: &ObjectMeta) -> Result<Option<bool>, InvalidAnnotation> {
-    read(object, SURGE_ANNOTATION, r#""true" or "false""#, |text| {
+    switch(object, SURGE_ANNOTATION)
+}
+
+/// The value of an annotation that is true or false.
+pub(crate) fn switch(object: &ObjectMeta, key: &'static str) -> Result<Option<bool>, InvalidAnnotation> {
+    read(object, key, r#""true" or "false""#, |text| {
         text.to_ascii_lowercase().parse().ok()
     })
 }

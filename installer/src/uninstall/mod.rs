@@ -1,6 +1,7 @@
 //! `uninstall`: stops Drydock and removes what deleting its manifests would leave. Every step can be repeated.
 
 mod agents;
+mod balance;
 mod decide;
 mod lease;
 mod marks;
@@ -59,6 +60,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
         registered::unregister(host).await,
         marks::clean_pods(host).await,
         Box::pin(workloads::restore_pods(host)).await,
+        Box::pin(balance::remove_costs(host)).await,
         Box::pin(workloads::restore_autoscalers(host)).await,
         certificates::delete_generated(host).await,
     ]

@@ -44,7 +44,7 @@ pub(super) async fn restore_autoscalers(host: &Host) -> Result<(), Error> {
 }
 
 /// Patches each marked object until it has no mark.
-async fn undo<K: Object<Scope = NamespaceResourceScope>>(
+pub(super) async fn undo<K: Object<Scope = NamespaceResourceScope>>(
     host: &Host,
     is_marked: fn(&ObjectMeta) -> bool,
     patch: impl AsyncFn(&K) -> Result<Value, Error>,

@@ -96,7 +96,7 @@ impl Request {
 pub enum Suspension {
     /// It comes from a backup and is not confirmed.
     Restored,
-    /// Its node was released by force, and the maintenance is about to withdraw it.
+    /// Its node was released by force or has lost its taint, and the only requester is about to withdraw.
     Released,
 }
 

@@ -1,8 +1,13 @@
-//! Requests that may no longer be wanted: those from a backup, and those of a maintenance whose node was released by force.
+//! Requests that may no longer be wanted: those from a backup, those of a maintenance whose node was released by force, and
+//! those for a taint that is gone.
 
-use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER, RESTORED_ANNOTATION};
+use drydock_client::evictionrequest::{
+    EvictionRequest, NODE_MAINTENANCE_REQUESTER, RESTORED_ANNOTATION, TAINT_REQUESTER,
+};
 use drydock_client::nodemaintenance::Stage;
+use drydock_drain::taints;
 use drydock_machinery::node_release::released_from;
+use k8s_openapi::api::core::v1::Node;
 
 use super::snapshot::Suspension;
 use crate::cache::node_state;
@@ -16,6 +21,9 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
         .node_name
         .as_deref()
         .and_then(|name| stores.nodes.get("", name));
+    let is_untainted = node
+        .as_ref()
+        .is_some_and(|node| is_for_removed_taint(request, node));
     let mut requesters = request.spec.requesters.iter();
     let node = node.filter(|_| requesters.any(|one| one.name == NODE_MAINTENANCE_REQUESTER));
     let is_released = node
@@ -28,7 +36,10 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
         .any(|all| all.contains_key(RESTORED_ANNOTATION))
     {
         Suspension::Restored
-    } else if is_released && request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden() {
+    } else if (is_released || is_untainted)
+        && request.spec.requesters.len() == 1
+        && !request.is_cancellation_forbidden()
+    {
         Suspension::Released
     } else {
         return None;
@@ -43,6 +54,15 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
     (!is_wanted).then_some(suspension)
 }
 
+/// Whether the first requester is a taint that the node no longer has. After an outage of the controller, its deadline may
+/// have passed, and the pod would be evicted before that requester withdraws.
+fn is_for_removed_taint(request: &EvictionRequest, node: &Node) -> bool {
+    let first = request.spec.requesters.first();
+    first.is_some_and(|one| one.name == TAINT_REQUESTER)
+        && taints::noticed_key(request)
+            .is_some_and(|key| taints::no_execute(node).all(|taint| taint.key != key))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,6 +70,21 @@ mod tests {
     use drydock_client::evictionrequest::NODE_MAINTENANCE_REQUESTER as OURS;
     use drydock_client::nodemaintenance::{RELEASED_ANNOTATION, STATUS_ANNOTATION};
     use serde_json::json;
+
+    #[test]
+    fn a_request_for_a_taint_proceeds_only_while_the_node_has_it() {
+        for (key, expected) in [("spot", None), ("other", Some(Suspension::Released))] {
+            let (stores, taints) = (empty_stores(), json!([{"key": key, "effect": "NoExecute"}]));
+            stores.nodes.put(typed(
+                json!({"metadata": {"name": "one"}, "spec": {"taints": taints}}),
+            ));
+            let request = typed(json!({
+                "metadata": {"annotations": {taints::TAINT_ANNOTATION: r#"{"by":"spot"}"#}},
+                "spec": {"requesters": [{"name": TAINT_REQUESTER}]},
+            }));
+            assert_eq!(suspension(&stores, &request, &pod(&json!({}))), expected);
+        }
+    }
 
     #[test]
     fn a_request_in_doubt_proceeds_only_for_a_maintenance_that_drains_its_node() {

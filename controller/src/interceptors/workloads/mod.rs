@@ -8,7 +8,7 @@ mod deployment;
 mod hpa;
 mod model;
 mod node_autoscalers;
-mod objects;
+pub(crate) mod objects;
 mod reconciler;
 pub mod register;
 pub mod replicas;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 
+use drydock_drain::balance::{self, BALANCE_ANNOTATION};
 use drydock_drain::surge::{
     self, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION,
 };
@@ -18,7 +19,7 @@ use crate::cache::index::Key;
 use crate::cache::stores::Cached;
 
 /// What is read of a kind.
-pub(super) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
+pub(crate) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
     type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
 
     fn of(full: Self::Full) -> Self;
@@ -26,9 +27,9 @@ pub(super) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
 
 /// An object, reduced to its identity, owners, Drydock's annotations and [`Facts`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct Slim<F> {
-    pub(super) metadata: ObjectMeta,
-    pub(super) facts: F,
+pub(crate) struct Slim<F> {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) facts: F,
 }
 
 impl<F> Slim<F> {
@@ -45,6 +46,7 @@ impl<'de, F: Facts> Deserialize<'de> for Slim<F> {
             TIMEOUT_ANNOTATION,
             MAX_SURGE_ANNOTATION,
             RAISE_ANNOTATION,
+            BALANCE_ANNOTATION,
         ]
         .into_iter()
         .filter_map(|key| Some((key.to_owned(), full.annotations().get(key)?.clone())));
@@ -105,14 +107,16 @@ impl Facts for surge::Deployment {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct ReplicaSet {
-    pub(super) replicas: usize,
+pub(crate) struct ReplicaSet {
+    pub(crate) replicas: usize,
     /// The highest revision of a Deployment has its current template.
     pub(super) revision: Option<u64>,
     /// Why it cannot create a pod.
     pub(super) failure: Option<String>,
     /// Where its pods can run. It is not kept for the many old ReplicaSets that have no replicas.
     pub(super) constraints: Option<Box<Constraints>>,
+    /// The node label by which its pods are spread.
+    pub(crate) topology_key: Option<Box<str>>,
 }
 
 impl Facts for ReplicaSet {
@@ -130,6 +134,7 @@ impl Facts for ReplicaSet {
         let template = full.spec.template.and_then(|template| template.spec);
         Self {
             replicas,
+            topology_key: template.as_ref().and_then(balance::topology_key).map(Box::from),
             constraints: template
                 .filter(|_| replicas > 0)
                 .map(|template| Box::new(Constraints::of(&template))),

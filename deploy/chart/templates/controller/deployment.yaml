@@ -106,6 +106,12 @@ spec:
         {{- with (.Values.surge).maxSurge }}
         - --max-surge={{ . }}
         {{- end }}
+        {{- if (.Values.balance).enabled }}
+        - --balance
+        {{- end }}
+        {{- with .Values.noticeTaints }}
+        - --notice-taints={{ join "," . }}
+        {{- end }}
         {{- if .Values.bridge.enabled }}
         - --eviction-bridge
         - --tls-cert-file=/etc/drydock/serving/tls.crt

@@ -172,7 +172,7 @@ subjects:
   name: drydock-controller
   namespace: {{ .Release.Namespace | quote }}
 ---
-# The workload interceptors: docs/guides/surge.md. With --surge=off it is only used to undo their changes.
+# The workload interceptors: docs/guides/surge.md. With --surge=off it is only used to undo their changes, and for --balance.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

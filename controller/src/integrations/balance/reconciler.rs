@@ -1,0 +1,234 @@
+//! Writes the costs of one ReplicaSet's pods, and removes those that are no longer wanted. Acts in the leader.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::balance::{self, DEFAULT_TOPOLOGY_KEY};
+use drydock_drain::pods::is_own_interceptor;
+use drydock_drain::surge::{self, deletion_cost};
+use kube::{Api, ResourceExt};
+use tokio::time::sleep;
+
+use super::metrics::BalanceMetrics;
+use super::plan::{Member, Rank, plan};
+use super::workloads::{Set, Workloads, set_of};
+use crate::cache::context::Context;
+use crate::cache::index::Key;
+use crate::cache::pod::Pod;
+use crate::runtime::api::{self, Error};
+use crate::runtime::events::EventContent;
+use crate::runtime::sync::lock;
+use crate::runtime::token_bucket::TokenBucket;
+use crate::runtime::work_queue::Outcome;
+
+/// The rate limit of patches, for all workloads together.
+const PATCHES_PER_SECOND: f64 = 20.0;
+const PATCH_BURST: f64 = 100.0;
+/// The time in which the rate limit allows one more patch.
+const PATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// After this many patches the other workloads get a turn. The patches themselves queue this one again.
+const BATCH: usize = 50;
+/// After this many failures a workload backs off, so that one whose patches are all denied does not use up the rate limit.
+const MAX_FAILURES: usize = 3;
+/// The delay between two reconciles of a ReplicaSet, per pod. It batches the changes of a large one.
+const DELAY_PER_POD: Duration = Duration::from_micros(100);
+/// How long a changed label of a node may go unnoticed.
+const RESYNC: Duration = Duration::from_mins(1);
+
+/// A pod with its new cost; `None` removes the cost.
+type Write = (Arc<Pod>, Option<i32>);
+
+#[derive(Debug)]
+pub(super) struct Reconciler {
+    context: Arc<Context>,
+    /// `None` when the feature is off.
+    pub(super) workloads: Option<Workloads>,
+    rate: TokenBucket,
+    /// The resource versions that the last patches of a ReplicaSet have replaced. A plan from those would assign numbers twice.
+    replaced: Mutex<HashMap<Key, HashSet<Option<String>>>>,
+}
+
+impl Reconciler {
+    pub(super) fn new(context: Arc<Context>, workloads: Option<Workloads>) -> Self {
+        Self {
+            rate: TokenBucket::new(PATCHES_PER_SECOND, PATCH_BURST, context.clock.now()),
+            context,
+            workloads,
+            replaced: Mutex::default(),
+        }
+    }
+
+    /// What to reconcile after a change of the pod: its ReplicaSet, or the pod alone to remove its cost.
+    pub(super) fn key(&self, pod: &Pod) -> Option<Key> {
+        let is_marked = balance::is_marked(&pod.metadata);
+        let set = self.workloads.as_ref().and_then(|all| Some((all, set_of(pod)?)));
+        match set {
+            Some((all, key)) => (is_marked || all.is_annotated(&key)).then_some(key),
+            None => is_marked.then(|| Key::of(pod)),
+        }
+    }
+
+    pub(super) async fn reconcile(&self, key: Key) -> Outcome {
+        let Some(workloads) = self.workloads.as_ref().filter(|_| key.kind != "Pod") else {
+            let pod = self.context.stores.pods.get(&key.namespace, &key.name);
+            let pod = pod.filter(|pod| !pod.is_terminating() && self.key(pod).as_ref() == Some(&key));
+            return match self.send(pod.map(|pod| (pod, None)).into_iter().collect()).await {
+                (_, Some(_)) => Outcome::Retry,
+                (_, None) => Outcome::Wait(None),
+            };
+        };
+        let mut pods = workloads.pods.get([&key]);
+        pods.retain(|pod| !pod.is_terminating());
+        if self.is_stale(&key, &pods) {
+            return Outcome::Wait(None);
+        }
+        let Some(set) = workloads.get(&key) else {
+            return Outcome::Wait(None);
+        };
+        let (replaced, error) = self.send(self.writes(&set, &pods)).await;
+        if !replaced.is_empty() {
+            lock(&self.replaced).insert(key, replaced);
+        }
+        if let Some(error) = error {
+            let note = format!("Cannot change the deletion cost of a pod: {error}");
+            self.warn(&set, "BalanceFailed", note);
+            return Outcome::Retry;
+        }
+        sleep(DELAY_PER_POD * u32::try_from(pods.len()).unwrap_or_default()).await;
+        let resync = self.context.clock.now().checked_add(RESYNC).ok();
+        Outcome::Wait(resync.filter(|_| set.has_opted_in == Ok(true) && !pods.is_empty()))
+    }
+
+    /// Whether the cache lacks one of the last patches.
+    fn is_stale(&self, key: &Key, pods: &[Arc<Pod>]) -> bool {
+        let mut all = lock(&self.replaced);
+        let is_stale = all.get(key).is_some_and(|replaced| {
+            let mut versions = pods.iter().map(|pod| &pod.metadata.resource_version);
+            versions.any(|version| replaced.contains(version))
+        });
+        if !is_stale {
+            all.remove(key);
+        }
+        is_stale
+    }
+
+    fn writes(&self, set: &Set, pods: &[Arc<Pod>]) -> Vec<Write> {
+        let foreign = pods.iter().find(|pod| balance::has_foreign_cost(&pod.metadata));
+        match (&set.has_opted_in, foreign) {
+            (Ok(true), None) => return self.costs(set, pods),
+            (Err(invalid), _) => {
+                self.warn(set, "InvalidBalanceAnnotation", invalid.to_string());
+                return Vec::new();
+            }
+            (Ok(true), Some(pod)) => {
+                let note = format!(
+                    "The scale-down of ReplicaSet {} is not balanced: somebody else has set {} on its pod {}.",
+                    set.object.name_any(),
+                    deletion_cost::COST,
+                    pod.name()
+                );
+                self.warn(set, "ForeignDeletionCost", note);
+            }
+            (Ok(false), _) => {}
+        }
+        let marked = pods.iter().filter(|pod| balance::is_marked(&pod.metadata));
+        marked.map(|pod| (Arc::clone(pod), None)).collect()
+    }
+
+    fn costs(&self, set: &Set, pods: &[Arc<Pod>]) -> Vec<Write> {
+        let (stores, facts) = (&self.context.stores, &set.object.facts);
+        let topology_key = facts.topology_key.as_deref().unwrap_or(DEFAULT_TOPOLOGY_KEY);
+        let is_surged = |pod: &Pod| surge::is_marked(&pod.metadata);
+        let running = pods.iter().filter(|pod| !pod.is_terminal());
+        let is_shrinking = running.clone().filter(|pod| !is_surged(pod)).count() > facts.replicas;
+        // A cost that the ReplicaSet interceptor has lowered is its to restore.
+        let pods: Vec<_> = running
+            .filter(|pod| !deletion_cost::is_lowered(&pod.metadata))
+            .map(|pod| {
+                let node = pod.spec.node_name.as_deref().filter(|_| pod.is_ready());
+                (pod, node.and_then(|name| stores.nodes.get("", name)))
+            })
+            .collect();
+        let members = pods.iter().map(|(pod, node)| {
+            let node = node.as_deref().filter(|_| !is_surged(pod));
+            Member {
+                // If a surged pod returns, its ReplicaSet has one pod too many, and must not delete this one.
+                rank: if is_surged(pod) {
+                    Rank::Last
+                } else {
+                    rank(stores.requests.get(pod.namespace(), pod.uid()).as_deref())
+                },
+                cost: balance::own_cost(&pod.metadata),
+                domain: node.map(|node| node.labels().get(topology_key).map_or("", String::as_str)),
+                node: pod.spec.node_name.as_deref().unwrap_or_default(),
+            }
+        });
+        let costs = plan(&members.collect::<Vec<_>>(), is_shrinking).into_iter();
+        costs
+            .filter_map(|(index, cost)| Some((Arc::clone(pods.get(index)?.0), Some(cost))))
+            .collect()
+    }
+
+    /// Sends one batch. Returns the resource versions that it has replaced, and its last error.
+    async fn send(&self, writes: Vec<Write>) -> (HashSet<Option<String>>, Option<Error>) {
+        let (mut replaced, mut errors) = (HashSet::new(), Vec::new());
+        for (pod, cost) in writes.into_iter().take(BATCH) {
+            while !self.rate.take(self.context.clock.now()) {
+                sleep(PATCH_INTERVAL).await;
+            }
+            let (action, patch) = match cost {
+                Some(cost) => ("set", balance::set_cost(&pod.metadata, cost)),
+                None => ("remove", balance::remove_cost(&pod.metadata)),
+            };
+            let pods = Api::<Pod>::namespaced(self.context.clients.host.clone(), pod.namespace());
+            let version = &pod.metadata.resource_version;
+            let result = match api::merge_patch(&pods, pod.name(), &patch).await {
+                Ok(patched) => {
+                    // A mutating webhook may have undone the patch, and then no new version comes.
+                    if patched.metadata.resource_version != *version {
+                        replaced.insert(version.clone());
+                    }
+                    "success"
+                }
+                // The change of the pod queues it again.
+                Err(error) if error.is_conflict() || error.is_not_found() => "conflict",
+                Err(error) => {
+                    let (namespace, name, cause) = (pod.namespace(), pod.name(), error.cause());
+                    tracing::warn!(namespace, name, %error, cause, "changing a deletion cost failed");
+                    errors.push(error);
+                    "error"
+                }
+            };
+            self.context
+                .metrics
+                .of::<BalanceMetrics>()
+                .count_patch(action, result);
+            if errors.len() >= MAX_FAILURES {
+                break;
+            }
+        }
+        (replaced, errors.pop())
+    }
+
+    fn warn(&self, set: &Set, reason: &'static str, note: String) {
+        let content = EventContent::warning(reason, "Balance", note);
+        self.context.events.publish(&set.workload, content);
+    }
+}
+
+/// The rank of a pod with this request. Until the request lists its interceptors, the pod keeps its number.
+fn rank(request: Option<&EvictionRequest>) -> Rank {
+    let live = request.filter(|request| !request.is_finished() && request.aborted_at().is_none());
+    let status = live.and_then(|request| request.status.as_ref());
+    let Some(status) = status.filter(|status| !status.target_interceptors.is_empty()) else {
+        return Rank::Numbered;
+    };
+    let mut names = status.target_interceptors.iter().map(|one| &one.name);
+    if names.any(|name| is_own_interceptor(name) && !status.processed_interceptors.contains(name)) {
+        Rank::Last
+    } else {
+        Rank::First
+    }
+}

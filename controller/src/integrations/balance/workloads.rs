@@ -1,0 +1,81 @@
+//! The watched Deployments and ReplicaSets, and which of them have opted in.
+
+use std::sync::Arc;
+
+use drydock_drain::balance;
+use drydock_drain::surge::{Deployment, InvalidAnnotation, controller_of};
+use k8s_openapi::api::core::v1::ObjectReference;
+
+use crate::cache::index::{Index, Key};
+use crate::cache::pod::Pod;
+use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
+use crate::registry::Registry;
+use crate::runtime::events::object_reference;
+use crate::runtime::informer::Store;
+
+#[derive(Debug)]
+pub(super) struct Workloads {
+    deployments: Store<Slim<Deployment>>,
+    sets: Store<Slim<ReplicaSet>>,
+    /// By their controller.
+    pub(super) owned_sets: Index<Slim<ReplicaSet>>,
+    /// By [`set_of`].
+    pub(super) pods: Index<Pod>,
+}
+
+/// A ReplicaSet, with the choice of its workload.
+#[derive(Debug)]
+pub(super) struct Set {
+    pub(super) object: Arc<Slim<ReplicaSet>>,
+    /// Its Deployment, or else itself.
+    pub(super) workload: ObjectReference,
+    pub(super) has_opted_in: Result<bool, InvalidAnnotation>,
+}
+
+impl Workloads {
+    /// The workload interceptors share these watches.
+    pub(super) fn watch(registry: &mut Registry) -> Self {
+        let workloads = Self {
+            deployments: registry.watch().store(),
+            sets: registry.watch().store(),
+            owned_sets: Index::default(),
+            pods: Index::default(),
+        };
+        let by_owner = workloads.owned_sets.by(Key::of_controller);
+        registry.watch::<Slim<ReplicaSet>>().add_handler(by_owner);
+        registry.informers.pods.add_handler(workloads.pods.by(set_of));
+        workloads
+    }
+
+    /// `None` while the ReplicaSet or its Deployment is not known.
+    pub(super) fn get(&self, key: &Key) -> Option<Set> {
+        let object = self.sets.get(&key.namespace, &key.name)?;
+        // A Deployment copies its annotations to its current ReplicaSet, and never removes the copies.
+        let (workload, has_opted_in) = match Key::of_controller(&*object) {
+            Some(owner) if owner.kind == "Deployment" => {
+                let owner = self.deployments.get(&owner.namespace, &owner.name)?;
+                (object_reference(&*owner), balance::has_opted_in(&owner.metadata))
+            }
+            _ => (
+                object_reference(&*object),
+                balance::has_opted_in(&object.metadata),
+            ),
+        };
+        Some(Set {
+            object,
+            workload,
+            has_opted_in,
+        })
+    }
+
+    /// Whether the ReplicaSet's workload has the annotation with another value than false.
+    pub(super) fn is_annotated(&self, key: &Key) -> bool {
+        self.get(key).is_some_and(|set| set.has_opted_in != Ok(false))
+    }
+}
+
+/// The pod's ReplicaSet. A surged pod still belongs to it, since it returns there if its request is canceled.
+pub(super) fn set_of(pod: &Pod) -> Option<Key> {
+    let owner = controller_of(&pod.metadata)?;
+    (owner.kind == "ReplicaSet").then(|| Key::new(pod.namespace(), &owner.kind, &owner.name))
+}

@@ -1,0 +1,317 @@
+//! Decides when a pod on a tainted node is requested, and with which deadline.
+
+use drydock_client::evictionrequest::{EVICTED, EvictionRequest, TAINT_REQUESTER};
+use drydock_drain::taints::{TAINT_ANNOTATION, no_execute};
+use drydock_machinery::placement::matches_taint;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, Taint};
+
+use crate::cache::pod::Pod;
+use crate::integrations::temporary_requests::{Asked, Party};
+
+pub(super) const PARTY: Party = Party {
+    requester: TAINT_REQUESTER,
+    manager: "drydock-taints",
+    annotation: TAINT_ANNOTATION,
+};
+
+/// A pod that was bound after the taint is requested for the last quarter of its toleration, and at most for this long.
+/// Its replacement may land on the same node, so requesting it at once would evict one pod after the other.
+const LONGEST_LATE_NOTICE: SignedDuration = SignedDuration::from_mins(5);
+
+/// A taint of `--notice-taints` on a node.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Seen {
+    taint: Taint,
+    /// When this process first saw it. Kubernetes counts in the same way, and ignores `timeAdded`.
+    since: Timestamp,
+    /// Whether the node already had it when this process first saw the node, so that it may be older than `since`.
+    may_be_older: bool,
+}
+
+/// The taints of a node that have one of the keys. `before` is `None` for a node that is new to this process.
+pub(super) fn see(keys: &[String], before: Option<&[Seen]>, node: &Node, now: Timestamp) -> Vec<Seen> {
+    // A deadline is stored in whole seconds.
+    let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+    let taints = no_execute(node).filter(|taint| keys.contains(&taint.key));
+    let seen = taints.map(|taint| {
+        let known = before
+            .into_iter()
+            .flatten()
+            .find(|one| one.taint.key == taint.key);
+        Seen {
+            taint: taint.clone(),
+            since: known.map_or(now, |known| known.since),
+            may_be_older: known.map_or(before.is_none(), |known| known.may_be_older),
+        }
+    });
+    seen.collect()
+}
+
+/// The time that a taint leaves a pod.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Notice {
+    seen: Seen,
+    /// When to request the pod.
+    from: Timestamp,
+    /// When Kubernetes deletes it.
+    deadline: Timestamp,
+}
+
+/// `None` if no taint gives the pod a limited time.
+pub(super) fn notice(pod: &Pod, taints: &[Seen]) -> Option<Notice> {
+    let notices = taints.iter().filter_map(|seen| {
+        // As in Kubernetes, the first matching toleration counts.
+        let mut tolerations = pod.spec.tolerations.iter();
+        let toleration = tolerations.find(|one| matches_taint(one, &seen.taint))?;
+        let time = SignedDuration::from_secs(toleration.toleration_seconds.filter(|seconds| *seconds > 0)?);
+        let start = pod.bound_at.map_or(seen.since, |bound| bound.max(seen.since));
+        let deadline = start.checked_add(time).ok()?;
+        let from = if start > seen.since {
+            deadline.checked_sub((time / 4).min(LONGEST_LATE_NOTICE)).ok()?
+        } else {
+            start
+        };
+        let seen = seen.clone();
+        Some((start, Notice { seen, from, deadline }))
+    });
+    // Once Kubernetes has started a pod's timer, a further taint does not shorten it.
+    let first = notices.min_by_key(|(start, notice)| (*start, notice.deadline));
+    first.map(|(_, notice)| notice)
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Nothing until the next change, or until this time.
+    Wait(Option<Timestamp>),
+    /// Create or join the request, if the pod has interceptors of its own.
+    Join(Asked),
+    /// Change the deadline.
+    Update(Asked),
+    Withdraw,
+}
+
+pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>, now: Timestamp) -> Step {
+    if request.is_some_and(|request| request.metadata.deletion_timestamp.is_some()) {
+        return Step::Wait(None);
+    }
+    let joined = request.filter(|request| !request.is_finished() && PARTY.is_requester(request));
+    let stored = joined.and_then(|request| Asked::of(request, PARTY));
+    let asked = |notice: &Notice, deadline| Asked {
+        deadline: Some(deadline),
+        ..Asked::until(&notice.seen.taint.key, deadline)
+    };
+    let (wanted, stored) = match (notice, stored) {
+        (Some(notice), Some(stored)) => {
+            let wanted = asked(notice, notice.deadline);
+            // An earlier process may have seen the taint appear.
+            let earlier = stored
+                .deadline
+                .filter(|_| notice.seen.may_be_older && stored.user == wanted.user);
+            (
+                earlier.map_or(wanted, |at| asked(notice, at.min(notice.deadline))),
+                stored,
+            )
+        }
+        // Nobody can withdraw now, but the interceptors need not be cut short.
+        (None, Some(stored)) if joined.is_some_and(EvictionRequest::is_cancellation_forbidden) => {
+            let wanted = Asked {
+                deadline: None,
+                ..stored.clone()
+            };
+            (wanted, stored)
+        }
+        (None, Some(_)) => return Step::Withdraw,
+        (Some(notice), None) if now < notice.from => return Step::Wait(Some(notice.from)),
+        (Some(notice), None) if now < notice.deadline && request.is_none_or(can_join) => {
+            return Step::Join(asked(notice, notice.deadline));
+        }
+        (_, None) => return Step::Wait(None),
+    };
+    if wanted == stored {
+        Step::Wait(None)
+    } else {
+        Step::Update(wanted)
+    }
+}
+
+/// A canceled request is replaced, unless it was canceled with the taint as a requester: its replacement would fail too.
+fn can_join(request: &EvictionRequest) -> bool {
+    let is_evicted = request
+        .status
+        .iter()
+        .any(|status| status.is_condition_true(EVICTED));
+    let has_failed = request.is_finished() && PARTY.is_requester(request);
+    !(is_evicted || has_failed || PARTY.is_locked_out(request))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixtures::{merge, pod, typed};
+
+    const SPOT: &str = "example.com/spot";
+    const FAULT: &str = "example.com/fault";
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    fn seen(before: Option<&[Seen]>, keys: &[&str], second: i64) -> Vec<Seen> {
+        let mut taints = vec![json!({"key": FAULT, "effect": "NoSchedule"})];
+        taints.extend(
+            keys.iter()
+                .map(|key| json!({"key": key, "value": "soon", "effect": "NoExecute"})),
+        );
+        let node = typed(json!({"spec": {"taints": taints}}));
+        see(&[SPOT.to_owned(), FAULT.to_owned()], before, &node, at(second))
+    }
+
+    fn tolerating(key: &str, seconds: Option<i64>) -> Value {
+        json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds})
+    }
+
+    fn notice_of(tolerations: &Value, bound: i64, taints: &[Seen]) -> Option<Notice> {
+        let scheduled = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": at(bound)});
+        let pod = pod(&json!({"spec": {"tolerations": tolerations}, "status": {"conditions": [scheduled]}}));
+        notice(&pod, taints)
+    }
+
+    #[test]
+    fn the_first_matching_toleration_counts_from_the_taint_or_the_binding() {
+        let taints = seen(Some(&[]), &[SPOT, "example.com/other"], 100);
+        let limited = |seconds| tolerating(SPOT, Some(seconds));
+        let other_value =
+            json!({"key": SPOT, "value": "later", "effect": "NoExecute", "tolerationSeconds": 9});
+        for (tolerations, bound, expected) in [
+            (json!([limited(60)]), 5, Some((100, 160))),
+            (json!([tolerating("", Some(60))]), 5, Some((100, 160))),
+            (
+                json!([other_value, limited(60), limited(30)]),
+                5,
+                Some((100, 160)),
+            ),
+            (json!([limited(60)]), 110, Some((155, 170))),
+            (json!([limited(3600)]), 110, Some((3410, 3710))),
+            (json!([tolerating(SPOT, None), limited(60)]), 5, None),
+            (json!([tolerating("example.com/other", Some(60))]), 5, None),
+            (json!([tolerating(FAULT, Some(60))]), 5, None),
+            (json!([limited(0)]), 5, None),
+            (json!([limited(i64::MAX)]), 5, None),
+        ] {
+            let found = notice_of(&tolerations, bound, &taints);
+            let times = found.map(|notice| (notice.from.as_second(), notice.deadline.as_second()));
+            assert_eq!(times, expected, "{tolerations} {bound}");
+        }
+    }
+
+    #[test]
+    fn only_the_removal_of_a_taint_restarts_the_time() {
+        let tolerations = json!([tolerating(SPOT, Some(60)), tolerating(FAULT, Some(10))]);
+        let deadline = |taints: &[Seen]| notice_of(&tolerations, 5, taints).unwrap().deadline;
+        let first = seen(Some(&[]), &[SPOT], 100);
+        assert_eq!(deadline(&seen(Some(&first), &[FAULT, SPOT], 120)), at(160));
+        assert_eq!(deadline(&seen(Some(&[]), &[FAULT, SPOT], 100)), at(110));
+        let removed = seen(Some(&first), &[], 110);
+        assert_eq!(deadline(&seen(Some(&removed), &[SPOT], 120)), at(180));
+    }
+
+    fn asked(deadline: i64) -> Asked {
+        Asked {
+            deadline: Some(at(deadline)),
+            ..Asked::until(SPOT, at(deadline))
+        }
+    }
+
+    /// A request as the cache has it, for the taint with the deadline 160, changed by merge patches.
+    fn request(patches: &[&Value]) -> EvictionRequest {
+        let annotation = r#"{"by":"example.com/spot","until":"1970-01-01T00:02:40Z"}"#;
+        let mut request = json!({
+            "metadata": {"annotations": {"evictionrequest.coordination.k8s.io/taint": annotation}},
+            "spec": {"requesters": [{"name": "taint.drydock", "deadline": at(160)}]},
+        });
+        for patch in patches {
+            merge(&mut request, patch);
+        }
+        let mut request = typed(request);
+        crate::cache::request::trim(&mut request);
+        request
+    }
+
+    #[test]
+    fn a_request_is_joined_only_during_the_notice_and_where_that_can_work() {
+        let (tolerations, taints) = (json!([tolerating(SPOT, Some(60))]), seen(Some(&[]), &[SPOT], 100));
+        let late = notice_of(&tolerations, 110, &taints);
+        let steps = [154, 155, 170].map(|now| decide(late.as_ref(), None, at(now)));
+        assert_eq!(
+            steps,
+            [
+                Step::Wait(Some(at(155))),
+                Step::Join(asked(170)),
+                Step::Wait(None)
+            ]
+        );
+
+        let others = json!({"spec": {"requesters": [{"name": "other.example.com"}]}});
+        let forbidden = json!({"status": {"evictionRequestCancellationPolicy": "Forbid"}});
+        let [canceled, evicted] = ["Canceled", "Evicted"].map(|type_| {
+            let condition = json!({"type": type_, "status": "True", "reason": "X", "message": "", "lastTransitionTime": at(0)});
+            json!({"status": {"conditions": [condition]}})
+        });
+        let notice = notice_of(&tolerations, 5, &taints);
+        for (patches, joins) in [
+            (vec![&others], true),
+            (vec![&others, &canceled], true),
+            (vec![&others, &evicted], false),
+            (vec![&others, &forbidden], false),
+            (vec![&canceled], false),
+            (vec![], false),
+        ] {
+            let expected = if joins {
+                Step::Join(asked(160))
+            } else {
+                Step::Wait(None)
+            };
+            assert_eq!(
+                decide(notice.as_ref(), Some(&request(&patches)), at(101)),
+                expected,
+                "{patches:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_restart_keeps_the_stored_deadline_and_a_new_taint_does_not() {
+        let tolerations = json!([tolerating(SPOT, Some(60))]);
+        let step = |before| {
+            let notice = notice_of(&tolerations, 5, &seen(before, &[SPOT], 130));
+            decide(notice.as_ref(), Some(&request(&[])), at(130))
+        };
+        assert_eq!(
+            (step(None), step(Some(&[]))),
+            (Step::Wait(None), Step::Update(asked(190)))
+        );
+    }
+
+    #[test]
+    fn without_the_taint_it_withdraws_or_at_least_clears_its_deadline() {
+        let forbidden = json!({"status": {"evictionRequestCancellationPolicy": "Forbid"}});
+        let cleared = json!({"spec": {"requesters": [{"name": TAINT_REQUESTER}]}});
+        let namesake = json!({"metadata": {"annotations": null}});
+        for (patches, expected) in [
+            (vec![], Step::Withdraw),
+            (vec![&forbidden], Step::Update(Asked::until(SPOT, at(160)))),
+            (vec![&forbidden, &cleared], Step::Wait(None)),
+            (vec![&cleared], Step::Withdraw),
+            (vec![&namesake], Step::Wait(None)),
+        ] {
+            assert_eq!(
+                decide(None, Some(&request(&patches)), at(130)),
+                expected,
+                "{patches:?}"
+            );
+        }
+    }
+}

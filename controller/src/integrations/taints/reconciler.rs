@@ -1,0 +1,130 @@
+//! Joins and leaves the request of one pod. Acts in the leader; every replica notes when it sees a taint.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+
+use super::decide::{PARTY, Seen, Step, decide, notice, see};
+use super::metrics::TaintMetrics;
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::integrations::lookup::Lookup;
+use crate::integrations::temporary_requests::Target;
+use crate::runtime::api::Error;
+use crate::runtime::events::{EventContent, object_reference};
+use crate::runtime::informer::{Change, ObjectKey};
+use crate::runtime::sync::lock;
+use crate::runtime::work_queue::Outcome;
+
+/// When a pod without interceptors is checked again. A new hook or rule does not queue it.
+const RECHECK: Duration = Duration::from_mins(1);
+
+#[derive(Debug)]
+pub(super) struct Reconciler {
+    context: Arc<Context>,
+    lookup: Lookup,
+    /// `--notice-taints`.
+    keys: Vec<String>,
+    /// By the name of the node; only nodes that have such a taint.
+    tainted: Mutex<HashMap<String, Vec<Seen>>>,
+}
+
+impl Reconciler {
+    pub(super) fn new(context: Arc<Context>, lookup: Lookup, keys: Vec<String>) -> Self {
+        Self {
+            context,
+            lookup,
+            keys,
+            tainted: Mutex::default(),
+        }
+    }
+
+    /// Notes the taints of a node. Returns its name if they have changed.
+    pub(super) fn node_changed(&self, change: &Change<Node>) -> Option<String> {
+        let (name, now) = (change.latest()?.name_any(), self.context.clock.now());
+        let mut tainted = lock(&self.tainted);
+        let before = tainted.remove(&name).unwrap_or_default();
+        let known = change.old.is_some().then_some(before.as_slice());
+        let after = change.new.as_ref().map(|node| see(&self.keys, known, node, now));
+        let after = after.unwrap_or_default();
+        let has_changed = after != before;
+        if !after.is_empty() {
+            tainted.insert(name.clone(), after);
+        }
+        has_changed.then_some(name)
+    }
+
+    /// The taints of the pod's node.
+    pub(super) fn taints(&self, pod: &Pod) -> Vec<Seen> {
+        let node = pod.spec.node_name.as_deref().unwrap_or_default();
+        lock(&self.tainted).get(node).cloned().unwrap_or_default()
+    }
+
+    pub(super) async fn reconcile(&self, key: ObjectKey) -> Outcome {
+        let stores = &self.context.stores;
+        // The request of a pod that is ending must finish as Evicted. Deleting a mirror pod does not stop its static pod.
+        let pod = stores.pods.get(&key.0, &key.1);
+        let Some(pod) = pod.filter(|pod| !(pod.is_terminating() || pod.is_terminal() || pod.is_mirror()))
+        else {
+            return Outcome::Wait(None);
+        };
+        let request = stores.requests.get(&key.0, pod.uid());
+        let notice = notice(&pod, &self.taints(&pod));
+        let step = decide(notice.as_ref(), request.as_deref(), self.context.clock.now());
+        match self.act(step, &pod, request.as_deref()).await {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_conflict() || error.is_not_found() => Outcome::Retry,
+            Err(error) => {
+                let cause = error.cause();
+                tracing::warn!(namespace = key.0, name = key.1, %error, cause, "writing the request for a taint failed");
+                self.context.metrics.of::<TaintMetrics>().count("failed");
+                Outcome::Retry
+            }
+        }
+    }
+
+    async fn act(&self, step: Step, pod: &Pod, request: Option<&EvictionRequest>) -> Result<Outcome, Error> {
+        let Context {
+            stores,
+            clients,
+            clock,
+            ..
+        } = &*self.context;
+        let metrics = self.context.metrics.of::<TaintMetrics>();
+        let target = Target::of(pod, &self.context.labels);
+        match (step, request) {
+            (Step::Wait(until), _) => return Ok(Outcome::Wait(until)),
+            (Step::Join(asked), _) => {
+                match self
+                    .lookup
+                    .has_own_interceptors(stores, &clients.host, pod)
+                    .await?
+                {
+                    Some(true) => {}
+                    Some(false) => return Ok(Outcome::Wait(clock.now().checked_add(RECHECK).ok())),
+                    // It may have none, and would then lose the rest of its toleration for nothing.
+                    None => return Ok(Outcome::Retry),
+                }
+                PARTY.request(&clients.drydock, &target, &asked, request).await?;
+                metrics.count("requested");
+                let note = format!(
+                    "Eviction requested: the pod tolerates its node's taint {} until {}.",
+                    asked.user, asked.until
+                );
+                let content = EventContent::normal("TaintNoticed", "Request", note);
+                self.context.events.publish(&object_reference(pod), content);
+            }
+            (Step::Update(asked), _) => PARTY.request(&clients.drydock, &target, &asked, request).await?,
+            (Step::Withdraw, Some(request)) => {
+                PARTY.withdraw(&clients.drydock, request, &target).await?;
+                metrics.count("withdrawn");
+            }
+            (Step::Withdraw, None) => {}
+        }
+        Ok(Outcome::Wait(None))
+    }
+}
