@@ -9,6 +9,7 @@
 //! | `small` | one pod compared with a bare eviction, one node compared with `kubectl drain` |
 //! | `surge` | writes, CPU and memory per pod for 100 and 1,000 Deployments |
 //! | `hooks` | writes, CPU and memory per pod for 100 and 1,000 EvictionHooks over ten pods each |
+//! | `balance` | patches and memory per pod of balanced scale-down, for 100 and 1,000 replicas |
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
 //! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
@@ -38,6 +39,7 @@
     reason = "a benchmark measures real time and prints a report"
 )]
 
+mod balance;
 mod calls;
 mod drains;
 mod herd;
@@ -112,7 +114,7 @@ impl Bench<'_> {
             load.trim(),
             self.settings
         ));
-        if ["small", "drain", "surge", "hooks", "herd"]
+        if ["small", "drain", "surge", "hooks", "balance", "herd"]
             .iter()
             .any(|scenario| self.settings.wants(scenario))
         {
@@ -129,6 +131,9 @@ impl Bench<'_> {
         }
         if self.settings.wants("hooks") {
             self.measure_hooks(report).await?;
+        }
+        if self.settings.wants("balance") {
+            self.measure_balance(report).await?;
         }
         if self.settings.wants("herd") {
             self.measure_herd(report).await?;

@@ -9,6 +9,7 @@
 )]
 
 mod apiserver;
+mod balance;
 mod bridge;
 mod clients;
 mod controller;
@@ -21,3 +22,4 @@ mod node_agent;
 mod plugin;
 mod rollout;
 mod surge;
+mod taints;

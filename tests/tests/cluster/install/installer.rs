@@ -423,6 +423,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         let request = cluster.start_drain().await?;
         let changes = crate::surge::Changes::make(cluster.drydock.control_plane()).await?;
         cluster.drydock.kill_part(Part::Controller);
+        let balanced = crate::balance::leave_cost(cluster.drydock.control_plane()).await?;
         cluster.drydock.kill_part(Part::ApiServer);
         cluster
             .uninstall("--return-nodes", 1, "The server is unavailable")
@@ -430,6 +431,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         cluster.uninstall("--force", 0, "released Node worker").await?;
         cluster.is_uninstalled().await?;
         changes.are_undone().await?;
+        ensure!(cluster.get(&balanced).await?["metadata"]["annotations"].is_null());
         // As if the server had never started: no registration, no Lease, no node to release.
         cluster.delete(LEASE).await?;
         cluster
