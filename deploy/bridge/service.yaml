@@ -1,5 +1,5 @@
 # Generated from deploy/chart by deploy/generate.sh.
-# Where kube-apiserver reaches the eviction bridge, and Prometheus the metrics: every ready replica of the controller.
+# Where kube-apiserver reaches the webhooks, and Prometheus the metrics: every ready replica of the controller.
 apiVersion: v1
 kind: Service
 metadata:

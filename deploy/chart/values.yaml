@@ -114,6 +114,11 @@ bridge:
   # Annotations of the ValidatingWebhookConfiguration.
   annotations: {}
 
+# Drains DaemonSets step by step, also those that tolerate every taint and opt in, with a webhook that adds a scheduling
+# gate: see docs/guides/drain-a-node.md.
+daemonSetGate:
+  enabled: false
+
 # ServiceMonitors and alerts for the Prometheus Operator.
 monitoring:
   enabled: false
@@ -193,9 +198,9 @@ apiserver:
 controller:
   # One of them leads.
   replicas: 2
-  # For metrics and the bridge.
+  # For metrics and webhooks.
   port: 10258
-  # As for the server; only the bridge needs it. Each replica then needs a node of its own.
+  # As for the server; only webhooks need it. Each replica then needs a node of its own.
   hostNetwork: false
   # Further flags.
   extraArgs: []

@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::busy::{Busy, can_finish};
+use crate::gate::has_opted_in;
 
 /// The annotation of a mirror pod, which represents a static pod in the API.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
@@ -39,6 +40,8 @@ pub struct Profile<'a> {
     pub is_terminal: bool,
     /// See [`is_tolerant_daemon_set_pod`].
     pub is_tolerant_daemon_set_pod: bool,
+    /// See [`has_opted_in`].
+    pub has_opted_in: bool,
     /// Whether a controller owns it.
     pub has_controller: bool,
     /// Whether it has an emptyDir volume.
@@ -72,6 +75,7 @@ impl<'a> Profile<'a> {
             deleted: metadata.deletion_timestamp.as_ref().map(|time| time.0),
             is_terminal: is_terminal(pod.status.as_ref().and_then(|status| status.phase.as_deref())),
             is_tolerant_daemon_set_pod: is_tolerant_daemon_set_pod(metadata, tolerations),
+            has_opted_in: has_opted_in(metadata),
             has_controller: controller(metadata).is_some(),
             has_empty_dir: volumes.iter().any(|volume| volume.empty_dir.is_some()),
             has_own_interceptor: false,
@@ -175,7 +179,7 @@ pub fn pod_type(pod: &ObjectMeta) -> PodType {
 }
 
 /// Whether a DaemonSet controls it and creates it again although the node has the drain taint. Such pods are left
-/// alone by maintenances.
+/// alone by maintenances, unless they opt in to the [gate](crate::gate).
 #[must_use]
 pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) -> bool {
     pod_type(pod) == PodType::DaemonSet && tolerations.iter().any(tolerates_drain_taint)

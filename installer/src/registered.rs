@@ -1,9 +1,14 @@
-//! Finds the objects that point kube-apiserver at this installation: its `APIService`s and its webhook.
+//! Finds the objects that point kube-apiserver at this installation: its `APIService`s and its webhooks.
 
 use drydock_drain::stand_in;
 use drydock_proto::kinds::GROUP;
-use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
+use k8s_openapi::api::admissionregistration::v1::{
+    MutatingWebhookConfiguration, ValidatingWebhookConfiguration, WebhookClientConfig,
+};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use kube::ResourceExt;
+use kube::api::{ObjectMeta, Patch};
+use serde_json::Value;
 
 use crate::failover::Target;
 use crate::host::{self, Host};
@@ -12,7 +17,8 @@ use crate::{CONTROLLER, Error, SERVER};
 const STORAGE_VERSION: &str = "v1alpha3";
 /// The versions and their priorities, below the 15 of the host's `v1`, which must stay preferred for Lease clients.
 pub(crate) const VERSIONS: [(&str, i32); 2] = [(STORAGE_VERSION, 10), ("v1alpha1", 5)];
-const WEBHOOK: &str = "drydock-eviction-bridge";
+const VALIDATING: [&str; 2] = ["drydock-eviction-bridge", "drydock-preemption"];
+const MUTATING: &str = "drydock-daemonset-gate";
 
 pub(crate) fn name_of(version: &str) -> String {
     format!("{version}.{GROUP}")
@@ -57,14 +63,76 @@ pub(crate) async fn own_api_services(host: &Host) -> Result<Vec<APIService>, Err
     Ok(services)
 }
 
-pub(crate) async fn own_webhook(host: &Host) -> Result<Option<ValidatingWebhookConfiguration>, Error> {
-    let configuration = host::get(&host.all::<ValidatingWebhookConfiguration>(), WEBHOOK).await?;
-    Ok(configuration.filter(|configuration| {
-        configuration.webhooks.iter().flatten().all(|webhook| {
-            let service = webhook.client_config.service.as_ref();
+/// A configuration of webhooks that the controller serves.
+pub(crate) enum Webhooks {
+    Validating(ValidatingWebhookConfiguration),
+    Mutating(MutatingWebhookConfiguration),
+}
+
+impl Webhooks {
+    pub(crate) const fn metadata(&self) -> &ObjectMeta {
+        match self {
+            Self::Validating(configuration) => &configuration.metadata,
+            Self::Mutating(configuration) => &configuration.metadata,
+        }
+    }
+
+    /// The name of each webhook, and how it is called.
+    pub(crate) fn clients(&self) -> Vec<(&str, &WebhookClientConfig)> {
+        match self {
+            Self::Validating(configuration) => {
+                let all = configuration.webhooks.iter().flatten();
+                all.map(|one| (one.name.as_str(), &one.client_config)).collect()
+            }
+            Self::Mutating(configuration) => {
+                let all = configuration.webhooks.iter().flatten();
+                all.map(|one| (one.name.as_str(), &one.client_config)).collect()
+            }
+        }
+    }
+
+    pub(crate) async fn patch(&self, host: &Host, patch: Patch<Value>) -> Result<(), Error> {
+        match self {
+            Self::Validating(one) => {
+                host::patch(
+                    &host.all::<ValidatingWebhookConfiguration>(),
+                    &one.name_any(),
+                    patch,
+                )
+                .await
+            }
+            Self::Mutating(one) => {
+                host::patch(
+                    &host.all::<MutatingWebhookConfiguration>(),
+                    &one.name_any(),
+                    patch,
+                )
+                .await
+            }
+        }
+    }
+
+    pub(crate) async fn delete(&self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Validating(configuration) => host::delete(&host.all(), configuration).await,
+            Self::Mutating(configuration) => host::delete(&host.all(), configuration).await,
+        }
+    }
+}
+
+pub(crate) async fn own_webhooks(host: &Host) -> Result<Vec<Webhooks>, Error> {
+    let mut found = Vec::new();
+    for name in VALIDATING {
+        found.extend(host::get(&host.all(), name).await?.map(Webhooks::Validating));
+    }
+    found.extend(host::get(&host.all(), MUTATING).await?.map(Webhooks::Mutating));
+    found.retain(|configuration| {
+        configuration.clients().iter().all(|(_, client)| {
+            let service = client.service.as_ref();
             service.is_some_and(|service| service.namespace == host.namespace && service.name == CONTROLLER)
         })
-    }))
+    });
+    Ok(found)
 }
 
 pub(crate) async fn unregister(host: &Host) -> Result<(), Error> {

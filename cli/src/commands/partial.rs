@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use drydock_client::evictionhook::EvictionHook;
+use drydock_drain::gate::LEASE_ANNOTATION;
 use drydock_drain::surge::Mode;
 use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -82,6 +83,11 @@ impl<'a> Partial<'a> {
     }
 
     pub(super) async fn surge_mode(&mut self) -> Mode {
+        self.controller_settings().await.0
+    }
+
+    /// The leader's `--surge` and `--daemonset-gate`.
+    pub(super) async fn controller_settings(&mut self) -> (Mode, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // Standalone mode has its Lease in `default`.
         let guesses = service
@@ -91,13 +97,19 @@ impl<'a> Partial<'a> {
             });
         for namespace in guesses {
             let lease = self.session.get::<Lease>(Some(namespace), CONTROLLER).await;
-            if let Some(mode) = lease.ok().and_then(|lease| Mode::published(&lease.metadata)) {
-                return mode;
+            if let Ok(lease) = lease
+                && let Some(mode) = Mode::published(&lease.metadata)
+            {
+                let mut annotations = lease.metadata.annotations.iter();
+                return (
+                    mode,
+                    annotations.any(|all| all.get(LEASE_ANNOTATION).is_some_and(|on| on == "true")),
+                );
             }
         }
         self.unread
             .insert(format!("the controller's --surge (assuming {})", Mode::default()));
-        Mode::default()
+        (Mode::default(), false)
     }
 }
 

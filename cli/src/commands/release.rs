@@ -2,9 +2,12 @@
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::rollout::Marks;
+use drydock_drain::{gate, pod_fields};
 use drydock_machinery::node_conditions;
 use drydock_machinery::node_release::{self, Mark, released_from};
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt;
+use kube::api::ListParams;
 use serde_json::Value;
 
 use super::read;
@@ -41,6 +44,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
             ));
         }
         if is_forced && released_from(&node).next().is_some() {
+            remove_gates(session, name).await;
             return print(&format!("node/{name} is released already\n"));
         }
         return Err(Error::NotFound(format!(
@@ -60,6 +64,9 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         note(&printable(&format!(
             "Warning: the node keeps its maintenance conditions until the controller removes them: {error}"
         )));
+    }
+    if gate::is_used_on(&node) {
+        remove_gates(session, name).await;
     }
     let is_cordoned = read::is_cordoned(&node);
     let outcome = match (release.uncordons, is_cordoned) {
@@ -83,6 +90,29 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         ));
     }
     Ok(())
+}
+
+/// Lets the node's DaemonSet pods start. A controller that runs does the same, so a failure is only a warning.
+async fn remove_gates(session: &Session, node: &str) {
+    let removed = async {
+        let pods: Vec<Pod> = session
+            .list(None, &ListParams::default().fields(gate::UNBOUND))
+            .await?;
+        let mut result = Ok(());
+        for pod in pods.iter().filter(|pod| gate::keeps_off(pod, node)) {
+            let (namespace, name) = (pod_fields::namespace(pod), pod.name_any());
+            match session.patch_in::<Pod>(namespace, &name, &gate::removal()).await {
+                Ok(()) | Err(Error::NotFound(_)) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    };
+    if let Err(error) = removed.await {
+        note(&printable(&format!(
+            "Warning: DaemonSet pods of the node keep their scheduling gate until the controller removes it, or you repeat this with --force: {error}"
+        )));
+    }
 }
 
 /// Removes the pending taint and the protection from autoscalers. The annotations of finished rollouts stay: without them

@@ -35,6 +35,7 @@ list! {
     hooks: interceptors::hooks::register::Flags,
     balance: integrations::balance::register::Flags,
     taints: integrations::taints::register::Flags,
+    daemonset_gate: integrations::daemonset_gate::register::Flags,
     bridge: integrations::bridge::register::Flags,
     // After the bridge, on which a default depends.
     descheduler: integrations::descheduler::register::Flags,

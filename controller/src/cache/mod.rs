@@ -8,5 +8,6 @@ pub mod pod;
 pub mod pod_groups;
 pub mod request;
 pub mod request_labels;
+pub mod scheduling;
 pub mod stores;
 pub mod watch_metrics;

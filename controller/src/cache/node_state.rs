@@ -55,6 +55,9 @@ pub struct NodeRecord {
     /// Whether the node has no taint on purpose, although the DaemonSet step is reached.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omits_taint: bool,
+    /// Whether the scheduling gate keeps the targeted DaemonSet pods away, so that they can be evicted without the taint.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_gate: bool,
     /// Set once a selective drain needs the taint: the UIDs of the DaemonSets that stay, and since when their pod is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spared_daemon_sets: Option<BTreeMap<String, Option<Time>>>,

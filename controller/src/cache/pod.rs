@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use drydock_drain::busy::{self, Busy};
+use drydock_drain::gate::DRAIN_ANNOTATION;
 use drydock_drain::pods::{self, ComesBack, MIRROR_ANNOTATION};
 use drydock_drain::surge::{RELEASE_MARK, deletion_cost, is_start_failure};
 use drydock_drain::{balance, taints};
@@ -11,6 +12,8 @@ use k8s_openapi::api::core::v1::{ContainerStateWaiting, PersistentVolumeClaimVol
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+
+use crate::cache::scheduling::{DISRUPTION_TARGET, Gates, is_preemption, node_of_affinity};
 
 /// The annotation of pods whose eviction takes time, for the descheduler.
 pub const REQUEST_EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
@@ -113,9 +116,12 @@ impl From<SentPod> for Pod {
         spec.tolerations.shrink_to_fit();
         spec.volumes.retain(|volume| *volume != Volume::Other);
         spec.volumes.shrink_to_fit();
-        status
-            .conditions
-            .retain(|condition| condition.is_ready() || condition.is_unscheduled());
+        if spec.node_name.is_some() {
+            (spec.pinned_node, spec.priority_class_name) = (None, None);
+        }
+        status.conditions.retain(|condition| {
+            condition.is_ready() || condition.is_unscheduled() || condition.is_preempted()
+        });
         status.conditions.shrink_to_fit();
         Self {
             metadata: metadata.trimmed(),
@@ -182,6 +188,15 @@ pub struct PodSpec {
     /// Interceptors in order, under the name of Kubernetes 1.37.
     #[serde(default)]
     pub eviction_responders: Vec<InterceptorReference>,
+    /// Its `PriorityClass`, until it is bound.
+    #[serde(default)]
+    pub priority_class_name: Option<Box<str>>,
+    /// The node for which a DaemonSet created it, until it is bound.
+    #[serde(rename = "affinity", default, deserialize_with = "node_of_affinity")]
+    pub pinned_node: Option<Box<str>>,
+    /// Its scheduling gates.
+    #[serde(rename = "schedulingGates", default)]
+    pub gates: Gates,
     /// Set for pods of a `PodGroup`.
     #[serde(default)]
     pub scheduling_group: Option<serde_json::Value>,
@@ -241,12 +256,12 @@ pub struct PodStatus {
     /// When the kubelet accepted it.
     #[serde(rename = "startTime", default)]
     pub start_time: Option<Time>,
-    /// The condition Ready while it is True, and `PodScheduled` while it is False.
+    /// The condition Ready while it is True, `PodScheduled` while it is False, and the scheduler's `DisruptionTarget`.
     #[serde(default)]
     pub conditions: Vec<PodCondition>,
-    /// Whether the scheduler has chosen a node for it, and is preempting other pods there.
-    #[serde(rename = "nominatedNodeName", default, deserialize_with = "is_set")]
-    pub is_nominated: bool,
+    /// The node on which the scheduler is preempting other pods for it.
+    #[serde(rename = "nominatedNodeName", default, deserialize_with = "non_empty")]
+    pub nominated_node: Option<Box<str>>,
     /// Whether a container has failed to start.
     #[serde(rename = "containerStatuses", default, deserialize_with = "has_start_failure")]
     pub has_failing_container: bool,
@@ -259,8 +274,8 @@ pub struct PodStatus {
     pub has_failing_init_container: bool,
 }
 
-fn is_set<'de, D: Deserializer<'de>>(text: D) -> Result<bool, D::Error> {
-    Ok(Option::<String>::deserialize(text)?.is_some_and(|text| !text.is_empty()))
+fn non_empty<'de, D: Deserializer<'de>>(text: D) -> Result<Option<Box<str>>, D::Error> {
+    Ok(Option::<Box<str>>::deserialize(text)?.filter(|text| !text.is_empty()))
 }
 
 fn can_finish<'de, D: Deserializer<'de>>(policy: D) -> Result<bool, D::Error> {
@@ -300,6 +315,9 @@ pub struct PodCondition {
     /// The details.
     #[serde(default)]
     pub message: Option<Box<str>>,
+    /// Whether its reason is a preemption.
+    #[serde(rename = "reason", default, deserialize_with = "is_preemption")]
+    pub is_by_preemption: bool,
 }
 
 impl k8s_openapi::Resource for Pod {
@@ -463,6 +481,12 @@ impl Pod {
 }
 
 impl PodCondition {
+    /// Whether it marks the pod as a victim of the scheduler.
+    #[must_use]
+    pub fn is_preempted(&self) -> bool {
+        self.is_by_preemption && self.type_ == DISRUPTION_TARGET && self.status == "True"
+    }
+
     fn is_unscheduled(&self) -> bool {
         self.type_ == "PodScheduled" && self.status == "False"
     }
@@ -478,6 +502,7 @@ fn is_read(key: &str) -> bool {
         || [RELEASE_MARK, deletion_cost::COST, deletion_cost::FORMER_COST].contains(&key)
         || [busy::DO_NOT_DISRUPT, busy::SAFE_TO_EVICT].contains(&key)
         || key == balance::OWN_COST
+        || key == DRAIN_ANNOTATION
         || declares_interceptors(key)
         || is_misspelled_key(key)
 }

@@ -104,6 +104,11 @@ volumeClaimTemplates:
       requests: {storage: {{ last . }}}
 {{- end }}
 
+{{/* Not empty if the controller serves a webhook, for which it needs a Service and a serving certificate. */}}
+{{- define "drydock.webhooks" -}}
+{{ if or .Values.bridge.enabled (.Values.daemonSetGate).enabled (.Values.preemption).enabled }}true{{ end }}
+{{- end }}
+
 {{/* Not empty if the chart runs etcd. */}}
 {{- define "drydock.ownEtcd" -}}
 {{ if and (eq .Values.storage.backend "etcd") (not .Values.etcd.endpoints) }}true{{ end }}

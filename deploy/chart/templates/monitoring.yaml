@@ -32,12 +32,12 @@ spec:
     scheme: https
     bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
     tlsConfig:
-      {{- if or (eq . "drydock-apiserver") $.Values.bridge.enabled }}
+      {{- if or (eq . "drydock-apiserver") (include "drydock.webhooks" $) }}
       serverName: {{ . }}.{{ $.Release.Namespace }}.svc
       ca:
         secret: {name: {{ . }}-serving, key: ca.crt}
       {{- else }}
-      # Without the bridge the controller's certificate is self-signed.
+      # Without a webhook the controller's certificate is self-signed.
       insecureSkipVerify: true
       {{- end }}
 {{- end }}

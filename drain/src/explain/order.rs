@@ -51,8 +51,11 @@ pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let pod = facts.pod?;
     let has_agent = agent::stops(pod, facts.node, &facts.surroundings.on_nodes)
         && !facts.request.is_some_and(agent::has_missed);
-    let under =
-        |spec: &NodeMaintenanceSpec| why_it_stays(pod, Rules::of(spec).treat(&Profile::of(pod)), has_agent);
+    let has_gate = facts.node.is_some_and(crate::gate::is_used_on);
+    let under = |spec: &NodeMaintenanceSpec| {
+        let rules = Rules::of(spec).with_gate(has_gate);
+        why_it_stays(pod, rules.treat(&Profile::of(pod)), has_agent)
+    };
     let each = facts.draining().map(|one| under(&one.spec));
     each.reduce(Option::and)
         .unwrap_or_else(|| under(&NodeMaintenanceSpec::default()))

@@ -134,6 +134,8 @@ pub struct Rules {
     pub entries: Vec<Entry>,
     /// The spec.
     pub spec: NodeMaintenanceSpec,
+    /// Whether the controller keeps DaemonSet pods away with the [gate](crate::gate).
+    pub has_gate: bool,
     /// `None` when the selector is invalid. It then matches no pod.
     selector: Option<Selector>,
 }
@@ -169,6 +171,7 @@ impl Rules {
     pub fn of_stored(spec: NodeMaintenanceSpec) -> Self {
         let mut rules = Self {
             entries: entries(&spec.drain_plan),
+            has_gate: false,
             selector: match &spec.pod_selector {
                 None => Some(Selector::everything()),
                 Some(selector) => Selector::try_from(selector).ok(),
@@ -181,6 +184,12 @@ impl Rules {
                 .retain(|entry| entry.wire.pod_type == PodType::Default);
         }
         rules
+    }
+
+    /// The same rules under a controller that uses the gate, or does not.
+    #[must_use]
+    pub fn with_gate(self, has_gate: bool) -> Self {
+        Self { has_gate, ..self }
     }
 
     /// Whether the drain has a DaemonSet step and a Static step.
@@ -274,7 +283,8 @@ impl Rules {
         } else if !self.drains_daemon_sets() && !pod.is(&PodType::Default) {
             Some(Exemption::Ignored)
         } else {
-            pod.is_tolerant_daemon_set_pod.then_some(Exemption::Tolerant)
+            let is_gated = self.has_gate && pod.has_opted_in;
+            (pod.is_tolerant_daemon_set_pod && !is_gated).then_some(Exemption::Tolerant)
         }
     }
 

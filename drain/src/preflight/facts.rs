@@ -70,6 +70,8 @@ pub struct Facts {
     pub own: Vec<Pod>,
     /// The controller's `--surge`.
     pub surge: Mode,
+    /// The controller's `--daemonset-gate`.
+    pub has_gate: bool,
     /// Why no controller acts.
     pub controller_down: Option<String>,
 }

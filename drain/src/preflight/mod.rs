@@ -67,7 +67,7 @@ struct Target<'a> {
 /// Predicts the drain.
 #[must_use]
 pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
-    let rules = Rules::of(&facts.spec);
+    let rules = Rules::of(&facts.spec).with_gate(facts.has_gate);
     let volumes = facts.bound_volumes();
     let closing: Vec<&str> = facts.nodes.iter().map(String::as_str).collect();
     let placement = Placement::new(&Vec::from_iter(&facts.all_nodes), &closing, &[], &volumes);

@@ -101,6 +101,7 @@ impl Scene {
                 object,
             });
         let facts = Facts {
+            has_gate: false,
             spec: typed(part("spec")),
             pods: pods
                 .filter(|one| nodes.iter().any(|node| node == pod_fields::node(&one.pod)))

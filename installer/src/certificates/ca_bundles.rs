@@ -1,19 +1,18 @@
 //! The objects whose `caBundle` tells kube-apiserver which CAs to trust.
 
 use k8s_openapi::ByteString;
-use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use kube::ResourceExt;
 use kube::api::Patch;
 use serde_json::json;
 
 use super::domain::Purpose;
 use crate::host::{self, Host};
+use crate::registered::Webhooks;
 use crate::{Error, registered};
 
 pub(super) enum Holder {
     ApiService(Box<APIService>),
-    Webhook(Box<ValidatingWebhookConfiguration>),
+    Webhook(Box<Webhooks>),
 }
 
 impl Holder {
@@ -24,8 +23,8 @@ impl Holder {
                 services.into_iter().map(Box::new).map(Self::ApiService).collect()
             }
             Purpose::Bridge => {
-                let webhook = registered::own_webhook(host).await?;
-                webhook.into_iter().map(Box::new).map(Self::Webhook).collect()
+                let webhooks = registered::own_webhooks(host).await?;
+                webhooks.into_iter().map(Box::new).map(Self::Webhook).collect()
             }
             Purpose::Etcd => Vec::new(),
         })
@@ -35,19 +34,20 @@ impl Holder {
         let bundle = match self {
             Self::ApiService(service) => service.spec.as_ref().and_then(|spec| spec.ca_bundle.as_ref()),
             Self::Webhook(configuration) => {
-                let first = configuration.webhooks.iter().flatten().next();
-                first.and_then(|webhook| webhook.client_config.ca_bundle.as_ref())
+                let first = configuration.clients().into_iter().next();
+                first.and_then(|(_, client)| client.ca_bundle.as_ref())
             }
         };
         bundle.map_or(&[], |bundle| &bundle.0)
     }
 
     pub(super) fn has_injector(&self) -> bool {
-        let annotations = match self {
-            Self::ApiService(service) => service.annotations(),
-            Self::Webhook(configuration) => configuration.annotations(),
+        let metadata = match self {
+            Self::ApiService(service) => &service.metadata,
+            Self::Webhook(configuration) => configuration.metadata(),
         };
-        annotations.contains_key("cert-manager.io/inject-ca-from")
+        let mut annotations = metadata.annotations.iter();
+        annotations.any(|all| all.contains_key("cert-manager.io/inject-ca-from"))
     }
 
     /// Fails with a conflict if the object has changed since it was read.
@@ -59,17 +59,15 @@ impl Holder {
             }
             Self::Webhook(configuration) => {
                 let webhooks: Vec<_> = configuration
-                    .webhooks
-                    .iter()
-                    .flatten()
-                    .map(|webhook| json!({ "name": webhook.name, "clientConfig": { "caBundle": bundle } }))
+                    .clients()
+                    .into_iter()
+                    .map(|(name, _)| json!({ "name": name, "clientConfig": { "caBundle": bundle } }))
                     .collect();
                 let patch = json!({
-                    "metadata": { "resourceVersion": configuration.resource_version() },
+                    "metadata": { "resourceVersion": configuration.metadata().resource_version },
                     "webhooks": webhooks,
                 });
-                let api = host.all::<ValidatingWebhookConfiguration>();
-                host::patch(&api, &configuration.name_any(), Patch::Strategic(patch)).await
+                configuration.patch(host, Patch::Strategic(patch)).await
             }
         }
     }

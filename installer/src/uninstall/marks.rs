@@ -1,5 +1,6 @@
 //! Removes what the controller has put on nodes and pods, with the host's API alone.
 
+use drydock_drain::gate;
 use drydock_machinery::node_conditions;
 use drydock_machinery::node_release::{Mark, release};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -66,6 +67,15 @@ pub(super) async fn remove_node_conditions(host: &Host) -> Result<(), Error> {
     let removal = |node: Node| Some((node.name_any(), node_conditions::removal(&node)?));
     for_each(&host::list(&api, removal).await?, async |(name, patch)| {
         host::patch_status(&api, name, patch).await
+    })
+    .await
+}
+
+/// Lets the DaemonSet pods start that a drain has kept away.
+pub(super) async fn remove_gates(host: &Host) -> Result<(), Error> {
+    let gated = |pod: Pod| gate::is_gated(&pod).then_some(pod);
+    for_each(&host::list(&host.all(), gated).await?, async |pod| {
+        host::patch(&host.of(pod), &pod.name_any(), Patch::Strategic(gate::removal())).await
     })
     .await
 }

@@ -53,6 +53,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
     // A failure of one of these is no reason to leave the rest behind.
     [
         marks::release_nodes(host, mark).await,
+        Box::pin(marks::remove_gates(host)).await,
         marks::remove_node_conditions(host).await,
         marks::patch_nodes(host, |node| Marks::default().patch(node)).await,
         Box::pin(agents::stop(host)).await,
@@ -98,8 +99,8 @@ async fn check_idle(host: &Host, flags: &UninstallFlags) -> Result<(), Error> {
 
 /// Deletes what would undo the cleanup. An upgrade or a reinstall creates it again.
 async fn stop_writers(host: &Host) -> Result<(), Error> {
-    if let Some(webhook) = registered::own_webhook(host).await? {
-        host::delete(&host.all(), &webhook).await?;
+    for webhooks in Box::pin(registered::own_webhooks(host)).await? {
+        webhooks.delete(host).await?;
     }
     let names = [INSTALLER, CONTROLLER];
     for name in names {

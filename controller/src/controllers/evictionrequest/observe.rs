@@ -224,12 +224,13 @@ impl Observer {
             exemption: if pod.is_mirror() {
                 Some(EvictionExemption::StaticPod)
             } else {
-                pod.is_daemon_set_pod()
-                    .then_some(if pod.is_tolerant_daemon_set_pod() {
+                pod.is_daemon_set_pod().then_some(
+                    if pod.is_tolerant_daemon_set_pod() && !drydock_drain::gate::has_opted_in(&pod.metadata) {
                         EvictionExemption::TolerantDaemonSetPod
                     } else {
                         EvictionExemption::DaemonSetPod
-                    })
+                    },
+                )
             },
             budgets: if unwatched_budgets.is_none() {
                 self.budgets(pod)

@@ -258,13 +258,21 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 #[must_use]
 pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
     let node = stores.nodes.get("", pod.spec.node_name.as_deref()?)?;
-    let record = node_state::record(&node).filter(|record| !record.has_own_pods && !record.omits_taint)?;
+    drain_reason_on(stores, &node, pod)
+}
+
+/// As [`drain_reason`], for a pod that need not be bound to the node yet.
+#[must_use]
+pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String> {
+    let record = node_state::record(node)
+        .filter(|record| !record.has_own_pods && (record.uses_gate || !record.omits_taint))?;
     let plans: Vec<_> = record
         .drainers()
         .filter_map(|one| {
             Some((
                 &one.name,
-                Rules::of_stored(stores.maintenances.get("", &one.name)?.spec.clone()),
+                Rules::of_stored(stores.maintenances.get("", &one.name)?.spec.clone())
+                    .with_gate(record.uses_gate),
             ))
         })
         .collect();

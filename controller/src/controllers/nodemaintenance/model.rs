@@ -270,8 +270,10 @@ pub struct PodProperties {
     pub created: Option<Timestamp>,
     /// The controller that owns it.
     pub controller: Option<Controller>,
-    /// Whether its DaemonSet creates it again in spite of the drain taint. It is never a drain target.
+    /// Whether its DaemonSet creates it again in spite of the drain taint. It is no drain target without the gate.
     pub is_tolerant_daemon_set_pod: bool,
+    /// Whether it has opted in to the gate.
+    pub has_opted_in: bool,
     /// Why its controller can create it again on its node, although that is unschedulable.
     pub comes_back: Option<ComesBack>,
     /// The Deployment behind its controller.
@@ -312,6 +314,7 @@ impl PodProperties {
             deleted: self.deleted,
             is_terminal: self.is_terminal,
             is_tolerant_daemon_set_pod: self.is_tolerant_daemon_set_pod,
+            has_opted_in: self.has_opted_in,
             has_controller: self.controller.is_some(),
             has_empty_dir: self.has_empty_dir,
             has_own_interceptor: self.has_own_interceptor,

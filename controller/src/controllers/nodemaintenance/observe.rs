@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -75,6 +76,18 @@ pub struct Observer {
     /// `None` where they are not watched.
     pub(super) volumes: Option<Arc<Volumes>>,
     pub(super) pod_groups: Arc<PodGroups>,
+    pub(super) gate: Arc<DaemonSetGate>,
+}
+
+/// Whether a webhook adds the scheduling gate to DaemonSet pods. It is set before the controllers start.
+#[derive(Debug, Default)]
+pub struct DaemonSetGate(AtomicBool);
+
+impl DaemonSetGate {
+    /// Makes drains rely on the gate.
+    pub fn turn_on(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// What earlier rounds computed, by object.
@@ -135,6 +148,7 @@ impl Observer {
             cache: Mutex::default(),
             volumes: None,
             pod_groups: Arc::default(),
+            gate: Arc::default(),
         }
     }
 
@@ -149,7 +163,8 @@ impl Observer {
         objects.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         let mut cache = lock(&self.cache);
         let relabeled = cache.nodes.update(self.stores.nodes.all());
-        let mut maintenances = cache.update_maintenances(&objects, relabeled.as_deref());
+        let has_gate = self.gate.0.load(Ordering::Relaxed);
+        let mut maintenances = cache.update_maintenances(&objects, relabeled.as_deref(), has_gate);
         bind(&mut maintenances, &cache.nodes.facts);
         withhold(&mut maintenances, &mut cache.nodes.facts);
         let nodes = &cache.nodes.facts;
@@ -391,6 +406,7 @@ impl Cache {
         &mut self,
         objects: &[Arc<NodeMaintenance>],
         relabeled: Option<&[usize]>,
+        has_gate: bool,
     ) -> Vec<Maintenance> {
         let mut before = std::mem::take(&mut self.maintenances);
         let mut maintenances = Vec::with_capacity(objects.len());
@@ -402,7 +418,7 @@ impl Cache {
             let changed = relabeled.filter(|_| known.is_some());
             let mut cached = known.unwrap_or_else(|| CachedMaintenance {
                 generation: object.metadata.generation,
-                spec: CompiledSpec::of(object),
+                spec: CompiledSpec::of(object, has_gate),
                 nodes: Vec::new(),
             });
             if let Some(matcher) = &cached.spec.matcher {
@@ -444,11 +460,11 @@ impl Cache {
 }
 
 impl CompiledSpec {
-    fn of(object: &NodeMaintenance) -> Self {
+    fn of(object: &NodeMaintenance, has_gate: bool) -> Self {
         let selector = object.spec.node_selector.as_ref();
         Self {
             matcher: selector.and_then(|selector| NodeMatcher::try_from(selector).ok()),
-            rules: Arc::new(Rules::of_stored(object.spec.clone())),
+            rules: Arc::new(Rules::of_stored(object.spec.clone()).with_gate(has_gate)),
         }
     }
 }
@@ -515,6 +531,7 @@ pub fn pod_properties(pod: &Pod) -> PodProperties {
             uid: owner.uid.clone(),
         }),
         is_tolerant_daemon_set_pod: pod.is_tolerant_daemon_set_pod(),
+        has_opted_in: drydock_drain::gate::has_opted_in(&pod.metadata),
         comes_back: pod.comes_back(),
         deployment: pods::workload(&pod.metadata)
             .and_then(|(kind, name)| (kind == "Deployment").then(|| name.to_owned())),

@@ -32,9 +32,10 @@ impl Register for Flags {
         let controller = controller(registry, &queue, self.static_pods);
         // Nodes may still be held by maintenances that no longer exist, and no change would report them.
         queue.add(());
+        let rescued = registry.shared();
         registry.in_background({
             let (host, own_pods) = (registry.unfenced.host.clone(), Arc::clone(&controller.own_pods));
-            |cancel| rescue::run(context, host, own_pods, cancel)
+            |cancel| rescue::run(context, host, own_pods, rescued, cancel)
         });
         node_conditions::register(registry);
         registry.workers(1, queue, controller, |controller, ()| async move {
@@ -73,6 +74,7 @@ pub(super) fn controller(
     });
     let mut observer = Observer::new(context.stores.clone(), index, static_pods);
     observer.pod_groups = registry.shared();
+    observer.gate = registry.shared();
     observer.volumes = Some(Arc::clone(&volumes));
     Controller {
         observer: Arc::new(observer),

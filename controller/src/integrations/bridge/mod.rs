@@ -581,7 +581,7 @@ const fn later(message: String) -> Answer {
     Answer::Later { message }
 }
 
-fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+pub(super) fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let content_type = if status == StatusCode::OK {
         "application/json"
     } else {

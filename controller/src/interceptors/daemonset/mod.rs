@@ -1,5 +1,5 @@
 //! The built-in interceptor `daemonset.apps.k8s.io`. It evicts a DaemonSet pod once a maintenance of its node has reached
-//! it: only then does the drain taint keep the DaemonSet from creating the pod again.
+//! it: only then does the drain taint or the gate keep the DaemonSet from creating the pod again.
 //!
 //! The turns share a work queue, so a PDB that opens causes a few evictions at a time, not one on every node.
 
@@ -13,6 +13,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::INTERCEPTOR_BLOCKED;
 use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::reason::Reason;
+use drydock_drain::gate::has_opted_in;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
@@ -202,6 +203,7 @@ impl Interceptor {
                     record.reached,
                     record.has_own_pods,
                     record.omits_taint,
+                    record.uses_gate,
                 ))
             };
             if let Some(node) = change.latest()
@@ -239,7 +241,7 @@ fn wait_for_maintenance(turn: &Turn, pod: &Pod) -> Outcome {
     let blocked_from = turn
         .activated_at()
         .and_then(|at| at.checked_add(DAEMON_SET_POD_AFTER).ok());
-    let exemption = if pod.is_tolerant_daemon_set_pod() {
+    let exemption = if pod.is_tolerant_daemon_set_pod() && !has_opted_in(&pod.metadata) {
         EvictionExemption::TolerantDaemonSetPod
     } else if blocked_from > Some(turn.now()) {
         turn.progress("Waiting for a maintenance of the node to reach the pod.");

@@ -124,7 +124,7 @@ impl Member {
             ready_since: pod.ready_since(),
             unschedulable: pod.unschedulable().map(str::to_owned),
             is_unbound: pod.spec.node_name.is_none(),
-            is_room_coming: pod.status.is_nominated,
+            is_room_coming: pod.status.nominated_node.is_some(),
             is_failing: pod.status.has_failing_container || pod.status.has_failing_init_container,
             is_deferred: false,
             is_at_hook: false,

@@ -1,4 +1,4 @@
-{{- if and .Values.bridge.enabled (eq .Values.certificates.mode "cert-manager") }}
+{{- if and (include "drydock.webhooks" .) (eq .Values.certificates.mode "cert-manager") }}
 # The serving certificate of drydock-controller, from the authority of ../certificates/cert-manager.yaml.
 apiVersion: cert-manager.io/v1
 kind: Certificate

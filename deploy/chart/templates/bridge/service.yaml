@@ -1,5 +1,5 @@
-{{- if or .Values.bridge.enabled .Values.monitoring.enabled }}
-# Where kube-apiserver reaches the eviction bridge, and Prometheus the metrics: every ready replica of the controller.
+{{- if or (include "drydock.webhooks" .) .Values.monitoring.enabled }}
+# Where kube-apiserver reaches the webhooks, and Prometheus the metrics: every ready replica of the controller.
 apiVersion: v1
 kind: Service
 metadata:

@@ -114,6 +114,11 @@ spec:
         {{- end }}
         {{- if .Values.bridge.enabled }}
         - --eviction-bridge
+        {{- end }}
+        {{- if (.Values.daemonSetGate).enabled }}
+        - --daemonset-gate
+        {{- end }}
+        {{- if include "drydock.webhooks" . }}
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key
         {{- end }}
@@ -139,7 +144,7 @@ spec:
         volumeMounts:
         - {name: config, mountPath: /etc/drydock/config, readOnly: true}
         - {name: authority, mountPath: /etc/drydock/authority, readOnly: true}
-        {{- if .Values.bridge.enabled }}
+        {{- if include "drydock.webhooks" . }}
         - {name: serving, mountPath: /etc/drydock/serving, readOnly: true}
         {{- end }}
         {{- if $prometheus.sources }}
@@ -155,7 +160,7 @@ spec:
           secretName: drydock-apiserver-serving
           items:
           - {key: ca.crt, path: ca.crt}
-      {{- if .Values.bridge.enabled }}
+      {{- if include "drydock.webhooks" . }}
       - name: serving
         secret: {secretName: drydock-controller-serving}
       {{- end }}

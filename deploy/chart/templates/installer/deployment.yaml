@@ -45,7 +45,7 @@ spec:
         {{- with .Values.certificates.caLifetime }}
         - --ca-lifetime={{ . }}
         {{- end }}
-        {{- if .Values.bridge.enabled }}
+        {{- if include "drydock.webhooks" . }}
         - --bridge
         {{- end }}
         {{- if include "drydock.ownEtcd" . }}

@@ -20,7 +20,11 @@ rules:
   verbs: [get, create, patch, delete]
 - apiGroups: [admissionregistration.k8s.io]
   resources: [validatingwebhookconfigurations]
-  resourceNames: [drydock-eviction-bridge]
+  resourceNames: [drydock-eviction-bridge, drydock-preemption]
+  verbs: [get, patch, delete]
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingwebhookconfigurations]
+  resourceNames: [drydock-daemonset-gate]
   verbs: [get, patch, delete]
 - apiGroups: [rbac.authorization.k8s.io]
   resources: [clusterroles]
@@ -49,7 +53,7 @@ rules:
 - apiGroups: [""]
   resources: [nodes/status]
   verbs: [patch]
-# It labels its own pods for the stand-in's Service, and removes the bridge's annotations.
+# It labels its own pods for the stand-in's Service, and removes the bridge's annotations and scheduling gates.
 # Deleting an EvictionRequest requires permission to delete its pod.
 - apiGroups: [""]
   resources: [pods]

@@ -1,7 +1,8 @@
 //! Helps an own pod that a maintenance keeps from being scheduled or from starting. Every replica runs this, without the
 //! Lease and with the host's API alone: while the server is down, none can become the leader.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
@@ -18,6 +19,7 @@ use crate::cache::context::Context;
 use crate::cache::node_state;
 use crate::runtime::api::merge_patch;
 use crate::runtime::events::{EventContent, object_reference};
+use crate::runtime::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a pod that seems to fit on a node in service may be unschedulable, such as while others are preempted for it.
@@ -25,11 +27,29 @@ const GRACE: SignedDuration = SignedDuration::from_secs(45);
 /// How long another replica may be unready before a pod that a drain took out of service is brought back for it.
 const RECOVERY: SignedDuration = SignedDuration::from_secs(20);
 
+/// The nodes on which a needed own pod may be waiting for a CSI or CNI DaemonSet pod.
+#[derive(Debug, Default)]
+pub struct Rescued(Mutex<BTreeSet<String>>);
+
+impl Rescued {
+    /// Whether the node is one of them.
+    #[must_use]
+    pub fn contains(&self, node: &str) -> bool {
+        lock(&self.0).contains(node)
+    }
+}
+
 /// Runs until cancelled. `host` must not be fenced by the Lease.
-pub async fn run(context: Arc<Context>, host: Client, lookup: Arc<Lookup>, cancel: CancellationToken) {
+pub async fn run(
+    context: Arc<Context>,
+    host: Client,
+    lookup: Arc<Lookup>,
+    rescued: Arc<Rescued>,
+    cancel: CancellationToken,
+) {
     let rounds = async {
         loop {
-            let delay = round(&context, &host, &lookup).await;
+            let delay = round(&context, &host, &lookup, &rescued).await;
             tokio::time::sleep(delay).await;
         }
     };
@@ -37,15 +57,18 @@ pub async fn run(context: Arc<Context>, host: Client, lookup: Arc<Lookup>, cance
 }
 
 /// Returns the delay before the next round.
-async fn round(context: &Context, host: &Client, lookup: &Lookup) -> Duration {
+async fn round(context: &Context, host: &Client, lookup: &Lookup, rescued: &Rescued) -> Duration {
     let mut delay = INTERVAL;
     let nodes = context.stores.nodes.all();
     let nodes: Vec<&Node> = nodes.iter().map(Arc::as_ref).collect();
     if !nodes.iter().copied().any(is_held) {
+        lock(&rescued.0).clear();
         return delay;
     }
     let inventory = lookup.read().await;
     let placement = inventory.placement(&nodes, &[]);
+    let waiting = inventory.pods.iter().filter_map(|pod| waits_on(pod, &placement));
+    *lock(&rescued.0) = waiting.map(ResourceExt::name_any).collect();
     for pod in &inventory.pods {
         let (written, action, reason, note) = if let Some(patch) = patch(pod, &placement, context.clock.now())
         {
@@ -115,11 +138,16 @@ pub(super) fn is_missed(pod: &Pod, placement: &Placement<'_>) -> bool {
         && is_needed(pod, placement)
 }
 
-/// The pod's node and the patch that removes its drain taint, if the pod may be waiting for a CSI or CNI DaemonSet pod.
-pub(super) fn untaint(pod: &Pod, placement: &Placement<'_>) -> Option<(String, Value)> {
+/// The pod's node, if the pod is needed and may be waiting for a CSI or CNI DaemonSet pod there.
+fn waits_on<'a>(pod: &'a Pod, placement: &'a Placement<'_>) -> Option<&'a Node> {
     let node = placement.node_of(pod)?;
-    let would_help = node_state::is_tainted(node) && is_node_ready(node) && !is_serving(pod, placement);
-    (would_help && is_needed(pod, placement)).then(|| {
+    (is_node_ready(node) && !is_serving(pod, placement) && is_needed(pod, placement)).then_some(node)
+}
+
+/// That node and the patch that removes its drain taint.
+pub(super) fn untaint(pod: &Pod, placement: &Placement<'_>) -> Option<(String, Value)> {
+    let node = waits_on(pod, placement)?;
+    node_state::is_tainted(node).then(|| {
         let patch = json!({
             "metadata": {"resourceVersion": node.metadata.resource_version},
             "spec": {"taints": node_state::patched_taints(node, false)},

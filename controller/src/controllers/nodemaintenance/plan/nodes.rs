@@ -85,6 +85,11 @@ fn record(
             node.rules().all(Rules::is_selective)
         },
         omits_taint: taint::is_reached(one.reached) && !taint.is_wanted,
+        uses_gate: if node.drains.is_empty() {
+            node.record.iter().any(|record| record.uses_gate)
+        } else {
+            taint::uses_gate(node)
+        },
         spared_daemon_sets: taint.spared.clone(),
         stalled_since: stalled_since(one, progress.timer.now).map(whole_seconds),
         had_claims: remaining.had_claims && volumes::timeout(node).is_some(),

@@ -185,7 +185,7 @@ impl<'a> Remaining<'a> {
 
     /// Counts the pod. With `from`, that entry waits for it. A deferred pod stalls the entry until it is requested.
     fn count(&mut self, state: &ClusterState, pod: Pod<'a>, from: Option<&TargetedFrom>, is_deferred: bool) {
-        if pod.is_tolerant_daemon_set_pod {
+        if pod.is_tolerant_daemon_set_pod && !(pod.has_opted_in && from.is_some()) {
             let name = pod.facts.controller.as_ref().map_or("", |one| one.name.as_str());
             *self
                 .tolerant_daemon_sets

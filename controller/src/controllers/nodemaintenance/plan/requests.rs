@@ -8,7 +8,7 @@ use super::escalation::terms;
 use super::holds::Hold;
 use super::ids::ByNode;
 use super::progress::Progress;
-use super::taint::Taint;
+use super::taint::{Taint, uses_gate};
 use super::timer::Timer;
 use crate::controllers::nodemaintenance::model::{RequestAction, RequestFacts, RequestState, Terms};
 use crate::controllers::nodemaintenance::replacement::{LONGEST_DELETION, MAX_REPLACEMENTS, pause};
@@ -41,7 +41,9 @@ pub(super) fn plan<'a>(
         .unwrap_or(pod.node);
     let has_to_wait = progress.remaining[node.id].is_in_backoff(node, pod, timer.now)
         || !holds[cause].uncordoned.is_empty()
-        || (pod.profile().is(&PodType::DaemonSet) && !taints[cause].is_wanted);
+        || (pod.profile().is(&PodType::DaemonSet)
+            && !taints[cause].is_wanted
+            && !uses_gate(&progress.cluster.nodes[cause]));
     if has_to_wait && !pod.is_requested() {
         return None;
     }

@@ -2,6 +2,8 @@
 //!
 //! The taint keeps all DaemonSets away, also those that a `podSelector` leaves out. So a selective drain sets it only to
 //! evict a DaemonSet pod, and lifts it while the pod of a DaemonSet that is to stay is missing.
+//!
+//! With the scheduling gate, the taint waits until the last DaemonSet step has passed.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +11,7 @@ use drydock_client::nodemaintenance::{PodType, Stage};
 use drydock_drain::plan::{PlanPosition, Rules, after};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::cluster::Node;
 use super::entries::NodeProgress;
 use super::holds::Hold;
 use super::timer::Timer;
@@ -17,10 +20,13 @@ use crate::runtime::conditions::whole_seconds;
 /// How long the taint is lifted on a ready node. The DaemonSet may have been deleted.
 const RECREATION_SECONDS: i32 = 60;
 
+/// How often a DaemonSet's pod may come back without the gate before the drain falls back on the taint.
+const MAX_ESCAPES: u32 = 2;
+
 /// The decision for one node.
 #[derive(Debug, Default)]
 pub(super) struct Taint {
-    /// Whether the node is to have it. DaemonSet pods are not evicted without it.
+    /// Whether the node is to have it. DaemonSet pods are not evicted without it or the gate.
     pub(super) is_wanted: bool,
     /// For the record of the node.
     pub(super) spared: Option<BTreeMap<String, Option<Time>>>,
@@ -31,8 +37,28 @@ pub(super) fn is_reached(entry: Option<&PlanPosition>) -> bool {
     entry.map(|entry| entry.pod_type) >= PodType::DaemonSet.rank()
 }
 
+/// Whether the scheduling gate keeps the targeted DaemonSet pods of the node away.
+pub(super) fn uses_gate(node: &Node<'_>) -> bool {
+    node.rules()
+        .any(|rules| rules.has_gate && rules.drains_daemon_sets())
+}
+
+/// Whether the gate suffices for now. Its webhook fails open, and a drain must also end if kube-apiserver cannot reach it.
+fn is_left_to_gate(one: NodeProgress<'_>) -> bool {
+    let mut returning = one.remaining.returning.values();
+    uses_gate(one.node)
+        && one.reached.map(|entry| entry.pod_type) == PodType::DaemonSet.rank()
+        && !one.node.is_tainted
+        && one
+            .node
+            .record
+            .iter()
+            .all(|record| record.spared_daemon_sets.is_none())
+        && !returning.any(|one| one.last.origin.kind == "DaemonSet" && one.recreations >= MAX_ESCAPES)
+}
+
 pub(super) fn decide(one: NodeProgress<'_>, hold: &Hold, timer: &Timer) -> Taint {
-    if !is_reached(one.reached) {
+    if !is_reached(one.reached) || is_left_to_gate(one) {
         return Taint::default();
     }
     let (node, remaining) = (one.node, one.remaining);

@@ -2,6 +2,7 @@
 
 mod agent;
 mod blockers;
+mod gate;
 mod lifecycle;
 mod obstacles;
 mod options;

@@ -1,0 +1,181 @@
+//! What the webhooks on pods share: reading an `AdmissionReview` within limits, and writing the response.
+//!
+//! Anybody who reaches the port can post a review. So a webhook may use one to choose its response, but never as the
+//! evidence for a write.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Body;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::cache::pod::Pod;
+use crate::integrations::bridge::response;
+use crate::integrations::bridge::shares::Shares;
+use crate::runtime::listener::Peer;
+
+const API_VERSION: &str = "admission.k8s.io/v1";
+/// A little less than the two seconds that kube-apiserver waits.
+const DEADLINE: Duration = Duration::from_millis(1800);
+/// A review contains a whole pod. Larger ones fail, and are then admitted by the failure policy.
+const MAX_BODY_BYTES: usize = 1024 * 1024;
+/// How many bodies are received at a time.
+const MAX_BODIES: usize = 32;
+/// How many reviews are answered at a time.
+const MAX_REVIEWS: usize = 1024;
+
+/// A creation or deletion of a pod that kube-apiserver asks about.
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    /// The pod to create, or the stored pod to delete.
+    pub(super) pod: Pod,
+    pub(super) is_dry_run: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Wire {
+    api_version: String,
+    request: WireRequest,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct WireRequest {
+    uid: String,
+    resource: WireResource,
+    sub_resource: String,
+    operation: String,
+    dry_run: bool,
+    object: Option<Pod>,
+    old_object: Option<Pod>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WireResource {
+    group: String,
+    resource: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Invalid {
+    #[error("the body could not be read, or has more than {MAX_BODY_BYTES} bytes")]
+    Body,
+    #[error("the body is not an AdmissionReview: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("the body is not an AdmissionReview of {API_VERSION} for a {0} of a pod")]
+    Subject(&'static str),
+}
+
+/// The HTTP side of a webhook for one operation on pods.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    operation: &'static str,
+    bodies: Shares,
+    reviews: Shares,
+}
+
+impl Endpoint {
+    pub(super) fn new(operation: &'static str) -> Self {
+        Self {
+            operation,
+            bodies: Shares::new(MAX_BODIES),
+            reviews: Shares::new(MAX_REVIEWS),
+        }
+    }
+
+    /// Responds with the `AdmissionResponse` that `answer` returns. Any other status than 200 lets the operation go on.
+    pub(super) async fn respond<B, A>(
+        &self,
+        request: Request<B>,
+        peer: &Peer,
+        answer: impl FnOnce(Review) -> A,
+    ) -> Response<Full<Bytes>>
+    where
+        B: Body<Data: Send, Error: std::error::Error + Send + Sync + 'static> + Send,
+        A: Future<Output = Value>,
+    {
+        if request.method() != Method::POST {
+            return response(StatusCode::METHOD_NOT_ALLOWED, "only POST\n".to_owned());
+        }
+        let answered = async {
+            let (uid, review) = {
+                let _permit = self.bodies.take(peer.address).await;
+                let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
+                decode(&body.map_err(|_| Invalid::Body)?.to_bytes(), self.operation)?
+            };
+            let _permit = self.reviews.take(peer.address).await;
+            let mut answer = answer(review).await;
+            if let Some(fields) = answer.as_object_mut() {
+                fields.insert("uid".to_owned(), json!(uid));
+            }
+            Ok::<_, Invalid>(
+                json!({"apiVersion": API_VERSION, "kind": "AdmissionReview", "response": answer}),
+            )
+        };
+        match timeout(DEADLINE, Box::pin(answered)).await {
+            Ok(Ok(review)) => response(StatusCode::OK, review.to_string()),
+            Ok(Err(invalid)) => response(StatusCode::BAD_REQUEST, format!("{invalid}\n")),
+            Err(_) => response(StatusCode::GATEWAY_TIMEOUT, "timed out\n".to_owned()),
+        }
+    }
+}
+
+/// The response that lets the operation go on unchanged.
+pub(super) fn allowed() -> Value {
+    json!({"allowed": true})
+}
+
+/// The UID of the review, and what it asks.
+fn decode(body: &[u8], operation: &'static str) -> Result<(String, Review), Invalid> {
+    let Wire { api_version, request } = serde_json::from_slice(body)?;
+    let is_expected = api_version == API_VERSION
+        && request.resource.group.is_empty()
+        && request.resource.resource == "pods"
+        && request.sub_resource.is_empty()
+        && request.operation == operation;
+    let pod = request.object.or(request.old_object).filter(|_| is_expected);
+    let review = Review {
+        pod: pod.ok_or(Invalid::Subject(operation))?,
+        is_dry_run: request.dry_run,
+    };
+    Ok((request.uid, review))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::merge;
+
+    #[test]
+    fn only_reviews_of_the_operation_on_a_pod_are_read() {
+        let decoded = |patch: Value| {
+            let mut review = json!({"apiVersion": API_VERSION, "request": {
+                "uid": "review-1", "resource": {"group": "", "resource": "pods"}, "operation": "DELETE",
+                "object": null, "oldObject": {"metadata": {"name": "web"}}, "dryRun": true,
+            }});
+            merge(&mut review, &patch);
+            decode(review.to_string().as_bytes(), "DELETE")
+        };
+        let (uid, review) = decoded(json!({})).unwrap();
+        assert_eq!(
+            (&*uid, review.pod.name(), review.is_dry_run),
+            ("review-1", "web", true)
+        );
+        for patch in [
+            json!({"apiVersion": "admission.k8s.io/v1beta1"}),
+            json!({"request": {"operation": "CREATE"}}),
+            json!({"request": {"subResource": "status"}}),
+            json!({"request": {"resource": {"resource": "nodes"}}}),
+            json!({"request": {"oldObject": null}}),
+            json!({"request": {"oldObject": 7}}),
+        ] {
+            assert!(decoded(patch.clone()).is_err(), "{patch}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The flag, the route and the workers of the DaemonSet gate.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use drydock_drain::gate::{DRAIN_ANNOTATION, LEASE_ANNOTATION, invalid_annotation};
+use drydock_machinery::excerpt::cut;
+use k8s_openapi::api::core::v1::ObjectReference;
+
+use super::metrics::GateMetrics;
+use super::release::Releaser;
+use super::webhook::{PATH, Webhook};
+use crate::cache::context::Context;
+use crate::controllers::nodemaintenance::observe::DaemonSetGate;
+use crate::integrations::admission::Endpoint;
+use crate::registry::{Register, Registry};
+use crate::runtime::events::EventContent;
+use crate::runtime::informer::{ObjectKey, key_of};
+use crate::runtime::work_queue::Outcome;
+
+/// The flags.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Flags {
+    /// Serve the mutating webhook /admit/daemonset-pods, and drain DaemonSets step by step with a scheduling gate. When off, remaining gates are removed.
+    #[arg(long, env = "DRYDOCK_DAEMONSET_GATE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    daemonset_gate: bool,
+}
+
+impl Register for Flags {
+    fn register(self, registry: &mut Registry) {
+        let context = Arc::clone(&registry.context);
+        context.metrics.of::<GateMetrics>();
+        let host = registry.unfenced.host.clone();
+        let releaser = Releaser::new(Arc::clone(&context), host, registry.shared(), self.daemonset_gate);
+        let releaser = Arc::new(releaser);
+        registry.informers.pods.add_handler({
+            let releaser = Arc::clone(&releaser);
+            move |change| releaser.observe(change)
+        });
+        registry.in_background(|cancel| async move {
+            cancel.run_until_cancelled(Box::pin(releaser.run())).await;
+        });
+        registry.lease_annotation(LEASE_ANNOTATION, self.daemonset_gate.to_string());
+        if !self.daemonset_gate {
+            return;
+        }
+        registry.shared::<DaemonSetGate>().turn_on();
+        register_warnings(registry);
+        let webhook = Webhook {
+            endpoint: Endpoint::new("CREATE"),
+            context,
+            rescued: registry.shared(),
+        };
+        let port = &mut registry.secure_port;
+        port.serve(PATH, webhook, |webhook, request, peer| async move {
+            let answer = |review| ready(webhook.answer(&review));
+            webhook.endpoint.respond(request, &peer, answer).await
+        });
+    }
+}
+
+fn register_warnings(registry: &mut Registry) {
+    let context = Arc::clone(&registry.context);
+    let pods = context.stores.pods.clone();
+    let queue = registry.queue("daemonsetgate", move |key: &ObjectKey| {
+        pods.get(&key.0, &key.1).is_none()
+    });
+    registry.informers.pods.add_handler({
+        let queue = Arc::clone(&queue);
+        move |change| {
+            let new = change.new.as_deref();
+            if let Some(pod) = new.filter(|pod| invalid_annotation(&pod.metadata).is_some()) {
+                queue.add(key_of(pod));
+            }
+        }
+    });
+    registry.workers(1, queue, context, |context, key| {
+        warn(&context, &key);
+        ready(Outcome::Wait(None))
+    });
+}
+
+/// Reports an invalid annotation at the DaemonSet, so once for all its pods.
+fn warn(context: &Context, (namespace, name): &ObjectKey) {
+    if let Some(pod) = context.stores.pods.get(namespace, name)
+        && let Some(value) = invalid_annotation(&pod.metadata)
+        && let Some(owner) = pod.controller_reference().filter(|_| pod.is_daemon_set_pod())
+    {
+        let daemon_set = ObjectReference {
+            api_version: Some(owner.api_version.clone()),
+            kind: Some(owner.kind.clone()),
+            name: Some(owner.name.clone()),
+            namespace: Some(namespace.clone()),
+            uid: Some(owner.uid.clone()),
+            ..ObjectReference::default()
+        };
+        let value = cut(value, 64);
+        let note = format!(
+            "The pod annotation {DRAIN_ANNOTATION} is ignored: {value:?} is neither \"true\" nor \"false\"."
+        );
+        let event = EventContent::warning("InvalidAnnotation", "Gate", note);
+        context.events.publish(&daemon_set, event);
+    }
+}

@@ -1,0 +1,45 @@
+//! The mutating webhook that adds the gate. It never denies: the DaemonSet controller would then skip other nodes too.
+
+use std::sync::Arc;
+
+use drydock_drain::gate::GATE;
+use k8s_openapi::ByteString;
+use serde_json::{Value, json};
+
+use super::decide::needs_gate;
+use super::metrics::GateMetrics;
+use crate::cache::context::Context;
+use crate::controllers::nodemaintenance::own_pods::rescue::Rescued;
+use crate::integrations::admission::{Endpoint, Review, allowed};
+
+/// The path that the webhook configuration names.
+pub(super) const PATH: &str = "/admit/daemonset-pods";
+
+#[derive(Debug)]
+pub(super) struct Webhook {
+    pub(super) endpoint: Endpoint,
+    pub(super) context: Arc<Context>,
+    pub(super) rescued: Arc<Rescued>,
+}
+
+impl Webhook {
+    pub(super) fn answer(&self, review: &Review) -> Value {
+        let is_gated = needs_gate(&self.context.stores, &review.pod, |node| {
+            self.rescued.contains(node)
+        });
+        if !review.is_dry_run {
+            let metrics = self.context.metrics.of::<GateMetrics>();
+            metrics.count(if is_gated { "gated" } else { "admitted" });
+        }
+        if !is_gated {
+            return allowed();
+        }
+        let gate = json!({"name": GATE});
+        let patch = if review.pod.spec.gates.has_any {
+            json!([{"op": "add", "path": "/spec/schedulingGates/-", "value": gate}])
+        } else {
+            json!([{"op": "add", "path": "/spec/schedulingGates", "value": [gate]}])
+        };
+        json!({"allowed": true, "patchType": "JSONPatch", "patch": ByteString(patch.to_string().into_bytes())})
+    }
+}

@@ -1,0 +1,62 @@
+//! What an eviction request records about the pod that preempts its target.
+
+use drydock_client::evictionrequest::EvictionRequest;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The annotation of a request that holds a [`Preemption`] as JSON.
+pub const PREEMPTION_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption";
+/// The annotation of a `PriorityClass` that says how long its pods wait for the interceptors of their victims.
+pub const WAIT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption-wait";
+
+/// A pending pod that waits for the target of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Preemption {
+    /// The namespace of the preemptor.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its UID.
+    pub uid: String,
+    /// When it began to wait for this victim.
+    pub since: Timestamp,
+    /// When the victim is deleted at the latest.
+    pub deadline: Timestamp,
+    /// Whether the preemptor no longer needs the victim's node.
+    #[serde(rename = "withdrawn", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_withdrawn: bool,
+}
+
+impl Preemption {
+    /// What the request records. An annotation that cannot be parsed counts as absent.
+    #[must_use]
+    pub fn of(request: &EvictionRequest) -> Option<Self> {
+        let text = request
+            .metadata
+            .annotations
+            .as_ref()?
+            .get(PREEMPTION_ANNOTATION)?;
+        serde_json::from_str(text).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_read() {
+        let read = |text: &str| {
+            let request = json!({"metadata": {"annotations": {PREEMPTION_ANNOTATION: text}}});
+            Preemption::of(&from_value(request).unwrap())
+        };
+        let stored = r#"{"namespace":"shop","name":"urgent","uid":"u","since":"1970-01-01T00:00:00Z","deadline":"1970-01-01T00:01:30Z","withdrawn":true}"#;
+        let found = read(stored).unwrap();
+        assert_eq!((found.deadline.as_second(), found.is_withdrawn), (90, true));
+        assert_eq!(serde_json::to_string(&found).unwrap(), stored);
+        assert_eq!(read("{"), None);
+    }
+}
