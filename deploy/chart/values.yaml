@@ -119,6 +119,13 @@ bridge:
 daemonSetGate:
   enabled: false
 
+# Lets the scheduler's victims run their interceptors for as long as the preemptor's PriorityClass allows: see
+# docs/concepts/disruptions.md.
+preemption:
+  enabled: false
+  # The users whose pod deletions are reviewed. Add only schedulers that are built on kube-scheduler 1.35 or later.
+  schedulers: ["system:kube-scheduler"]
+
 # ServiceMonitors and alerts for the Prometheus Operator.
 monitoring:
   enabled: false

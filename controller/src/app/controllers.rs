@@ -36,6 +36,7 @@ list! {
     balance: integrations::balance::register::Flags,
     taints: integrations::taints::register::Flags,
     daemonset_gate: integrations::daemonset_gate::register::Flags,
+    preemption: integrations::preemption::register::Flags,
     bridge: integrations::bridge::register::Flags,
     // After the bridge, on which a default depends.
     descheduler: integrations::descheduler::register::Flags,

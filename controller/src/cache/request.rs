@@ -8,8 +8,9 @@ use std::sync::LazyLock;
 use drydock_client::evictionrequest::{
     CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
     EvictionRequestSpec, EvictionRequestStatus, INSTIGATORS_FINALIZER, NODE_MAINTENANCE_REQUESTER,
-    RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
+    PREEMPTION_REQUESTER, RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
 };
+use drydock_drain::preemption::PREEMPTION_ANNOTATION;
 use drydock_drain::taints::TAINT_ANNOTATION;
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -26,7 +27,8 @@ pub const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/de
 pub const NOMINATIONS_REQUESTER: &str = "descheduler.k8s.io";
 
 /// The annotations that count after the end of a request.
-const LASTING_ANNOTATIONS: [&str; 3] = [
+const LASTING_ANNOTATIONS: [&str; 4] = [
+    PREEMPTION_ANNOTATION,
     SUCCESSOR_ANNOTATION,
     REPLACED_ANNOTATION,
     EVICTION_BRIDGE_ANNOTATION,
@@ -38,7 +40,8 @@ const PASSING_ANNOTATIONS: [&str; 4] = [
     NOMINATIONS_ANNOTATION,
     TAINT_ANNOTATION,
 ];
-const OWN_REQUESTERS: [&str; 4] = [
+const OWN_REQUESTERS: [&str; 5] = [
+    PREEMPTION_REQUESTER,
     NODE_MAINTENANCE_REQUESTER,
     EVICTION_BRIDGE_REQUESTER,
     NOMINATIONS_REQUESTER,

@@ -26,10 +26,12 @@ pub const MANAGER: &str = "drydock-controller";
 pub const BRIDGE_MANAGER: &str = "drydock-eviction-bridge";
 /// That of the requests of nominated pods.
 pub const NOMINATIONS_MANAGER: &str = "drydock-descheduling-requester";
+/// That of the requests of preempted pods.
+pub const PREEMPTION_MANAGER: &str = "drydock-preemption";
 /// Those of the kubectl plugin, and of its earlier releases.
 const PLUGIN_MANAGERS: [&str; 2] = ["kubectl.drydock", "kubectl-drydock"];
 /// All that write labels of pods into requests.
-const MANAGERS: [&str; 3] = [MANAGER, BRIDGE_MANAGER, NOMINATIONS_MANAGER];
+const MANAGERS: [&str; 4] = [MANAGER, PREEMPTION_MANAGER, BRIDGE_MANAGER, NOMINATIONS_MANAGER];
 
 /// Labels by key.
 type Labels = BTreeMap<String, String>;

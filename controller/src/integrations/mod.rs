@@ -1,10 +1,11 @@
 //! Support for programs that know nothing of EvictionRequests.
 
-pub mod balance;
 mod admission;
+pub mod balance;
 pub mod bridge;
 pub mod daemonset_gate;
 pub mod descheduler;
 pub mod lookup;
+pub mod preemption;
 pub mod taints;
 pub mod temporary_requests;

@@ -13,6 +13,7 @@
 //! | `drain` | one maintenance of all nodes, on both roads of the controller, beside the floor and beside `kubectl drain` |
 //! | `rest` | what finished requests, and requests that wait for a silent interceptor, cost while nothing happens |
 //! | `herd` | how many evictions are posted while a budget lets its pods go one by one |
+//! | `preemption` | the time to preempt a pod without interceptors, with and without the webhook |
 //! | `moves` | pod moves and time of a rollout, compared with a loop of `kubectl drain` |
 //! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
 //!
@@ -44,6 +45,7 @@ mod calls;
 mod drains;
 mod herd;
 mod hooks;
+mod preemption;
 mod rest;
 mod rollout;
 mod settings;
@@ -137,6 +139,9 @@ impl Bench<'_> {
         }
         if self.settings.wants("herd") {
             self.measure_herd(report).await?;
+        }
+        if self.settings.wants("preemption") {
+            self.measure_preemption(report).await?;
         }
         if self.settings.wants("moves") {
             self.measure_moves(report).await?;

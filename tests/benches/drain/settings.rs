@@ -8,8 +8,17 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 9] = [
-    "small", "drain", "surge", "hooks", "balance", "rest", "herd", "moves", "rollout",
+const SCENARIOS: [&str; 10] = [
+    "small",
+    "drain",
+    "surge",
+    "hooks",
+    "balance",
+    "preemption",
+    "rest",
+    "herd",
+    "moves",
+    "rollout",
 ];
 /// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
 const ROLLOUTS: &str = "100/10,1000/100,1000/10";

@@ -21,7 +21,7 @@ const NAMESPACE: &str = "drain-small";
 const PODS: u64 = 30;
 const NODE_ROUNDS: usize = 3;
 
-fn compare(report: &mut Report, what: &str, goal: f64, samples: [Vec<Duration>; 2]) {
+pub(crate) fn compare(report: &mut Report, what: &str, goal: f64, samples: [Vec<Duration>; 2]) {
     let [ours, baseline] = samples.map(|mut times| {
         times.sort();
         times.get(times.len() / 2).copied().unwrap_or_default()

@@ -19,6 +19,7 @@ mod ports;
 mod process;
 mod sample_apiserver;
 mod server;
+mod webhooks;
 
 pub use self::audit_policy::{AUDITED_GROUP, AUDITED_RULES};
 pub use self::balancer::balance;
@@ -39,3 +40,4 @@ pub use self::ports::Ports;
 pub use self::process::{Lifetime, Process, Processes};
 pub use self::sample_apiserver::SampleApiServer;
 pub use self::server::Server;
+pub use self::webhooks::Webhooks;

@@ -21,5 +21,6 @@ mod maintenance;
 mod node_agent;
 mod plugin;
 mod rollout;
+mod scheduling;
 mod surge;
 mod taints;

@@ -188,6 +188,25 @@ impl Party {
         asked: &Asked,
         existing: Option<&EvictionRequest>,
     ) -> Result<(), Error> {
+        let entry = Requester {
+            grace_period_seconds: asked.grace_period_seconds,
+            deadline: asked.deadline.map(Time),
+            ignore_budgets_after: asked.ignore_budgets_after.map(Time),
+            ..Requester::named(self.requester)
+        };
+        self.join(drydock, target, entry, json!(asked).to_string(), existing)
+            .await
+    }
+
+    /// As [`request`](Self::request), with any entry and any value of the annotation.
+    pub(crate) async fn join(
+        self,
+        drydock: &Client,
+        target: &Target,
+        entry: Requester,
+        note: String,
+        existing: Option<&EvictionRequest>,
+    ) -> Result<(), Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(drydock.clone(), &target.namespace);
         if let Some(ended) = existing.filter(|request| request.is_finished()) {
             let preconditions = Preconditions {
@@ -199,13 +218,7 @@ impl Party {
                 deleted => deleted?,
             }
         }
-        let who = (self.annotation.to_owned(), json!(asked).to_string());
-        let entry = Requester {
-            grace_period_seconds: asked.grace_period_seconds,
-            deadline: asked.deadline.map(Time),
-            ignore_budgets_after: asked.ignore_budgets_after.map(Time),
-            ..Requester::named(self.requester)
-        };
+        let who = (self.annotation.to_owned(), note);
         let spec = if existing.is_some_and(|request| self.is_locked_out(request)) {
             json!({ "target": target.reference() })
         } else {
@@ -225,6 +238,18 @@ impl Party {
         request: &EvictionRequest,
         target: &Target,
     ) -> Result<(), Error> {
+        self.leave(drydock, request, target, None).await
+    }
+
+    /// As [`withdraw`](Self::withdraw), and leaves this value in the annotation. While cancellation is forbidden, the entry
+    /// stays and only loses its deadlines.
+    pub(crate) async fn leave(
+        self,
+        drydock: &Client,
+        request: &EvictionRequest,
+        target: &Target,
+        note: Option<String>,
+    ) -> Result<(), Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(drydock.clone(), &target.namespace);
         // An apply removes what this manager owned and leaves out. The UID keeps it from creating the request, the version
         // from withdrawing one that was renewed a moment ago.
@@ -233,8 +258,13 @@ impl Party {
             "resourceVersion": request.metadata.resource_version,
         });
         let preconditions = preconditions.as_object().cloned().unwrap_or_default();
-        let spec = json!({ "target": target.reference() });
-        self.apply(&requests, target, preconditions, None, &spec).await
+        let spec = if request.is_cancellation_forbidden() && self.is_requester(request) {
+            json!({ "target": target.reference(), "requesters": [Requester::named(self.requester)] })
+        } else {
+            json!({ "target": target.reference() })
+        };
+        let who = note.map(|note| (self.annotation.to_owned(), note));
+        self.apply(&requests, target, preconditions, who, &spec).await
     }
 
     /// Applies a request with this spec. It has the labels of its pod from the beginning, which saves a write, unless somebody else

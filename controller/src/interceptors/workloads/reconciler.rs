@@ -7,6 +7,7 @@ use std::time::Duration;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::interceptor::Turn;
 use drydock_drain::interceptors::RuleSource;
+use drydock_drain::preemption::Preemption;
 use drydock_drain::surge::Skip;
 use futures_util::{StreamExt, stream};
 use jiff::SignedDuration;
@@ -129,8 +130,22 @@ impl Reconciler {
 
     /// The SDK's function: waits for the final verdict, and returns its message.
     pub(super) async fn intercept(&self, turn: Turn) -> String {
+        let is_preempted = || Preemption::of(&turn.request()).is_some_and(|one| !one.is_withdrawn);
+        let preempted = async {
+            while !is_preempted() {
+                sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = preempted => "Skipped: the pod is preempted, so the cluster has no room for a replacement.".to_owned(),
+            message = self.verdict(&turn) => message,
+        }
+    }
+
+    async fn verdict(&self, turn: &Turn) -> String {
         loop {
-            if let Some(pod) = pod_of(&self.cluster.context.stores, &turn) {
+            if let Some(pod) = pod_of(&self.cluster.context.stores, turn) {
                 (self.interceptor.report_annotations)(&self.cluster, &pod);
                 let key = self.key(&pod);
                 let (ticket, verdict) = Ticket::new(turn.clone(), self.interceptor.declaration.name);

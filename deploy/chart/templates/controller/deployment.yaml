@@ -118,6 +118,9 @@ spec:
         {{- if (.Values.daemonSetGate).enabled }}
         - --daemonset-gate
         {{- end }}
+        {{- if (.Values.preemption).enabled }}
+        - --preemption-bridge
+        {{- end }}
         {{- if include "drydock.webhooks" . }}
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key

@@ -1,4 +1,6 @@
-{{- if (.Values.surge).unreadyDelaySeconds }}
+{{- $unready := (.Values.surge).unreadyDelaySeconds }}
+{{- $preempts := (.Values.preemption).enabled }}
+{{- if $unready }}
 # Lets the controller take a surged pod out of its Services before the eviction.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -26,6 +28,8 @@ subjects:
 - kind: ServiceAccount
   name: drydock-controller
   namespace: {{ .Release.Namespace | quote }}
+{{- end }}
+{{- if or $unready $preempts }}
 ---
 # RBAC cannot limit a permission to a part of the status, such as leaving out the pod's IP. Independent of admissionPolicies.enabled.
 apiVersion: admissionregistration.k8s.io/v1
@@ -52,10 +56,21 @@ spec:
   - expression: >-
       variables.metadata.all(side, side.all(field, field == 'managedFields' || variables.metadata[0][?field] == variables.metadata[1][?field])) &&
       variables.status.all(side, side.all(field, field == 'conditions' || variables.status[0][?field] == variables.status[1][?field])) &&
+      {{- if $preempts }}
+      (
+        object.status.?conditions.orValue([]).filter(one, one.type != 'DisruptionTarget' || one.status != 'True') ==
+          oldObject.status.?conditions.orValue([]).filter(one, one.type != 'DisruptionTarget')
+        {{- if $unready }} ||{{ end }}
+      {{- end }}
+      {{- if $unready }}
       object.status.?conditions.orValue([]).filter(one, one.type != 'Ready' || one.status != 'False') ==
         oldObject.status.?conditions.orValue([]).filter(one, one.type != 'Ready')
+      {{- end }}
+      {{- if $preempts }}
+      )
+      {{- end }}
     reason: Forbidden
-    message: drydock-controller may only set a pod's condition Ready to False
+    message: drydock-controller may only set a pod's condition {{ if $unready }}Ready to False{{ end }}{{ if and $unready $preempts }}, or {{ end }}{{ if $preempts }}DisruptionTarget to True{{ end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

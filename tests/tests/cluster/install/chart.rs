@@ -73,6 +73,17 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["--sentinel-file=/host/sentinel/reboot-required", "path: \"/var/run\"", "[Deny]"],
         &["runAsUser: 0", "/host/dbus", "/host/manifests", "kind: Namespace"],
     ),
+    (
+        "{daemonSetGate: {enabled: true}, certificates: {mode: cert-manager}}",
+        &["- --daemonset-gate", "- --bridge", "--tls-cert-file=/etc/drydock/serving", "secretName: drydock-controller-serving\n"],
+        &["- --eviction-bridge", "priorityclasses"],
+    ),
+    (
+        "{preemption: {enabled: true, schedulers: [second]}, surge: {unreadyDelaySeconds: 0}}",
+        &["- --preemption-bridge", "- --bridge", "second", "condition DisruptionTarget to True"],
+        &["- --daemonset-gate", "Ready to False"],
+    ),
+    ("{preemption: null, daemonSetGate: null}", &[], &["/admit/", "DisruptionTarget"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),
     ("{balance: null, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),

@@ -11,7 +11,7 @@ use drydock_client::{nodeagent, noderollout};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::pki::Authority;
 use drydock_tests::cluster::{
-    Component, Drydock, Lifetime, NAMESPACE, Part, Ports, Process, Road, own_binaries,
+    Component, Drydock, Lifetime, NAMESPACE, Part, Ports, Process, Road, Webhooks, own_binaries,
 };
 use drydock_tests::objects::paused_rollout;
 use serde_json::{Value, json};
@@ -23,11 +23,16 @@ use crate::fixture::{
     node, page, path_of, pdb, pod, text, workload,
 };
 
+const GATE: &str = "nodemaintenance.coordination.k8s.io/drain";
 const INSTALLER: &str = "drydock-installer";
 pub(super) const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
 pub(super) const OLDER: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.coordination.k8s.io";
 const WEBHOOK: &str =
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
+const OTHER_WEBHOOKS: [&str; 2] = [
+    "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-preemption",
+    "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/drydock-daemonset-gate",
+];
 const SECRETS: &str = "/api/v1/namespaces/drydock-system/secrets";
 pub(super) const SERVING: &str = "/api/v1/namespaces/drydock-system/secrets/drydock-apiserver-serving";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/drydock-system/leases/drydock-controller";
@@ -270,6 +275,7 @@ async fn two_instances_take_over_a_certificate_without_a_failed_request() -> Res
     with_cluster(async |cluster| {
         let uid = cluster.get(CURRENT).await?["metadata"]["uid"].clone();
         let plane = cluster.drydock.control_plane();
+        Webhooks::register(&cluster.drydock).await?;
         let flags = "--bridge --etcd-members=3 --certificate-lifetime=60s";
         let installers = [cluster.run(flags)?, cluster.run(flags)?];
         let mut failures = Vec::new();
@@ -304,6 +310,11 @@ async fn two_instances_take_over_a_certificate_without_a_failed_request() -> Res
 
         let bridge = format!("{SECRETS}/drydock-controller-serving");
         let ca = cluster.get(WEBHOOK).await?["webhooks"][0]["clientConfig"]["caBundle"].clone();
+        for other in OTHER_WEBHOOKS {
+            cluster
+                .until(other, |it| it["webhooks"][0]["clientConfig"]["caBundle"] == ca)
+                .await?;
+        }
         cluster
             .patch(
                 &bridge,
@@ -325,7 +336,7 @@ async fn two_instances_take_over_a_certificate_without_a_failed_request() -> Res
             .uninstall("", 0, "deleted Secret drydock-etcd-client")
             .await?;
         ensure!(cluster.get(SECRETS).await?["items"] == json!([]));
-        Ok(())
+        cluster.are_gone(&OTHER_WEBHOOKS).await
     })
     .await
 }
@@ -424,6 +435,12 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         let changes = crate::surge::Changes::make(cluster.drydock.control_plane()).await?;
         cluster.drydock.kill_part(Part::Controller);
         let balanced = crate::balance::leave_cost(cluster.drydock.control_plane()).await?;
+        let gates = json!({"schedulingGates": [{"name": GATE}, {"name": "example.com/quota"}]});
+        let gated = path_of(
+            &cluster
+                .create(pod("gated").namespace("default").spec(gates))
+                .await?,
+        );
         cluster.drydock.kill_part(Part::ApiServer);
         cluster
             .uninstall("--return-nodes", 1, "The server is unavailable")
@@ -432,6 +449,10 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         cluster.is_uninstalled().await?;
         changes.are_undone().await?;
         ensure!(cluster.get(&balanced).await?["metadata"]["annotations"].is_null());
+        assert_eq!(
+            cluster.get(&gated).await?["spec"]["schedulingGates"],
+            json!([{"name": "example.com/quota"}])
+        );
         // As if the server had never started: no registration, no Lease, no node to release.
         cluster.delete(LEASE).await?;
         cluster

@@ -1,0 +1,17 @@
+//! Preemption: a victim of the scheduler gets time for its interceptors, if the preemptor's `PriorityClass` allows it.
+//!
+//! ```text
+//! kube-scheduler ──DELETE──▶ kube-apiserver ──review──▶ decide ──▶ allowed: no interceptors, no wait, deadline passed
+//!       ▲                                                  │
+//!       └───────── 429 with Retry-After ◀─── request ◀─────┘
+//! ```
+//!
+//! The scheduler's client repeats a DELETE ten times after a 429, and keeps its nomination meanwhile. [`webhook`] answers in
+//! every replica by the rules in [`decide`]. In the leader, [`supervisor`] withdraws when the preemptor no longer waits.
+
+mod decide;
+mod metrics;
+pub mod register;
+mod supervisor;
+mod waits;
+mod webhook;

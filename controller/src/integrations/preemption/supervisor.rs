@@ -1,0 +1,205 @@
+//! Follows each recorded preemption in the leader, until its victim is deleted or its preemptor no longer waits.
+
+use std::sync::Arc;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::preemption::Preemption;
+use jiff::SignedDuration;
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+
+use super::decide::{heir, nominated_node};
+use super::waits::{PARTY, Waits, record};
+use crate::cache::context::Context;
+use crate::cache::pod::Pod;
+use crate::cache::scheduling::{DISRUPTION_TARGET, PREEMPTION_REASON};
+use crate::integrations::temporary_requests::Target;
+use crate::runtime::api::{Error, call};
+use crate::runtime::conditions::whole_seconds;
+use crate::runtime::informer::ObjectKey;
+use crate::runtime::work_queue::Outcome;
+
+/// How often a waiting preemptor is looked up in the cache.
+const INTERVAL: SignedDuration = SignedDuration::from_secs(1);
+/// kube-controller-manager resets a `DisruptionTarget` that is two minutes old.
+const MARK_RENEWAL: SignedDuration = SignedDuration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Supervisor {
+    pub(super) context: Arc<Context>,
+    /// `None` while the webhook is off. Requests from before are still withdrawn.
+    pub(super) waits: Option<Arc<Waits>>,
+}
+
+impl Supervisor {
+    pub(super) async fn reconcile(&self, (namespace, name): ObjectKey) -> Outcome {
+        let stores = &self.context.stores;
+        let request = stores.requests.get(&namespace, &name);
+        if let Some(request) = request.filter(|request| !request.is_finished())
+            && let Some(preemption) = Preemption::of(&request)
+            && let Some(target) = &request.spec.target.pod
+            && let Some(victim) = stores.pods.get(&namespace, &target.name)
+            && victim.uid() == target.uid
+            && !victim.is_terminating()
+        {
+            let again = self.context.clock.now().checked_add(INTERVAL).ok();
+            let again = again.filter(|_| !preemption.is_withdrawn);
+            return match Box::pin(self.supervise(&request, &victim, preemption)).await {
+                Err(error) if !error.is_conflict() && !error.is_not_found() => {
+                    tracing::warn!(namespace, pod = victim.name(), %error, "cannot update a preemption");
+                    Outcome::Retry
+                }
+                _ => Outcome::Wait(again),
+            };
+        }
+        Outcome::Wait(None)
+    }
+
+    async fn supervise(
+        &self,
+        request: &EvictionRequest,
+        victim: &Pod,
+        mut preemption: Preemption,
+    ) -> Result<(), Error> {
+        let (drydock, now) = (&self.context.clients.drydock, self.context.clock.now());
+        let target = Target::of(victim, &self.context.labels);
+        if preemption.is_withdrawn {
+            // Under Forbid only the deadlines could be cleared.
+            if !PARTY.is_requester(request) || request.is_cancellation_forbidden() {
+                return Ok(());
+            }
+        } else if self.is_waiting(&preemption, victim).await? {
+            self.renew_mark(victim, &preemption).await;
+            return Ok(());
+        } else if let Some(waits) = &self.waits
+            && let Some(heir) = heir(&preemption, &waits.nominees(victim), now)
+        {
+            return record(drydock, &target, &heir, Some(request)).await;
+        }
+        // The annotation stays, since the webhook needs it for the scheduler's next retry.
+        preemption.is_withdrawn = true;
+        PARTY
+            .leave(drydock, request, &target, Some(json!(preemption).to_string()))
+            .await
+    }
+
+    async fn is_waiting(&self, preemption: &Preemption, victim: &Pod) -> Result<bool, Error> {
+        let Preemption {
+            namespace, name, uid, ..
+        } = preemption;
+        let waits = |pod: &Pod| pod.uid() == uid && nominated_node(pod) == victim.spec.node_name.as_deref();
+        if self
+            .context
+            .stores
+            .pods
+            .get(namespace, name)
+            .is_some_and(|pod| waits(&pod))
+        {
+            return Ok(true);
+        }
+        // The replica that recorded the preemption may be ahead of this one.
+        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), namespace);
+        Ok(call(pods.get_opt(name)).await?.is_some_and(|pod| waits(&pod)))
+    }
+
+    /// Keeps the scheduler's `DisruptionTarget` until the deletion: the failure policies of Jobs and the scheduler read it.
+    async fn renew_mark(&self, victim: &Pod, preemption: &Preemption) {
+        let now = self.context.clock.now();
+        let mark = victim.status.conditions.iter().find(|one| one.is_preempted());
+        let since = mark.and_then(|mark| mark.since.as_ref());
+        // Anybody who may delete the pod can write the annotation, so a missing mark is never added.
+        if self.waits.is_none() || since.is_none_or(|since| now.duration_since(since.0) < MARK_RENEWAL) {
+            return;
+        }
+        let patch = Patch::Strategic(json!({
+            "metadata": {"uid": victim.uid()},
+            "status": {"conditions": [{
+                "type": DISRUPTION_TARGET, "status": "True", "reason": PREEMPTION_REASON, "lastTransitionTime": whole_seconds(now),
+            }]},
+        }));
+        let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), victim.namespace());
+        if let Err(error) = call(pods.patch_status(victim.name(), &PatchParams::default(), &patch)).await {
+            tracing::warn!(pod = victim.name(), preemptor = preemption.name, %error, "cannot renew {DISRUPTION_TARGET}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_drain::preemption::PREEMPTION_ANNOTATION;
+    use serde_json::Value;
+
+    use super::*;
+    use crate::fixtures::{
+        ReceivedRequest, api_double, clock_at, context, empty_stores, not_found, pod, typed,
+    };
+    use crate::runtime::informer::Store;
+
+    /// The writes for a victim that was marked at second 0. The cache lacks the preemptor, which the API may have.
+    async fn writes(is_waiting: bool, is_withdrawn: bool, policy: &str, second: i64) -> Vec<ReceivedRequest> {
+        let (start, end) = ("1970-01-01T00:00:00Z", "1970-01-01T00:10:00Z");
+        let note = json!({"namespace": "shop", "name": "urgent", "uid": "uid-9", "since": start, "deadline": end, "withdrawn": is_withdrawn});
+        let mark = json!({"type": DISRUPTION_TARGET, "status": "True", "reason": PREEMPTION_REASON, "lastTransitionTime": start});
+        let mut stores = empty_stores();
+        stores.pods = Store::synced_with(vec![pod(&json!({"status": {"conditions": [mark]}}))]);
+        stores.requests = Store::synced_with(vec![typed(json!({
+            "metadata": {"name": "uid-1", "namespace": "shop", "annotations": {PREEMPTION_ANNOTATION: note.to_string()}},
+            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": PARTY.requester, "deadline": end}]},
+            "status": {"evictionRequestCancellationPolicy": policy},
+        }))]);
+        let (clients, received) = api_double(move |request| match request.method.as_str() {
+            "GET" if is_waiting => {
+                let conditions = json!([{"type": "PodScheduled", "status": "False", "message": "no room"}]);
+                (
+                    200,
+                    json!({"metadata": {"uid": "uid-9"}, "status": {"nominatedNodeName": "one", "conditions": conditions}}),
+                )
+            }
+            "GET" => not_found(),
+            _ => (200, request.body.clone()),
+        });
+        let supervisor = Supervisor {
+            context: context(stores, clients, &clock_at(second)),
+            waits: Some(Arc::new(Waits::new(Store::synced_with(Vec::new())))),
+        };
+        supervisor
+            .reconcile(("shop".to_owned(), "uid-1".to_owned()))
+            .await;
+        let mut received = received.lock().unwrap().clone();
+        received.retain(|request| request.method != "GET");
+        received
+    }
+
+    #[tokio::test]
+    async fn the_mark_is_renewed_while_the_preemptor_waits() {
+        assert_eq!(writes(true, false, "Allow", 59).await, []);
+        let written = writes(true, false, "Allow", 60).await.remove(0);
+        assert_eq!(written.last_segment(), "status");
+        assert_eq!(
+            written.body["status"]["conditions"][0]["lastTransitionTime"],
+            "1970-01-01T00:01:00Z"
+        );
+    }
+
+    #[tokio::test]
+    async fn under_forbid_the_deadlines_are_cleared_first_and_the_requester_leaves_later() {
+        for (is_withdrawn, policy, expected) in [
+            (false, "Allow", Some(Value::Null)),
+            (false, "Forbid", Some(json!([{"name": PARTY.requester}]))),
+            (true, "Forbid", None),
+            (true, "Allow", Some(Value::Null)),
+        ] {
+            let written = writes(false, is_withdrawn, policy, 10)
+                .await
+                .pop()
+                .map(|one| one.body);
+            assert_eq!(
+                written.as_ref().map(|body| body["spec"]["requesters"].clone()),
+                expected
+            );
+            let recorded = written.and_then(|body| Preemption::of(&typed(body)));
+            assert_eq!(recorded.is_some_and(|one| one.is_withdrawn), expected.is_some());
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The validating webhook on the scheduler's deletions of pods. Whatever it cannot find out or write, it allows.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::pods::is_own_interceptor;
+use drydock_drain::preemption::Preemption;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::decide::{Deletion, Verdict, decide, retry_after};
+use super::metrics::PreemptionMetrics;
+use super::waits::{PARTY, Waits, record};
+use crate::cache::context::Context;
+use crate::cache::pod::{Pod, PodCondition};
+use crate::integrations::admission::{Endpoint, Review, allowed};
+use crate::integrations::lookup::Lookup;
+use crate::integrations::temporary_requests::Target;
+use crate::runtime::api::{Clients, call};
+
+/// The path that the webhook configuration names.
+pub(super) const PATH: &str = "/admit/preemptions";
+/// How long a review waits for a nomination. A synchronous scheduler writes it only after the deletion, and loses this time.
+const NOMINATION_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(20);
+/// From the arrival of a review. It leaves time for the response.
+const REVIEW_TIMEOUT: Duration = Duration::from_millis(1700);
+/// The first minor release whose scheduler can wait for a victim. In 1.32 all scheduling would stop meanwhile, and in 1.33
+/// and 1.34 the preemptor would be retried and choose further victims.
+const FIRST_MINOR: u32 = 35;
+const VERSION_INTERVAL: Duration = Duration::from_mins(5);
+const VERSION_RETRY: Duration = Duration::from_secs(2);
+
+/// The outcome in metrics, and the `AdmissionResponse`.
+type Answer = (&'static str, Value);
+
+#[derive(Debug)]
+pub(super) struct Webhook {
+    pub(super) endpoint: Endpoint,
+    pub(super) context: Arc<Context>,
+    /// Clients that need no Lease.
+    pub(super) clients: Clients,
+    pub(super) lookup: Lookup,
+    pub(super) waits: Arc<Waits>,
+    /// Set by [`check_version`].
+    pub(super) can_wait: Arc<AtomicBool>,
+}
+
+impl Webhook {
+    pub(super) async fn answer(&self, review: Review) -> Value {
+        let began = Instant::now();
+        let answered = timeout_at(began + REVIEW_TIMEOUT, Box::pin(self.review(&review, began))).await;
+        let (outcome, response) = answered.unwrap_or_else(|_| {
+            tracing::warn!(
+                pod = review.pod.name(),
+                "a preemption was not reviewed in time, and goes on"
+            );
+            ("failed", allowed())
+        });
+        self.context.metrics.of::<PreemptionMetrics>().count(outcome);
+        response
+    }
+
+    async fn review(&self, review: &Review, began: Instant) -> Answer {
+        let (stores, sent, arrived) = (&self.context.stores, &review.pod, self.context.clock.now());
+        if !self.can_wait.load(Ordering::Relaxed) {
+            return ("unsupported", allowed());
+        }
+        if review.is_dry_run {
+            return ("dry_run", allowed());
+        }
+        if !stores.unsynced().is_empty() {
+            return ("failed", allowed());
+        }
+        // The scheduler deletes by name, so its retry would hit the next pod of a StatefulSet.
+        if !is_marked(sent) && self.waits.has_predecessor(sent, arrived) {
+            return ("successor", not_found("the preempted pod of this name is gone"));
+        }
+        loop {
+            let pod = stores.pods.get(sent.namespace(), sent.name());
+            let Some(pod) = pod.filter(|pod| pod.uid() == sent.uid()) else {
+                return ("no_interceptors", allowed());
+            };
+            let request = stores.requests.get(pod.namespace(), pod.uid());
+            if !self.has_pending_interceptors(&pod, request.as_deref()).await {
+                return ("no_interceptors", allowed());
+            }
+            let recorded = request.as_deref().and_then(Preemption::of);
+            let deletion = Deletion {
+                arrived,
+                is_marked: is_marked(&pod),
+                recorded: recorded.as_ref(),
+                nominees: &self.waits.nominees(&pod),
+            };
+            let (verdict, is_certain) = decide(&deletion, self.context.clock.now());
+            if is_certain || began.elapsed() >= NOMINATION_TIMEOUT {
+                return match verdict {
+                    Verdict::Allow(outcome) => (outcome, allowed()),
+                    Verdict::Spare => (
+                        "spared",
+                        not_found("the preemptor no longer needs this pod's node"),
+                    ),
+                    Verdict::Wait(preemption) => self.wait(&pod, request.as_deref(), &preemption).await,
+                };
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    async fn has_pending_interceptors(&self, pod: &Pod, request: Option<&EvictionRequest>) -> bool {
+        if pod.is_terminating() || pod.is_terminal() || pod.is_mirror() || pod.group_name().is_some() {
+            return false;
+        }
+        let status = request.and_then(|request| request.status.as_ref());
+        if let Some(status) = status.filter(|one| !one.is_finished() && !one.target_interceptors.is_empty()) {
+            let mut names = status.target_interceptors.iter().map(|one| &one.name);
+            return names
+                .any(|name| is_own_interceptor(name) && !status.processed_interceptors.contains(name));
+        }
+        let found = self
+            .lookup
+            .has_own_interceptors(&self.context.stores, &self.clients.host, pod);
+        // An unreadable declaration may hide an interceptor, and the deadline limits the cost of the doubt.
+        found.await.is_ok_and(|found| found != Some(false))
+    }
+
+    async fn wait(&self, pod: &Pod, request: Option<&EvictionRequest>, preemption: &Preemption) -> Answer {
+        let is_recorded = request.is_some_and(|request| {
+            !request.is_finished()
+                && (PARTY.is_requester(request) || PARTY.is_locked_out(request))
+                && Preemption::of(request).as_ref() == Some(preemption)
+        });
+        let Preemption {
+            namespace,
+            name,
+            deadline,
+            ..
+        } = preemption;
+        let message = format!(
+            "the pod's interceptors run until {deadline} at the latest; pod {namespace}/{name} waits"
+        );
+        if !is_recorded {
+            let target = Target::of(pod, &self.context.labels);
+            match record(&self.clients.drydock, &target, preemption, request).await {
+                Ok(()) => {}
+                // The request has changed, and the cache will show how.
+                Err(error) if error.is_conflict() || error.is_invalid() => {
+                    return ("waiting", retry(&message, 1));
+                }
+                Err(error) => {
+                    tracing::warn!(pod = pod.name(), %error, "cannot request the eviction of a preempted pod, which is deleted now");
+                    return ("failed", allowed());
+                }
+            }
+        }
+        let seconds = retry_after(preemption, self.context.clock.now());
+        (
+            if is_recorded { "waiting" } else { "requested" },
+            retry(&message, seconds),
+        )
+    }
+}
+
+fn is_marked(pod: &Pod) -> bool {
+    pod.status.conditions.iter().any(PodCondition::is_preempted)
+}
+
+fn retry(message: &str, seconds: i64) -> Value {
+    json!({"allowed": false, "status": {
+        "status": "Failure", "code": 429, "reason": "TooManyRequests", "message": message,
+        "details": {"retryAfterSeconds": seconds},
+    }})
+}
+
+/// The scheduler takes this for a victim that is gone, and does not retry.
+fn not_found(message: &str) -> Value {
+    json!({"allowed": false, "status": {"status": "Failure", "code": 404, "reason": "NotFound", "message": message}})
+}
+
+/// Keeps `can_wait` up to date with the release of Kubernetes. It never returns.
+pub(super) async fn check_version(clients: Clients, can_wait: Arc<AtomicBool>) {
+    let mut known = None;
+    loop {
+        let Ok(version) = call(clients.host.apiserver_version()).await else {
+            sleep(VERSION_RETRY).await;
+            continue;
+        };
+        let is_supported = is_supported(version.emulation_minor.as_ref().unwrap_or(&version.minor));
+        can_wait.store(is_supported, Ordering::Relaxed);
+        if known.replace(is_supported) != Some(is_supported) && !is_supported {
+            tracing::warn!(
+                version.git_version,
+                "preemptors do not wait for interceptors before Kubernetes 1.{FIRST_MINOR}"
+            );
+        }
+        sleep(VERSION_INTERVAL).await;
+    }
+}
+
+/// Managed clusters report a minor release such as `35+`.
+fn is_supported(minor: &str) -> bool {
+    minor
+        .trim_end_matches('+')
+        .parse()
+        .is_ok_and(|minor: u32| minor >= FIRST_MINOR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_supported;
+
+    #[test]
+    fn only_known_releases_from_1_35_on_wait() {
+        assert_eq!(
+            ["32", "34+", "35", "37+", ""].map(is_supported),
+            [false, false, true, true, false]
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! What the preemption webhook costs pods that have no interceptors.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::cluster::{Part, Webhooks};
+use drydock_tests::load::{Call, Report};
+use futures_util::TryStreamExt as _;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, WatchEvent, WatchParams};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Bench;
+use super::calls::{PATIENCE, send};
+use super::small::compare;
+use super::workload::name_in;
+
+const POOL: &str = "preemption";
+/// The namespaces of the victims. The webhook reviews the first, and never the second.
+const NAMESPACES: [&str; 2] = [POOL, "kube-system"];
+/// The most preemptions in each. They alternate, so that both see the same load.
+const PREEMPTIONS: u64 = 100;
+
+/// Creates a pod that fills the node.
+fn create(namespace: &str, name: &str, number: u64, is_preemptor: bool) -> Call {
+    let node = name_in(POOL, number);
+    let pod = json!({
+        "metadata": {"name": name},
+        "spec": {
+            "nodeName": (!is_preemptor).then_some(&node),
+            "nodeSelector": {"kubernetes.io/hostname": node},
+            "priorityClassName": is_preemptor.then_some(POOL),
+            "terminationGracePeriodSeconds": 0,
+            "containers": [{"name": "main", "image": "main", "resources": {"requests": {"cpu": "1000"}}}],
+        },
+    });
+    Call::post(
+        format!("/api/v1/namespaces/{namespace}/pods"),
+        pod.to_string().into(),
+    )
+}
+
+impl Bench<'_> {
+    pub(crate) async fn measure_preemption(&self, report: &mut Report) -> Result<()> {
+        let each = self.settings.pods.clamp(1, PREEMPTIONS);
+        let webhooks = Webhooks::register(self.drydock).await?;
+        self.drydock
+            .start_part_with(Part::Controller, &Webhooks::FLAGS)
+            .await?;
+        self.create_namespace(POOL).await?;
+        self.create_pool(POOL, 2 * each).await?;
+        let class = json!({
+            "metadata": {"name": POOL, "annotations": {"evictionrequest.coordination.k8s.io/preemption-wait": "90s"}},
+            "value": 1000,
+        });
+        let classes = "/apis/scheduling.k8s.io/v1/priorityclasses";
+        send(&self.host, Call::post(classes, class.to_string().into())).await?;
+        let turns = || (0..2 * each).zip(NAMESPACES.into_iter().cycle());
+        for (number, namespace) in turns() {
+            send(
+                &self.host,
+                create(namespace, &format!("victim-{number}"), number, false),
+            )
+            .await?;
+        }
+        self.controller_is_idle().await?;
+        let (mut reviewed, mut plain) = (Vec::new(), Vec::new());
+        for (number, namespace) in turns() {
+            let times = if namespace == POOL {
+                &mut reviewed
+            } else {
+                &mut plain
+            };
+            times.push(timeout(PATIENCE, self.preempt(number)).await??);
+            // What follows a binding must not count against the next pod.
+            sleep(Duration::from_millis(100)).await;
+        }
+        let metrics = send(&self.host, Call::get("/metrics")).await?.start;
+        let calls = format!(
+            r#"apiserver_admission_webhook_request_total{{code="200",name="preemption.drydock.local",operation="DELETE",rejected="false",type="validating"}} {each}"#
+        );
+        ensure!(
+            String::from_utf8_lossy(&metrics)
+                .lines()
+                .any(|line| line == calls),
+            "the webhook did not answer exactly {each} reviews"
+        );
+        let what = "from a preemptor's creation to its binding, with the webhook to without";
+        compare(report, what, 1.25, [reviewed, plain]);
+        self.drydock.stop_part(Part::Controller).await?;
+        webhooks.remove(&self.drydock.control_plane().admin()).await?;
+        send(
+            &self.host,
+            Call::delete(format!("/api/v1/namespaces/{POOL}/pods?gracePeriodSeconds=0")),
+        )
+        .await?;
+        send(
+            &self.host,
+            Call::delete(format!("/api/v1/nodes?labelSelector=pool%3D{POOL}")),
+        )
+        .await?;
+        Ok(())
+    }
+
+    /// How long it takes until a new preemptor is bound to the node of this number.
+    async fn preempt(&self, number: u64) -> Result<Duration> {
+        let name = format!("preemptor-{number}");
+        let pods: Api<Pod> = Api::namespaced(self.drydock.control_plane().client().await?, POOL);
+        let bound = WatchParams::default().fields(&format!("metadata.name={name},spec.nodeName!="));
+        let mut events = Box::pin(pods.watch_metadata(&bound, "0").await?);
+        let started = Instant::now();
+        send(&self.host, create(POOL, &name, number, true)).await?;
+        while !matches!(
+            events.try_next().await?.context("the watch ended")?,
+            WatchEvent::Added(_)
+        ) {}
+        Ok(started.elapsed())
+    }
+}

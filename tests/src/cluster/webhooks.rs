@@ -1,0 +1,90 @@
+//! The chart's objects for the DaemonSet gate and for preemption, pointed at the controller on this machine.
+
+use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::binaries::{helm, repository};
+use super::drydock::{Drydock, NAMESPACE};
+use crate::clients::Kubectl;
+use crate::objects::merged;
+
+const TEMPLATES: [&str; 3] = [
+    "controller/daemonset-gate",
+    "controller/preemption",
+    "surge/unready",
+];
+
+/// The webhook configurations, roles and policy that were applied.
+#[derive(Debug)]
+pub struct Webhooks {
+    objects: String,
+}
+
+impl Webhooks {
+    /// The flags with which the controller serves them.
+    pub const FLAGS: [&str; 2] = ["--daemonset-gate", "--preemption-bridge"];
+
+    /// Applies them, with their shipped timeouts.
+    ///
+    /// # Errors
+    /// The chart does not render, or an object is rejected.
+    pub async fn register(drydock: &Drydock<'_>) -> Result<Self> {
+        let mut command = Command::new(helm().await?);
+        command.args([
+            "template",
+            "drydock",
+            "--kube-version=1.32.0",
+            "--namespace",
+            NAMESPACE,
+        ]);
+        command.arg(repository().join("deploy/chart"));
+        command.arg("--set=daemonSetGate.enabled=true,preemption.enabled=true");
+        command.args(TEMPLATES.map(|name| format!("--show-only=templates/{name}.yaml")));
+        let output = command.output().await.context("run helm")?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        let plane = drydock.control_plane();
+        let local = json!({
+            "caBundle": STANDARD.encode(plane.pki().drydock.certificate()),
+            "service": {"port": drydock.controller_address().port()},
+        });
+        let mut items = Vec::new();
+        for document in String::from_utf8(output.stdout)?.split("\n---\n") {
+            let mut object: Value = serde_saphyr::from_str(document)?;
+            if let Some(client) = object.pointer_mut("/webhooks/0/clientConfig") {
+                *client = merged(client.take(), local.clone());
+            }
+            items.push(object);
+        }
+        let service = json!({
+            "apiVersion": "v1", "kind": "Service",
+            "metadata": {"name": "drydock-controller", "namespace": NAMESPACE},
+            "spec": {"type": "ExternalName", "externalName": "localhost"},
+        });
+        plane.admin().apply(&service.to_string()).await?;
+        let objects = json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string();
+        plane.admin().apply(&objects).await?;
+        Ok(Self { objects })
+    }
+
+    /// Deletes them, as turning the features off in the chart does.
+    ///
+    /// # Errors
+    /// kubectl fails.
+    pub async fn remove(&self, admin: &Kubectl) -> Result<()> {
+        let arguments = ["delete", "--ignore-not-found", "--filename=-"];
+        let output = admin.run_with_input(&arguments, &self.objects).await?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,48 @@
+//! The two webhooks on pods, with the chart's objects, against the real scheduler and DaemonSet controller.
+
+mod gate;
+mod preemption;
+
+use anyhow::{Result, ensure};
+use drydock_tests::calls::Caller;
+use drydock_tests::clients::{Protocol, eventually};
+use drydock_tests::cluster::{Part, Webhooks};
+
+use crate::fixture::{Cluster, TIMEOUT};
+
+/// Runs a test while both features are on. The next test of the cluster starts its usual controller again.
+async fn with_webhooks(test: impl AsyncFnOnce(&Cluster, &Webhooks) -> Result<()>) -> Result<()> {
+    let cluster = Cluster::exclusive().await?;
+    let webhooks = Webhooks::register(&cluster.drydock).await?;
+    let tested = async {
+        restart(&cluster, &Webhooks::FLAGS).await?;
+        test(&cluster, &webhooks).await
+    };
+    let result = Box::pin(tested).await;
+    webhooks.remove(&cluster.kubectl()).await?;
+    cluster.drydock.stop_part(Part::Controller).await?;
+    result
+}
+
+/// Replaces the controller, and waits until the new one leads.
+async fn restart(cluster: &Cluster, flags: &[&str]) -> Result<()> {
+    cluster.drydock.stop_part(Part::Controller).await?;
+    let before = cluster.leader().await.unwrap_or_default();
+    let flags = [flags, &["--authorization-always-allow-paths=/metrics"]].concat();
+    cluster.drydock.start_part_with(Part::Controller, &flags).await?;
+    eventually("the new controller to lead", TIMEOUT, async || {
+        Ok((cluster.leader().await? != before).then_some(()))
+    })
+    .await
+}
+
+/// Waits until the controller's metrics have a sample with this label.
+async fn counted(cluster: &Cluster, label: &str) -> Result<()> {
+    let controller = Caller::new(cluster.drydock.controller_client(None, Protocol::Http1)?);
+    eventually(label, TIMEOUT, async || {
+        let page = controller.get("/metrics").await?;
+        ensure!(page.text().contains(label), "status {}", page.status);
+        Ok(Some(()))
+    })
+    .await
+}
