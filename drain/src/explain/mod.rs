@@ -11,7 +11,8 @@ mod turns;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::{
     CANCELED, EVICTED, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
-    EvictionRequestStatus, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER, TAINT_REQUESTER,
+    EvictionRequestStatus, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER, PREEMPTION_REQUESTER,
+    TAINT_REQUESTER,
 };
 use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, OWN_POD, RELEASED, RESTORED, Stage};
 use jiff::Timestamp;
@@ -322,8 +323,19 @@ fn state(facts: &Facts<'_>) -> State {
 }
 
 fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
+    // The preemptor is not among the requesters if Forbid kept it from joining, but its deadline applies.
+    let preemption = crate::preemption::Preemption::of(request).filter(|one| !one.is_withdrawn);
+    let preemptor = preemption.map(|one| Asker {
+        name: PREEMPTION_REQUESTER.to_owned(),
+        maintenances: Vec::new(),
+        user: None,
+        cause: Some(format!("preempted by pod {}/{}", one.namespace, one.name)),
+        deadline: Some(one.deadline),
+    });
+    let has_preemptor = preemptor.is_some();
     let requesters = request.spec.requesters.iter();
     requesters
+        .filter(|requester| !has_preemptor || requester.name != PREEMPTION_REQUESTER)
         .map(|requester| {
             let mut maintenances = Vec::new();
             if requester.name == NODE_MAINTENANCE_REQUESTER {
@@ -348,6 +360,7 @@ fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
                 user: is_bridge.then(|| asked_by_user(request)).flatten(),
             }
         })
+        .chain(preemptor)
         .collect()
 }
 

@@ -11,6 +11,7 @@ use crate::fixture::{
     Actor, Build as _, Cluster, GUARD, SURGE, Scope, condition, deployment, is_terminating, node, object,
     path_of, pdb, pod, request_of, signal, text, texts, workload,
 };
+use crate::plugin::Plugin;
 
 const WAIT: &str = "evictionrequest.coordination.k8s.io/preemption-wait";
 const RECORDED: &str = "evictionrequest.coordination.k8s.io/preemption";
@@ -103,8 +104,16 @@ async fn one_of_four_is_asked_despite_its_pdb(cluster: &Cluster) -> Result<()> {
     );
     assert_eq!(entry["deadline"], recorded(&request)["deadline"]);
 
+    let name = text(&request["spec"]["target"]["pod"]["name"])?;
+    let plugin = Plugin::new(cluster).await?;
+    let explained = plugin.ok(&format!("explain pod/{name} -n preempt-one")).await?;
+    ensure!(
+        explained.contains("preempted by pod preempt-one/urgent"),
+        "{explained}"
+    );
+
     // The mark is renewed before kube-controller-manager would reset it.
-    let victim = scope.path("Pod", &text(&request["spec"]["target"]["pod"]["name"])?);
+    let victim = scope.path("Pod", &name);
     let mut conditions = scope.get(&victim).await?["status"]["conditions"].take();
     let mut all = conditions.as_array_mut().into_iter().flatten();
     let mark = all
