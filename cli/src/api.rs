@@ -120,18 +120,6 @@ impl Session {
         checked::<K, _>(api.patch_status(&escaped(name), &params, &patch).await).map(drop)
     }
 
-    /// Sends a strategic merge patch of a namespaced object.
-    pub(crate) async fn patch_in<K: Kind>(
-        &self,
-        namespace: &str,
-        name: &str,
-        changes: &Value,
-    ) -> Result<(), Error> {
-        let (api, patch) = (self.api::<K>(Some(namespace)), Patch::Strategic(changes));
-        let params = PatchParams::apply(FIELD_MANAGER);
-        checked::<K, _>(api.patch(&escaped(name), &params, &patch).await).map(drop)
-    }
-
     /// Reads a path that is not a resource.
     pub(crate) async fn get_path(&self, path: &str) -> Result<Value, Error> {
         let request = http::Request::get(path).body(Vec::new());

@@ -1,12 +1,11 @@
 //! `release`: takes a node back from a maintenance that has vanished or, by force, with the host's API alone.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_drain::gate;
 use drydock_drain::rollout::Marks;
-use drydock_drain::{gate, pod_fields};
 use drydock_machinery::node_conditions;
 use drydock_machinery::node_release::{self, Mark, released_from};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::ResourceExt;
 use kube::api::ListParams;
 use serde_json::Value;
 
@@ -92,7 +91,8 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     Ok(())
 }
 
-/// Lets the node's DaemonSet pods start. A controller that runs does the same, so a failure is only a warning.
+/// Deletes the node's gated pods, which their DaemonSets recreate without the gate: `drydock-node-admin` may not patch pods.
+/// A controller that runs removes the gates itself, so a failure is only a warning.
 async fn remove_gates(session: &Session, node: &str) {
     let removed = async {
         let pods: Vec<Pod> = session
@@ -100,9 +100,8 @@ async fn remove_gates(session: &Session, node: &str) {
             .await?;
         let mut result = Ok(());
         for pod in pods.iter().filter(|pod| gate::keeps_off(pod, node)) {
-            let (namespace, name) = (pod_fields::namespace(pod), pod.name_any());
-            match session.patch_in::<Pod>(namespace, &name, &gate::removal()).await {
-                Ok(()) | Err(Error::NotFound(_)) => {}
+            match session.delete(pod).await {
+                Ok(()) | Err(Error::NotFound(_) | Error::Conflict(_)) => {}
                 Err(error) => result = Err(error),
             }
         }
