@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::cluster::{Component, Part};
-use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
