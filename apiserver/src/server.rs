@@ -26,12 +26,12 @@ use tokio_util::sync::CancellationToken;
 pub use self::error::RunError;
 use crate::admission::cluster_policy::ClusterPolicy;
 use crate::admission::policy::PolicyContext;
-use crate::admission::{self, AdmissionSettings, PluginName, StoredRules};
+use crate::admission::{self, AdmissionSettings, NamespaceRecords, PluginName, StoredRules};
 use crate::audit::{Auditor, Route};
 use crate::authorization::Authorizer;
 use crate::backend::{self, Backend, ServerStore};
 use crate::backups::{Backups, Schedule};
-use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, WatchCache};
+use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, CatchUp, WatchCache};
 use crate::config::{CertificateFiles, ServeConfig, ServerConfig};
 use crate::config_warnings::ConfigWarnings;
 use crate::encryption::{Encryption, Probe};
@@ -271,8 +271,16 @@ impl Base {
 
         let caches: Vec<_> = stores.iter().map(|store| store.cache.clone()).collect();
         let of_encryption = encryption.check(config.reload_encryption);
-        let (health, filled) = self.health(&store, &host, &access.admission, of_encryption);
         let mut tasks = JoinSet::new();
+        let catch_up = self.follow_outages(&store, &caches, &mut tasks);
+        let (health, filled) = self.health(&store, catch_up, &host, &access.admission, of_encryption);
+        let namespaces = Arc::new(NamespaceRecords::new(
+            store.clone(),
+            Arc::clone(&host),
+            &resources,
+        ));
+        access.admission.guard_namespaces(Arc::clone(&namespaces) as _);
+        tasks.spawn(namespaces.run(self.stages.stopped().clone()));
         if config.reload_encryption {
             tasks.spawn(encryption.follow_file(self.stages.stopped().clone(), on_reload));
         }
@@ -445,10 +453,29 @@ impl Base {
         stores
     }
 
+    fn follow_outages<S: Backend>(
+        &self,
+        store: &S,
+        caches: &[WatchCache<S>],
+        tasks: &mut JoinSet<()>,
+    ) -> CatchUp {
+        let (catch_up, store) = (CatchUp::default(), store.clone());
+        let task = catch_up.clone().run(move || store.health(), caches.to_vec());
+        tasks.spawn(
+            self.stages
+                .stopped()
+                .clone()
+                .run_until_cancelled_owned(task)
+                .map(drop),
+        );
+        catch_up
+    }
+
     /// The health checks, and the mark to set when the caches are filled.
     fn health<S: Backend>(
         &self,
         store: &S,
+        catch_up: CatchUp,
         host: &Arc<dyn Host>,
         admission: &Arc<admission::Chain>,
         of_encryption: Option<(&'static str, Probe)>,
@@ -467,10 +494,7 @@ impl Base {
                 // A restart would not help.
                 StoreHealth::Ready | StoreHealth::ReadOnly(_) | StoreHealth::Unreachable(_) => Ok(()),
             })
-            .check("etcd", Scope::Ready, move || match ready.health() {
-                StoreHealth::Failed(reason) | StoreHealth::Unreachable(reason) => Err(reason),
-                StoreHealth::Ready | StoreHealth::ReadOnly(_) => Ok(()),
-            })
+            .check("etcd", Scope::Ready, move || catch_up.readiness(ready.health()))
             .check("informer-sync", Scope::Ready, move || {
                 if !host.is_synced() {
                     return Err("the cluster's namespaces or nodes are not loaded yet".to_owned());

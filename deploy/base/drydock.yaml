@@ -1175,9 +1175,17 @@ spec:
       (variables.listKey in variables.changed ? string(variables.pod[variables.listKey]) : '')
       .findAll(r'[^\s\v\pZ\x85\x22\x27\x{200b}\x{feff},;\[\]{}]+').filter(word, !(word in ['-', 'name', ':', 'name:'])) +
       variables.prioritized.map(k, k.split('/priority_')[1])
+  # All names of the pod, changed or not, with repetitions. Like the controller, the count leaves out two built-in ones.
+  - name: declared
+    expression: >-
+      size(variables.names) == 0 ? [] :
+      ((variables.listKey in variables.pod ? string(variables.pod[variables.listKey]) : '')
+      .findAll(r'[^\s\v\pZ\x85\x22\x27\x{200b}\x{feff},;\[\]{}]+') +
+      variables.pod.filter(k, k.matches(variables.priorityKey)).map(k, k.split('/priority_')[1]))
+      .filter(word, !(word in ['-', 'name', ':', 'name:', 'imperative-eviction.k8s.io', 'daemonset.apps.k8s.io']))
   - name: invalidNames
     expression: >-
-      variables.names.filter(name, size(name) > 253 || !(name.contains('/') ?
+      variables.names.filter(name, size(name) > 253 || name.matches('^([^/]+[.])?hook[.]drydock$') || !(name.contains('/') ?
       name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/[-A-Za-z0-9/._~%!$&()*+=:]+$') :
       name.matches('^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?([.][a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)+$')) ||
       (name.matches('^([^/]*[.])?(k8s|kubernetes)[.]io(/|$)') && !(name in []) && !name.matches(
@@ -1209,7 +1217,9 @@ spec:
     message: an annotation has an invalid interceptor name
     messageExpression: >-
       strings.quote(variables.invalidNames[0]) + ' is not a valid interceptor name: use a lowercase name such as
-      backup.example.com; k8s.io and kubernetes.io are reserved'
+      backup.example.com; k8s.io, kubernetes.io and hook.drydock are reserved'
+  - expression: size(variables.declared) <= 15 || size(variables.declared.distinct()) <= 15
+    message: the annotations declare more than 15 interceptors, so every EvictionRequest of the pod would be canceled
   - expression: size(variables.invalidPriorities) == 0
     messageExpression: >-
       'annotation ' + string(variables.invalidPriorities[0]) + ' must be PRIORITY or PRIORITY/ROLE, with an integer from 0 to 100000;

@@ -15,6 +15,7 @@
 //! this server run on the final object:
 //!
 //! - [`namespace_lifecycle`]: no new objects in a namespace that is missing or being deleted;
+//! - [`namespace_records`]: a namespace inherits no objects from an earlier one of its name;
 //! - [`agent_access`]: a node agent writes only what concerns its own node;
 //! - [`target_access`]: writing an EvictionRequest requires permission to delete its pod;
 //! - [`status_access`]: writing its status requires the right to act as an interceptor, or to coordinate;
@@ -37,6 +38,7 @@ mod enabled;
 mod hook_access;
 pub mod matching;
 mod namespace_lifecycle;
+mod namespace_records;
 mod node_access;
 mod owner_references;
 pub mod plugin;
@@ -62,6 +64,7 @@ pub use self::configuration::{AdmissionFileError, AdmissionSettings};
 pub use self::enabled::{EnabledPlugins, PluginName};
 use self::hook_access::HookAccess;
 pub use self::hook_access::HookLimits;
+pub use self::namespace_records::{NamespaceGuard, NamespaceRecords};
 pub use self::pod_interceptors::InterceptorRules;
 use self::rule::{Access, Rule};
 pub use self::stored_rules::StoredRules;
@@ -84,6 +87,7 @@ pub struct Chain {
     lookup: target_lookup::TargetLookup,
     authorizer: Arc<Authorizer>,
     checks_namespaces: bool,
+    namespaces: OnceLock<Arc<dyn NamespaceGuard>>,
     policy: Option<ClusterPolicy>,
 }
 
@@ -125,6 +129,7 @@ impl Chain {
             rules,
             authorizer,
             checks_namespaces: true,
+            namespaces: OnceLock::new(),
             policy: None,
         }
     }
@@ -158,6 +163,11 @@ impl Chain {
     /// requests. Only the first call counts.
     pub fn read_interceptors(&self, rules: Arc<dyn InterceptorRules>) {
         self.lookup.rules.get_or_init(|| rules);
+    }
+
+    /// What removes the objects of earlier namespaces before a write. Only the first call counts.
+    pub fn guard_namespaces(&self, guard: Arc<dyn NamespaceGuard>) {
+        self.namespaces.get_or_init(|| guard);
     }
 
     /// The objects of the host that configure the policy of the cluster and are not loaded yet.
@@ -241,6 +251,9 @@ impl Admission for Chain {
                 for rule in &self.rules {
                     rule.admit(write).await?;
                 }
+            }
+            if let Some(guard) = self.namespaces.get() {
+                guard.before_write(write).await?;
             }
             self.hooks.check(write, self.lookup.rules.get()).await?;
             self.lookup.complete(write).await

@@ -1,7 +1,11 @@
 //! Rejects new objects in a namespace that is missing or being deleted: otherwise its deletion might never finish.
 
+use std::borrow::Cow;
+
+use serde_json::Value;
+
 use crate::error::ApiError;
-use crate::host::{Host, HostError, Namespace};
+use crate::host::{FollowedKind, Host, HostError, Namespace, Versions};
 use crate::registry::admission::WriteAttributes;
 
 /// Checks the namespace of a new object.
@@ -23,6 +27,17 @@ pub(super) async fn check(host: &dyn Host, write: &WriteAttributes<'_>) -> Resul
         )),
         Err(error) => Err(namespace_not_read(error)),
     }
+}
+
+/// The namespace as the host has it now, not from a cache; `None` if it does not exist.
+pub(super) async fn read_namespace(host: &dyn Host, name: &str) -> Result<Option<Value>, ApiError> {
+    let kind = FollowedKind {
+        group: Cow::Borrowed(""),
+        resource: Cow::Borrowed("namespaces"),
+        kind: Cow::Borrowed("Namespace"),
+        versions: Versions::Known(&["v1"]),
+    };
+    host.read(&kind, "", name).await.map_err(namespace_not_read)
 }
 
 /// The error of a write whose namespace could not be looked up: 503 if the storage is away, else 500.

@@ -5,7 +5,6 @@
 
 mod compiled;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use drydock_client::evictionhook::EvictionHook;
@@ -20,9 +19,9 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use self::compiled::CompiledRules;
-use super::namespace_lifecycle::namespace_not_read;
+use super::namespace_lifecycle::{namespace_not_read, read_namespace};
 use crate::error::ApiError;
-use crate::host::{FollowedKind, Host, HostEvent, Namespace, Versions};
+use crate::host::{Host, HostEvent, Namespace};
 
 /// How many creates evaluate conditions at a time. An evaluation goes on, and keeps its place, when its request has ended.
 static EVALUATIONS: Semaphore = Semaphore::const_new(4);
@@ -187,13 +186,7 @@ async fn labelled_namespace(host: &dyn Host, name: &str) -> Result<KubeNamespace
 
 /// The namespace as conditions see it; `None` if the host has no complete one.
 async fn complete_namespace(host: &dyn Host, name: &str) -> Result<Option<KubeNamespace>, ApiError> {
-    let kind = FollowedKind {
-        group: Cow::Borrowed(""),
-        resource: Cow::Borrowed("namespaces"),
-        kind: Cow::Borrowed("Namespace"),
-        versions: Versions::Known(&["v1"]),
-    };
-    let object = host.read(&kind, "", name).await.map_err(namespace_not_read)?;
+    let object = read_namespace(host, name).await?;
     Ok(object.and_then(|object| serde_json::from_value(object).ok()))
 }
 

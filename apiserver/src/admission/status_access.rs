@@ -224,3 +224,15 @@ impl Rule for StatusAccess {
         self.check(write).boxed()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn one_permission_covers_all_hooks_and_no_other_interceptor() {
+        let names = ["db.hook.drydock", "a.io/db.hook.drydock", "webhook.drydock"];
+        assert_eq!(
+            names.map(super::resource_name),
+            ["hook.drydock", "a.io.db.hook.drydock", "webhook.drydock"]
+        );
+    }
+}

@@ -9,6 +9,7 @@
 //! - a revision is one event, so a watch that has sent an event has sent its whole revision.
 
 mod bookmark;
+mod catch_up;
 mod class;
 mod config;
 mod consistency;
@@ -45,6 +46,7 @@ mod watch_cache;
 mod watcher;
 
 pub use crate::request::freshness::{Freshness, ListState, WatchStart};
+pub use catch_up::CatchUp;
 pub use config::{CacheConfig, CacheLimits};
 pub use continue_token::{ContinueToken, EXPIRED_WITH_TOKEN, PageOf, TokenError, fuzz_continue_token};
 pub use encode_once::{EncodeError, EncoderId, EventEncoder, WatchKind};

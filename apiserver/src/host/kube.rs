@@ -250,6 +250,10 @@ impl Host for KubeHost {
         .boxed()
     }
 
+    fn namespace_uid(&self, name: &str) -> Option<String> {
+        self.namespaces.get(name)?.uid.clone()
+    }
+
     fn pod<'a>(
         &'a self,
         namespace: &'a str,

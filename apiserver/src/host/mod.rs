@@ -255,6 +255,11 @@ pub trait Host: Send + Sync + 'static {
     /// The state of a namespace. A namespace that was just created is found.
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Namespace, HostError>>;
 
+    /// The UID of a namespace in the cache. Always `None` for a host that cannot delete a namespace without this server.
+    fn namespace_uid(&self, _name: &str) -> Option<String> {
+        None
+    }
+
     /// The current pod, unknown fields included.
     fn pod<'a>(
         &'a self,

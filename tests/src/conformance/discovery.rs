@@ -8,7 +8,9 @@ use super::{Endpoint, ROOT};
 const OLD_ROOT: &str = "/apis/coordination.k8s.io/v1alpha1";
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-const RESOURCES: [&str; 8] = [
+const RESOURCES: [&str; 10] = [
+    "evictionhooks",
+    "evictionhooks/status",
     "evictioninterceptors",
     "evictioninterceptors/status",
     "evictionrequests",
@@ -50,6 +52,7 @@ pub async fn resources_are_listed(api: &Endpoint) -> Result<()> {
             ("nodemaintenances", "NodeMaintenance", "nm", false),
             ("evictioninterceptors", "EvictionInterceptor", "ei", false),
             ("noderollouts", "NodeRollout", "nr", false),
+            ("evictionhooks", "EvictionHook", "eh", true),
         ] {
             let resource = find(plural)?;
             let hash = resource["storageVersionHash"].as_str().unwrap_or_default();
@@ -202,6 +205,7 @@ pub async fn openapi_describes_every_kind(api: &Endpoint) -> Result<()> {
             ("NodeMaintenance", "nodemaintenances"),
             ("EvictionInterceptor", "evictioninterceptors"),
             ("NodeRollout", "noderollouts"),
+            ("EvictionHook", "namespaces/{namespace}/evictionhooks"),
         ] {
             let gvk = json!({ "group": "coordination.k8s.io", "version": "v1alpha3", "kind": kind });
             let count = all

@@ -79,6 +79,14 @@ fn samples(api: &Endpoint) -> Vec<Sample> {
             spec: json!({ "nodeSelector": api.maintenance("a")["spec"]["nodeSelector"], "action": { "reboot": {} } }),
             change: json!({ "maxUnavailable": "25%" }),
         },
+        Sample {
+            kind: "EvictionHook",
+            plural: "evictionhooks",
+            collection: format!("{ROOT}/namespaces/{}/evictionhooks", api.namespace),
+            name: "a".to_owned(),
+            spec: json!({ "podSelector": {}, "timeoutSeconds": 60, "wait": {} }),
+            change: json!({ "group": { "maxUnavailable": "25%" } }),
+        },
     ]
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the whole cache, most of them over the in-memory store and in virtual time.
 
+mod catch_up;
 mod checker;
 mod damage;
 mod ends;

@@ -181,3 +181,25 @@ async fn faulty_declarations_are_reported() {
     assert_eq!(about, ("Pod", "web", "InvalidInterceptor"));
     assert!(event.note.contains("Listed.example.com"), "{}", event.note);
 }
+
+#[tokio::test]
+async fn a_new_request_has_the_hooks_of_its_namespace_and_only_registered_responders() {
+    let responders = json!([{"name": "foreign.example.com"}, {"name": "known.example.com"}]);
+    let pod = json!({"metadata": {"labels": {"app": "ci"}}, "spec": {"evictionResponders": responders}});
+    let served = served(pod).await;
+    rule(
+        &served,
+        "known.example.com",
+        json!({"podSelector": {"matchLabels": {"no": "pod"}}}),
+    )
+    .await;
+    served.create(&HOOKS, 1).await;
+    let elsewhere = format!("POST {}", HOOKS.path.replace("shop", "other"));
+    served.send(&elsewhere, &HOOKS.object(2)).await.json(201).await;
+    let expected = [
+        "hook-1.hook.drydock",
+        "known.example.com",
+        "imperative-eviction.k8s.io",
+    ];
+    assert_eq!(created(&served).await, expected);
+}

@@ -6,9 +6,11 @@ mod damaged;
 mod drain_options;
 mod encodings;
 mod faces;
+mod hooks;
 mod interceptors;
 mod limits;
 mod lists;
+mod namespaces;
 mod objects;
 mod reports;
 mod sealed;
@@ -32,7 +34,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
 use crate::admission::cluster_policy::ClusterPolicy;
-use crate::admission::{Chain, StoredRules};
+use crate::admission::{Chain, NamespaceRecords, StoredRules};
 use crate::authorization::Authorizer;
 use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, WatchCache};
 use crate::fixtures::{FakeHost, noon};
@@ -42,7 +44,7 @@ use crate::metrics::{AdmissionMetrics, Metrics, ServedResource};
 use crate::registry::attributes;
 use crate::registry::kinds::REGISTRATIONS;
 use crate::registry::registration::Registration;
-use crate::registry::{evictioninterceptor, evictionrequest};
+use crate::registry::{evictionhook, evictioninterceptor, evictionrequest};
 use crate::request::{AuditRecord, Query, RequestInfo, UserInfo, Warnings};
 
 /// A registered kind, and where its objects are.
@@ -67,6 +69,11 @@ const REQUESTS: Sample = Sample::new(
 const INTERCEPTORS: Sample = Sample::new(
     &evictioninterceptor::REGISTRATION,
     "/apis/coordination.k8s.io/v1alpha3/evictioninterceptors",
+);
+
+const HOOKS: Sample = Sample::new(
+    &evictionhook::REGISTRATION,
+    "/apis/coordination.k8s.io/v1alpha3/namespaces/shop/evictionhooks",
 );
 
 /// Every registered kind, in its stored version.
@@ -129,6 +136,7 @@ struct Served<S: Store = MemoryStore> {
     api: Api<S>,
     store: S,
     host: Arc<FakeHost>,
+    records: Arc<NamespaceRecords<S>>,
     _feeders: DropGuard,
 }
 
@@ -205,12 +213,20 @@ impl<S: Store> Served<S> {
         if let Some(rules) = StoredRules::of(&stores, AllowedNames::default()) {
             chain.read_interceptors(Arc::new(rules));
         }
-        let catalog = Catalog::new(stores.iter().map(|store| Arc::clone(&store.resource)).collect());
+        let resources: Vec<_> = stores.iter().map(|store| Arc::clone(&store.resource)).collect();
+        let records = Arc::new(NamespaceRecords::new(
+            store.clone(),
+            Arc::clone(&host) as _,
+            &resources,
+        ));
+        chain.guard_namespaces(Arc::clone(&records) as _);
+        let catalog = Catalog::new(resources);
         let api = Api::new(catalog, stores, Vec::new(), Arc::clone(&clock) as _);
         Self {
             api,
             store,
             host,
+            records,
             _feeders: shutdown.drop_guard(),
         }
     }

@@ -58,6 +58,7 @@ impl<T> Mirror<T> {
 
 #[derive(Debug)]
 pub(super) struct MirroredNamespace {
+    pub(super) uid: Option<String>,
     terminating: bool,
     labels: Arc<BTreeMap<String, String>>,
 }
@@ -75,6 +76,7 @@ impl MirroredNamespace {
 
 pub(super) fn mirrored_namespace(metadata: ObjectMeta) -> MirroredNamespace {
     MirroredNamespace {
+        uid: metadata.uid,
         terminating: metadata.deletion_timestamp.is_some(),
         labels: Arc::new(metadata.labels.unwrap_or_default()),
     }

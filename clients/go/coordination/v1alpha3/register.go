@@ -24,6 +24,7 @@ func addKnownTypes(scheme *runtime.Scheme) error {
 		&EvictionRequest{}, &EvictionRequestList{},
 		&NodeMaintenance{}, &NodeMaintenanceList{},
 		&NodeRollout{}, &NodeRolloutList{},
+		&EvictionHook{}, &EvictionHookList{},
 		&EvictionInterceptor{}, &EvictionInterceptorList{})
 	metav1.AddToGroupVersion(scheme, SchemeGroupVersion)
 	return nil

@@ -34,9 +34,12 @@ var typeNames = map[string]string{
 	"drainTargets":        "DrainPlanEntry",
 	"external":            "ExternalAction",
 	"gates":               "Gate",
+	"group":               "HookGroup",
+	"http":                "HookHTTP",
 	"interceptors":        "InterceptorStatus",
 	"job":                 "JobAction",
 	"labelSelector":       "metav1.LabelSelector",
+	"last":                "metav1.LabelSelector",
 	"matchConditions":     "MatchCondition",
 	"namespaceSelector":   "metav1.LabelSelector",
 	"nodeRef":             "NodeReference",
@@ -51,11 +54,13 @@ var typeNames = map[string]string{
 	"reboot":              "RebootAction",
 	"requesters":          "Requester",
 	"retries":             "Retry",
+	"slots":               "HookSlot",
 	"stageStatuses":       "StageStatus",
 	"starts":              "NodeStart",
 	"target":              "EvictionTarget",
 	"targetInterceptors":  "TargetInterceptor",
 	"template":            "MaintenanceTemplate",
+	"wait":                "HookWait",
 	"windows":             "Window",
 	"workloads":           "Workload",
 }
@@ -99,7 +104,7 @@ func comment(text string) string {
 }
 
 func exported(field string) string {
-	return strings.NewReplacer("Uid", "UID", "Ttl", "TTL", "Api", "API").Replace(strings.ToUpper(field[:1]) + field[1:])
+	return strings.NewReplacer("Uid", "UID", "Ttl", "TTL", "Api", "API", "Http", "HTTP").Replace(strings.ToUpper(field[:1]) + field[1:])
 }
 
 func (d declarations) typeOf(field string, s schema, optional bool) string {
@@ -124,6 +129,10 @@ func (d declarations) typeOf(field string, s schema, optional bool) string {
 		// The spec and the status of a rollout both have a field "breaker".
 		if _, isStatus := s.Properties["tripTime"]; isStatus {
 			name += "Status"
+		}
+		// The Job of a hook is in the hook's own namespace.
+		if _, isOfRollout := s.Properties["namespace"]; field == "job" && !isOfRollout {
+			name = "HookJob"
 		}
 		if !strings.Contains(name, ".") {
 			d.addStruct(name, s)

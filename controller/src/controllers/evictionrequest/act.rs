@@ -82,6 +82,12 @@ impl RequestWriter {
         pod: Option<&Pod>,
         step: &Step,
     ) -> Result<Option<Arc<EvictionRequest>>, Error> {
+        if *step == Step::RemoveRequesters {
+            let version = &request.metadata.resource_version;
+            let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"requesters": null}});
+            let patched = merge_patch(&self.requests(request), name(request), &patch).await?;
+            return Ok(Some(as_cached(patched)));
+        }
         if let Step::CopyLabels { labels, annotations } = step {
             let mut metadata = Map::new();
             if !labels.is_empty() {

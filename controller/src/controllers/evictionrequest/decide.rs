@@ -73,6 +73,8 @@ pub enum Step {
     Wait,
     /// Delete the request, whose TTL has passed.
     DeleteRequest,
+    /// Remove the requesters of a finished request that a finalizer keeps. Its Evacuation shows them as finalizers.
+    RemoveRequesters,
     /// Set the final condition.
     Finish {
         /// Its reason.
@@ -212,6 +214,9 @@ impl Supervision {
 pub fn decide(snapshot: &Snapshot<'_>, default_ttl: Duration) -> Decision {
     let request = snapshot.request;
     if let Some(finished_at) = request.finished_at {
+        if request.is_deleting && request.has_requesters {
+            return Decision::now(Step::RemoveRequesters);
+        }
         if request.is_deleting {
             return Decision::wait_until(None);
         }

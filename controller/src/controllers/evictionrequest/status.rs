@@ -132,7 +132,7 @@ pub fn after_step(request: &EvictionRequest, step: &Step, now: Timestamp) -> Opt
         Step::RecordRefusal { refusal, delay } => record_refusal(&mut status, refusal, *delay, now)?,
         Step::RecordHold(hold) => set_hold(&mut status, hold, &at),
         Step::Evict { .. } | Step::ObserveGeneration => {}
-        Step::Wait | Step::DeleteRequest | Step::CopyLabels { .. } => return None,
+        Step::Wait | Step::DeleteRequest | Step::RemoveRequesters | Step::CopyLabels { .. } => return None,
     }
     if step.evicts() {
         record_intent(&mut status, now)?;

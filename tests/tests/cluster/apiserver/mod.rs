@@ -7,6 +7,7 @@ mod conformance;
 mod durability;
 mod encryption;
 mod etcd;
+mod hooks;
 mod host_controllers;
 mod host_outage;
 mod oracle;

@@ -133,6 +133,7 @@ async fn resources_are_discovered_and_explained() -> Result<()> {
         ("nodemaintenances", "nm", "false", "NodeMaintenance"),
         ("evictioninterceptors", "ei", "false", "EvictionInterceptor"),
         ("noderollouts", "nr", "false", "NodeRollout"),
+        ("evictionhooks", "eh", "true", "EvictionHook"),
         ("leases", "", "true", "Lease"),
     ] {
         let line = listed

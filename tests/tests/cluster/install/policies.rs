@@ -103,6 +103,19 @@ async fn the_policy_warns_about_the_annotations_that_the_parser_finds_faulty() -
         assert_eq!(warned.is_empty(), is_correct, "{form}: {warned}");
         ensure!(!warned.contains("failed expression"), "{form}: {warned}");
     }
+    for (count, extra, expected) in [
+        (15, "i0.io", ""),
+        (15, "other.io", "more than 15"),
+        (1, "a.hook.drydock", "reserved"),
+    ] {
+        let list: Vec<String> = (0..count).map(|index| format!("i{index}.io")).collect();
+        let annotations = json!({LIST_ANNOTATION: list.join(","), format!("evacuation.coordination.k8s.io/priority_{extra}"): "5"});
+        let warned = warnings(&host.post(&pods, &pod(&name, &annotations)).await?)?;
+        ensure!(
+            warned.contains(expected) && warned.is_empty() == expected.is_empty(),
+            "{extra}: {warned}"
+        );
+    }
     assert_eq!(of_workloads(&host, &name, &good, &good).await?.concat(), "");
     for (own, on_template, expected) in [
         (&Value::Null, &bad, "typo"),

@@ -100,6 +100,19 @@ async fn a_deleted_request_continues_only_for_the_instigators_of_an_evacuation()
 }
 
 #[tokio::test]
+async fn a_finished_request_that_a_foreign_finalizer_keeps_loses_its_instigators() {
+    let mut object = request(&json!({}));
+    object["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+    object["metadata"]["finalizers"] = json!(["example.com/other"]);
+    object["status"] = json!({"conditions": [{"type": "Evicted", "status": "True", "reason": "PodDeleted",
+        "message": "", "lastTransitionTime": "1970-01-01T00:00:00Z"}]});
+    let scenario = Scenario::new(&json!({}), Vec::new(), Vec::new(), accepted()).with_request(&object);
+    scenario.reconcile().await;
+    assert_eq!(scenario.calls(), ["PATCH uid-1"]);
+    assert!(scenario.stored()["spec"]["requesters"].is_null());
+}
+
+#[tokio::test]
 async fn the_priorities_of_evacuators_are_recorded_before_their_order() {
     let pod = fixtures::pod(&json!({"metadata": {
         "labels": {"app": "web"}, "annotations": {"evacuation.coordination.k8s.io/priority_e.example.com": "7/last"},

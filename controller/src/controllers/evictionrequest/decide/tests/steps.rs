@@ -52,7 +52,10 @@ impl Simulation {
                 jitter: 0.0,
             };
             let decision = decide(&snapshot, DAY);
-            if matches!(decision.step, Step::Wait | Step::DeleteRequest) {
+            if matches!(
+                decision.step,
+                Step::Wait | Step::DeleteRequest | Step::RemoveRequesters
+            ) {
                 return Ok(decision);
             }
             prop_assert!(!taken.contains(&decision.step), "repeated: {:?}", decision.step);

@@ -1,0 +1,307 @@
+//! Removes the objects of namespaces that were deleted while Kubernetes could not reach this server.
+//!
+//! The store has one record for each namespace with objects: the UIDs of the namespace and of its cluster. If the namespace
+//! is gone or has another UID, its objects are removed, whatever their finalizers. Objects without a record, as earlier
+//! releases left them, and those with the record of another cluster are kept, and belong to the next namespace of that name.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use drydock_proto::kinds::{GROUP, evictionhook};
+use drydock_storage::{
+    At, Damaged, Entry, Key, KeyRange, Outcome, Page, Removable, Revision, Store, StoreError, Transaction,
+    Value,
+};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
+
+use super::namespace_lifecycle::{namespace_not_read, read_namespace};
+use super::rule::is_of;
+use crate::error::ApiError;
+use crate::host::Host;
+use crate::registry::admission::{Operation, WriteAttributes};
+use crate::registry::part::Part;
+use crate::registry::resource::Resource;
+
+/// The resource in the keys of records. It is not served.
+const RECORDS: &str = "namespacerecords";
+/// The namespace whose UID identifies a cluster: it cannot be deleted.
+const CLUSTER_NAMESPACE: &str = "kube-system";
+const SWEEP_PERIOD: Duration = Duration::from_secs(10);
+const PAGE: usize = 500;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    cluster: String,
+    namespace: String,
+}
+
+impl Record {
+    fn of(entry: &Entry) -> Option<Self> {
+        serde_json::from_slice(&entry.value.bytes).ok()
+    }
+}
+
+/// What admission needs of [`NamespaceRecords`], whatever the store.
+pub trait NamespaceGuard: Send + Sync {
+    /// Removes what an earlier namespace of the same name has left, before a write could meet it.
+    ///
+    /// # Errors
+    /// The host or the store cannot be read, or the store cannot be written.
+    fn before_write<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
+}
+
+/// The records of namespaces in a store.
+pub struct NamespaceRecords<S: Store> {
+    store: S,
+    host: Arc<dyn Host>,
+    resources: Vec<Arc<Resource>>,
+    /// By the name and UID of a namespace. A cell is set once the record is current.
+    settled: Mutex<Settled>,
+}
+
+type Settled = HashMap<(String, String), Arc<OnceCell<()>>>;
+
+impl<S: Store> NamespaceRecords<S> {
+    /// Does nothing unless the host has [`Host::namespace_uid`].
+    #[must_use]
+    pub fn new(store: S, host: Arc<dyn Host>, resources: &[Arc<Resource>]) -> Self {
+        Self {
+            store,
+            host,
+            resources: resources
+                .iter()
+                .filter(|one| one.is_namespaced())
+                .cloned()
+                .collect(),
+            settled: Mutex::default(),
+        }
+    }
+
+    /// Sweeps at once and then periodically, until `stopped`.
+    pub async fn run(self: Arc<Self>, stopped: CancellationToken) {
+        let sweeps = async {
+            let mut has_adopted = false;
+            loop {
+                let Some(cluster) = self.host.namespace_uid(CLUSTER_NAMESPACE) else {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    continue;
+                };
+                match self.sweep(&cluster, !has_adopted).await {
+                    Ok(()) => has_adopted = true,
+                    Err(error) => tracing::warn!(%error, "cannot remove the objects of deleted namespaces"),
+                }
+                tokio::time::sleep(SWEEP_PERIOD).await;
+            }
+        };
+        stopped.run_until_cancelled(sweeps).await;
+    }
+
+    /// Settles each namespace whose record differs from the host's cache. With `adopt`, also those that have objects and
+    /// no record. One failure does not stop the others.
+    pub(crate) async fn sweep(&self, cluster: &str, adopt: bool) -> Result<(), ApiError> {
+        self.settled()
+            .retain(|(name, uid), _| self.host.namespace_uid(name).as_ref() == Some(uid));
+        let mut due = BTreeSet::new();
+        for resource in self.resources.iter().filter(|_| adopt) {
+            let (group, plural) = resource.key_prefix();
+            let note = |key: Key, _| drop(due.insert(key.namespace().to_owned()));
+            self.scan(&KeyRange::resource(group, plural), note).await?;
+        }
+        let compare = |key: Key, entry: Option<Entry>| {
+            let is_current = match (
+                entry.as_ref().and_then(Record::of),
+                self.host.namespace_uid(key.name()),
+            ) {
+                (Some(record), Some(uid)) => record.cluster == cluster && record.namespace == uid,
+                (Some(record), None) => record.cluster != cluster,
+                (None, _) => false,
+            };
+            if is_current {
+                due.remove(key.name());
+            } else {
+                due.insert(key.name().to_owned());
+            }
+        };
+        self.scan(&KeyRange::resource(GROUP, RECORDS), compare).await?;
+        let mut result = Ok(());
+        for namespace in due {
+            result = result.and(self.settle(cluster, &namespace).await);
+        }
+        result
+    }
+
+    /// Brings the record of a namespace up to date, after removing the objects of its predecessor.
+    async fn settle(&self, cluster: &str, namespace: &str) -> Result<(), ApiError> {
+        let key = Key::new(GROUP, RECORDS, "", namespace)
+            .map_err(|error| ApiError::internal("the namespace has no valid key").because(error))?;
+        // The record is read first, so that a namespace with another UID is the newer one.
+        let found = match self.store.get(&key).await {
+            // No user could repair it, and without it the objects are kept.
+            Err(StoreError::Corrupt { .. } | StoreError::Sealed { .. }) => {
+                self.store
+                    .remove_damaged(&key, Removable::DamagedOrSealed)
+                    .await?;
+                self.store.get(&key).await?
+            }
+            found => found?,
+        };
+        let live = match read_namespace(&*self.host, namespace).await? {
+            None => None,
+            Some(object) => Some(Record {
+                cluster: cluster.to_owned(),
+                namespace: text(&object, "/metadata/uid")
+                    .ok_or_else(|| ApiError::internal("the namespace has no UID"))?,
+            }),
+        };
+        let stored = found.entry.as_ref().and_then(Record::of);
+        if stored == live {
+            return Ok(());
+        }
+        if stored.is_some_and(|stored| stored.cluster == cluster) {
+            self.remove_objects(namespace, found.revision, live.is_some())
+                .await?;
+        }
+        let value = live.map(|record| Value {
+            bytes: serde_json::json!(record).to_string().into(),
+            form: "record".into(),
+            splice_offset: 0,
+        });
+        let transaction = match (found.entry, value) {
+            (None, None) => return Ok(()),
+            (None, Some(value)) => Transaction::create(key, value),
+            (Some(old), None) => Transaction::delete(key, old.modified),
+            (Some(old), Some(value)) => Transaction::update(key, old.modified, value),
+        };
+        // After a conflict, another request or server has done the same.
+        self.store.transact(transaction).await?;
+        Ok(())
+    }
+
+    /// Removes the objects that existed at `until`. Later ones were accepted by a server that has settled the namespace.
+    async fn remove_objects(
+        &self,
+        namespace: &str,
+        until: Revision,
+        is_recreated: bool,
+    ) -> Result<(), ApiError> {
+        for resource in &self.resources {
+            let (group, plural) = resource.key_prefix();
+            let mut old = Vec::new();
+            let note = |key, entry: Option<Entry>| {
+                old.extend(
+                    entry
+                        .filter(|entry| entry.created <= until)
+                        .map(|entry| (key, entry)),
+                )
+            };
+            self.scan(&KeyRange::namespace(group, plural, namespace), note)
+                .await?;
+            for (key, entry) in old {
+                if is_recreated && self.has_pod(resource, namespace, &entry).await? {
+                    continue;
+                }
+                let mut base = entry.modified;
+                loop {
+                    match self
+                        .store
+                        .transact(Transaction::delete(key.clone(), base))
+                        .await?
+                    {
+                        Outcome::Conflict {
+                            current: Some(newer), ..
+                        } if newer.created <= until => base = newer.modified,
+                        Outcome::Conflict { .. } => break,
+                        Outcome::Committed { .. } => {
+                            tracing::info!(%key, "removed an object of a namespace that was deleted");
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the object is a request whose pod exists. It then belongs to the new namespace, and was accepted by an
+    /// earlier release or by a server whose cache was behind.
+    async fn has_pod(&self, resource: &Resource, namespace: &str, entry: &Entry) -> Result<bool, ApiError> {
+        let object = resource.decode(&entry.value).unwrap_or_default();
+        let Some(name) = text(&object, "/spec/target/pod/name") else {
+            return Ok(false);
+        };
+        let pod = self
+            .host
+            .pod(namespace, &name)
+            .await
+            .map_err(namespace_not_read)?;
+        Ok(pod.is_some_and(|pod| text(&pod, "/metadata/uid") == text(&object, "/spec/target/pod/uid")))
+    }
+
+    /// Visits every key of a range, with its entry if that can be read.
+    async fn scan(
+        &self,
+        range: &KeyRange,
+        mut visit: impl FnMut(Key, Option<Entry>),
+    ) -> Result<(), StoreError> {
+        let mut after = String::new();
+        loop {
+            let page = Page {
+                after: after.clone(),
+                limit: PAGE,
+                damaged: Damaged::SetApart,
+            };
+            let scan = self.store.scan(range, At::Latest, page).await?;
+            let read = scan.entries.into_iter().map(|(key, entry)| (key, Some(entry)));
+            for (key, entry) in read.chain(scan.damaged.into_iter().map(|(key, _)| (key, None))) {
+                after = after.max(key.as_str().to_owned());
+                visit(key, entry);
+            }
+            if !scan.more {
+                return Ok(());
+            }
+        }
+    }
+
+    fn settled(&self) -> MutexGuard<'_, Settled> {
+        self.settled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<S: Store> NamespaceGuard for NamespaceRecords<S> {
+    fn before_write<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
+        async move {
+            // An apply of a hook could take over one of the same name, and nothing in a hook tells its namespace's UID.
+            let is_hook =
+                is_of(write, &evictionhook::KIND) && write.part == Part::Main && write.object.is_some();
+            if write.namespace.is_empty()
+                || write.dry_run
+                || !(is_hook || write.operation == Operation::Create)
+            {
+                return Ok(());
+            }
+            let Some(cluster) = self.host.namespace_uid(CLUSTER_NAMESPACE) else {
+                return Ok(());
+            };
+            let settle = || self.settle(&cluster, write.namespace).boxed();
+            let Some(uid) = self.host.namespace_uid(write.namespace).filter(|_| !is_hook) else {
+                return settle().await;
+            };
+            let cell = Arc::clone(
+                self.settled()
+                    .entry((write.namespace.to_owned(), uid))
+                    .or_default(),
+            );
+            cell.get_or_try_init(settle).await.copied()
+        }
+        .boxed()
+    }
+}
+
+fn text(object: &serde_json::Value, pointer: &str) -> Option<String> {
+    Some(object.pointer(pointer)?.as_str()?.to_owned())
+}

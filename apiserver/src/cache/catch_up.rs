@@ -1,0 +1,56 @@
+//! Keeps a server unready after an outage of its store until the caches have caught up. Otherwise it would answer reads
+//! with 429 while other servers could serve them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drydock_storage::{Health, Store};
+use futures_util::future::join_all;
+
+use super::watch_cache::WatchCache;
+
+/// How often the health of the store is read. An outage lasts longer, since members are probed once a second.
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// Whether the caches may be behind because the store was unreachable. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct CatchUp {
+    is_behind: Arc<AtomicBool>,
+}
+
+impl CatchUp {
+    /// The readiness of a server whose store has this health.
+    ///
+    /// # Errors
+    /// Why it is not ready.
+    pub fn readiness(&self, health: Health) -> Result<(), String> {
+        match health {
+            Health::Failed(reason) => Err(reason),
+            Health::Unreachable(reason) => {
+                self.is_behind.store(true, Ordering::Relaxed);
+                Err(reason)
+            }
+            Health::Ready | Health::ReadOnly(_) if self.is_behind.load(Ordering::Relaxed) => {
+                Err("etcd was unreachable, and the caches have not caught up yet".to_owned())
+            }
+            Health::Ready | Health::ReadOnly(_) => Ok(()),
+        }
+    }
+
+    /// Notices outages, and when every cache has reached the store's revision after one. Never returns.
+    pub async fn run<S: Store>(self, health: impl Fn() -> Health, caches: Vec<WatchCache<S>>) {
+        loop {
+            if matches!(health(), Health::Unreachable(_)) {
+                self.is_behind.store(true, Ordering::Relaxed);
+            } else if self.is_behind.load(Ordering::Relaxed) {
+                let reads = join_all(caches.iter().map(|cache| cache.reads.fresh())).await;
+                if reads.iter().all(Result::is_ok) {
+                    tracing::info!("the caches have caught up with the store");
+                    self.is_behind.store(false, Ordering::Relaxed);
+                }
+            }
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+}
