@@ -109,7 +109,7 @@ impl<S: Store> NamespaceRecords<S> {
         let mut due = BTreeSet::new();
         for resource in self.resources.iter().filter(|_| adopt) {
             let (group, plural) = resource.key_prefix();
-            let note = |key: Key, _| drop(due.insert(key.namespace().to_owned()));
+            let note = |key: Key, _| due.extend([key.namespace().to_owned()]);
             self.scan(&KeyRange::resource(group, plural), note).await?;
         }
         let compare = |key: Key, entry: Option<Entry>| {
