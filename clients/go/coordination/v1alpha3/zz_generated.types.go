@@ -109,6 +109,65 @@ type Escalation struct {
 	SkipInterceptorsAfterSeconds *int32 `json:"skipInterceptorsAfterSeconds,omitempty"`
 }
 
+// EvictionHook waits, calls the pod or runs a Job before a selected pod is evicted.
+//
+// +genclient
+// +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
+type EvictionHook struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+	Spec              EvictionHookSpec   `json:"spec"`
+	Status            EvictionHookStatus `json:"status,omitempty"`
+}
+
+// +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
+type EvictionHookList struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata,omitempty"`
+	Items           []EvictionHook `json:"items"`
+}
+
+type EvictionHookSpec struct {
+	// Limits and orders the evictions of the selected pods. If unset, http and job take one pod at a time, and wait has
+	// no limit.
+	Group *HookGroup `json:"group,omitempty"`
+	// Sends POST to the pod until it answers 200. Requires permission to create and delete pods/proxy.
+	HTTP *HookHTTP `json:"http,omitempty"`
+	// Runs a Job. Requires permission to create Jobs.
+	Job *HookJob `json:"job,omitempty"`
+	// What follows a failure or the timeout: Block keeps the pod and retries, Continue evicts it. If unset, Continue for
+	// wait, and Block otherwise.
+	OnFailure string `json:"onFailure,omitempty"`
+	// Selects pods in the hook's namespace. An empty selector selects all of them.
+	PodSelector metav1.LabelSelector `json:"podSelector"`
+	// From 0 to 100000, except 10000. The interceptor with the highest priority becomes active first. Immutable.
+	Priority *int32 `json:"priority,omitempty"`
+	// How many seconds one attempt of the action may take. The wait for a slot of the group does not count.
+	TimeoutSeconds int32 `json:"timeoutSeconds"`
+	// Waits for the pod. At most one of wait, http and job may be set.
+	Wait *HookWait `json:"wait,omitempty"`
+	// A CEL expression over `pod`, evaluated when the pod's turn comes. If it is false, the action is skipped. An error
+	// counts as a failure.
+	When string `json:"when,omitempty"`
+}
+
+type EvictionHookStatus struct {
+	// Accepted is False while the hook cannot work. Protected is False while no PodDisruptionBudget selects the pods of
+	// its group.
+	// +listType=map
+	// +listMapKey=type
+	Conditions []metav1.Condition `json:"conditions,omitempty"`
+	// The number of pods that the hook selects.
+	MatchedPods *int32 `json:"matchedPods,omitempty"`
+	// The generation most recently processed by the controller.
+	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
+	// The pods that hold a slot of the group. At most 500.
+	// +listType=atomic
+	Slots []HookSlot `json:"slots,omitempty"`
+	// The number of pods that wait for a slot.
+	WaitingPods *int32 `json:"waitingPods,omitempty"`
+}
+
 // EvictionInterceptor registers an interceptor for all pods that match its rule.
 //
 // +genclient
@@ -267,6 +326,68 @@ type GatePrometheus struct {
 	Source string `json:"source"`
 }
 
+type HookGroup struct {
+	// Among the pods whose eviction is requested, those that match go last.
+	Last *metav1.LabelSelector `json:"last,omitempty"`
+	// How many selected pods may be unavailable, for whatever reason: a number, or a percentage that is rounded down
+	// and is at least 1. Defaults to 1.
+	MaxUnavailable *intstr.IntOrString `json:"maxUnavailable,omitempty"`
+	// A node label. Pods are evicted in one value of it at a time, and maxUnavailable applies within that value.
+	TopologyKey string `json:"topologyKey,omitempty"`
+}
+
+type HookHTTP struct {
+	// The path, with an optional query.
+	Path string `json:"path,omitempty"`
+	// The name of a container port of the pod.
+	Port string `json:"port"`
+}
+
+type HookJob struct {
+	// The name of a suspended CronJob in the hook's namespace, whose Job template is copied.
+	FromCronJob string `json:"fromCronJob"`
+}
+
+type HookSlot struct {
+	// The number of the current or last attempt, from 1.
+	Attempt *int32 `json:"attempt,omitempty"`
+	// When the attempt, or the wait for a replacement, times out.
+	Deadline *metav1.Time `json:"deadline,omitempty"`
+	// What was called. DELETE goes there after a cancellation, even if the hook has changed.
+	HTTP *HookHTTP `json:"http,omitempty"`
+	// The name of that attempt's Job.
+	Job string `json:"job,omitempty"`
+	// What the hook waits for, or why the attempt failed. At most 1024 bytes.
+	Message string `json:"message,omitempty"`
+	// When the failed action is retried.
+	NextAttemptTime *metav1.Time `json:"nextAttemptTime,omitempty"`
+	// The node of the pod.
+	Node string `json:"node,omitempty"`
+	// How many pods that controller had when the slot was taken.
+	OwnerPods *int32 `json:"ownerPods,omitempty"`
+	// The UID of the pod's controller, which is to replace it.
+	OwnerUID string `json:"ownerUID,omitempty"`
+	// Pending, Running, Failed, Canceling, Evicting or Replacing.
+	Phase string `json:"phase"`
+	// The name of the pod.
+	Pod string `json:"pod"`
+	// The UID of the EvictionRequest.
+	RequestUID string `json:"requestUID,omitempty"`
+	// When the phase began. Replacing keeps the time of Evicting.
+	Since *metav1.Time `json:"since,omitempty"`
+	// When the slot was taken.
+	StartTime *metav1.Time `json:"startTime,omitempty"`
+	// The UID of the pod, which is the name of its EvictionRequest.
+	UID types.UID `json:"uid"`
+	// The node's value of the group's topologyKey.
+	Zone string `json:"zone,omitempty"`
+}
+
+type HookWait struct {
+	// A CEL expression over `pod` that ends the wait when it is true. If empty, the wait ends with the pod.
+	Until string `json:"until,omitempty"`
+}
+
 type InterceptorStatus struct {
 	// When the controller made the interceptor active. The first deadline counts from here. Kept if a write omits it.
 	ActivationTime *metav1.Time `json:"activationTime,omitempty"`
@@ -303,6 +424,8 @@ type LoadBalancers struct {
 }
 
 type MaintenanceTemplate struct {
+	// As in a NodeMaintenance. The wait does not count against timeouts.drainSeconds.
+	BusyPodTimeoutSeconds *int32 `json:"busyPodTimeoutSeconds,omitempty"`
 	// As in a NodeMaintenance. Only with the action external, until Completed.
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
 	// As in a NodeMaintenance, but defaults to Ignore: Jobs and a booting node need DaemonSet pods.
@@ -355,6 +478,9 @@ type NodeMaintenanceList struct {
 }
 
 type NodeMaintenanceSpec struct {
+	// How many seconds at most the drain waits for a pod that can finish and is marked as not to be disrupted. If
+	// unset, it does not wait.
+	BusyPodTimeoutSeconds *int32 `json:"busyPodTimeoutSeconds,omitempty"`
 	// For a maintenance of one node: uncordoning the node completes the maintenance instead of being reverted.
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
 	// Drain (if unset) or Ignore. Ignore leaves DaemonSet pods and static pods alone, and sets no taint. May change
