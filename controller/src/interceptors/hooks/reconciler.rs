@@ -134,7 +134,21 @@ impl Reconciler {
             Ok(selection) => pass.run(&selection).await?,
             Err(error) => pass.reject(&error).await?,
         }
-        pass.failure.map_or(Ok(pass.next.into_iter().min()), Err)
+        let is_idle = pass.turns.is_empty() && slots(&pass.hook).is_empty();
+        match pass.failure {
+            Some(error) if is_idle || error.is_conflict() => return Err(error),
+            // A backoff would delay the timeouts and escalations of all its pods.
+            Some(error) => {
+                tracing::warn!(namespace = key.0, name = key.1, %error, cause = error.cause(), "a call for an eviction hook failed");
+                let warning = EventContent::warning("CallFailed", "Intercept", format!("Retrying: {error}."));
+                self.actor
+                    .context
+                    .events
+                    .publish(&object_reference(&*pass.hook), warning);
+            }
+            None => {}
+        }
+        Ok(pass.next.into_iter().min())
     }
 
     fn hooks(&self, key: &ObjectKey) -> Api<Lean<EvictionHook>> {
@@ -174,7 +188,10 @@ impl Pass<'_> {
                 .extend(decision.next.into_iter().chain([of.after(BUSY_POLL)]));
         }
         for name in &decision.obsolete_jobs {
-            of.actor.delete_job(namespace(&hook), name).await?;
+            // Its TTL removes a Job that cannot be deleted now.
+            if let Err(error) = of.actor.delete_job(namespace(&hook), name).await {
+                self.failed(error);
+            }
         }
         let mut status = hook.status.clone().unwrap_or_default();
         status.slots.clone_from(&decision.slots);
@@ -246,7 +263,7 @@ impl Pass<'_> {
             };
             match fault {
                 Ok(fault) => self.memory.of_generation.checked(fault, has_pods, now),
-                Err(error) => self.failed(error),
+                Err(error) => return self.failed(error),
             }
         }
         self.next
@@ -350,7 +367,7 @@ impl Pass<'_> {
             }
         }
         let decision = decide_with(self.memory);
-        if !decision.unevaluated.is_empty() {
+        if !decision.unevaluated.is_empty() && self.failure.is_none() {
             self.next.push(of.after(CONFLICT_DELAY));
         }
         decision
