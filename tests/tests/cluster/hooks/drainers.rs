@@ -20,7 +20,13 @@ async fn kubectl_drain_runs_the_job_and_does_not_evict_its_pod() -> Result<()> {
     let operate = async {
         for _ in &pods {
             let runner = app.runner().await?;
-            evict(&app, name(&runner)).await?.expect(429)?;
+            // As any client, it asks again if the bridge could not write the request in time.
+            eventually("the request of the Job's pod", TIMEOUT, async || {
+                let status = evict(&app, name(&runner)).await?.expect(429)?;
+                ensure!(status.to_string().contains("db.hook.drydock"), "{status}");
+                Ok(Some(()))
+            })
+            .await?;
             app.shows(&request_of(&runner), "Waiting for Job").await?;
             app.end(&runner, "Succeeded").await?;
         }
@@ -66,6 +72,13 @@ async fn a_rollout_waits_for_a_wait_hook() -> Result<()> {
     )
     .await?;
     app.evicted(&pods[0]).await?;
+    for maintenance in app.selecting("NodeMaintenance").await? {
+        app.becomes(&path_of(&maintenance), "Drained").await?;
+        app.patch(&path_of(&maintenance), json!({"spec": {"stage": "Complete"}}))
+            .await?;
+    }
+    app.becomes(&app.path("NodeRollout", &app.name), "Complete")
+        .await?;
     app.remove().await
 }
 
