@@ -22,8 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 pub(super) struct Memory {
     /// The hook as last read or written, which may be newer than the cached one.
     latest: Option<Arc<EvictionHook>>,
-    /// When its status was last written.
-    pub(super) written_at: Timestamp,
+    /// When its status was last written, or first differed.
+    pub(super) written_at: Option<Timestamp>,
     pub(super) of_generation: Generation,
     /// Calls of pods, and Jobs that could not be created, by the UID of the pod.
     pub(super) attempts: HashMap<String, Attempt>,

@@ -418,7 +418,9 @@ impl Pass<'_> {
             return Ok(());
         };
         let stored = hook.status.clone().unwrap_or_default();
-        let due = self.memory.written_at.checked_add(COUNT_INTERVAL).unwrap_or(now);
+        // A new leader waits too: it counts no waiting pod until it has resumed the turns.
+        let written_at = *self.memory.written_at.get_or_insert(now);
+        let due = written_at.checked_add(COUNT_INTERVAL).unwrap_or(now);
         let is_urgent = (&stored.slots, &stored.conditions, stored.observed_generation)
             != (&status.slots, &status.conditions, status.observed_generation);
         if !is_urgent && due > now {
@@ -430,7 +432,7 @@ impl Pass<'_> {
             context.metrics.count_invalid_status_write("evictionhooks");
         }
         self.memory.newest(cached(written?));
-        self.memory.written_at = now;
+        self.memory.written_at = Some(now);
         for condition in status
             .conditions
             .iter()

@@ -39,8 +39,8 @@ async fn each_member_gets_one_job_and_one_goes_at_a_time_with_a_crash_after_each
         app.request_eviction(pod).await?;
     }
     let ends = async {
-        for pod in &pods {
-            // Each step includes the start of a controller.
+        // The highest ordinal goes first, and each step includes the start of a controller.
+        for pod in pods.iter().rev() {
             let path = crate::fixture::request_of(pod);
             app.slow().becomes(&path, "Evicted").await?;
         }
