@@ -7,4 +7,5 @@ mod crashes;
 mod drainers;
 mod http;
 mod jobs;
+mod plugin;
 mod tenant;

@@ -2,6 +2,7 @@
 
 mod advice;
 mod apps;
+mod busy;
 mod drain;
 mod kubectl;
 mod page;
