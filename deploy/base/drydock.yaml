@@ -1218,7 +1218,10 @@ spec:
     messageExpression: >-
       strings.quote(variables.invalidNames[0]) + ' is not a valid interceptor name: use a lowercase name such as
       backup.example.com; k8s.io, kubernetes.io and hook.drydock are reserved'
-  - expression: size(variables.declared) <= 15 || size(variables.declared.distinct()) <= 15
+  # Kubernetes 1.32 has no distinct(), so a name that occurs n times counts as 1/n each time.
+  - expression: >-
+      size(variables.declared) <= 15 || (size(variables.declared) <= 100 &&
+      variables.declared.map(name, 1.0 / double(size(variables.declared.filter(other, other == name)))).sum() < 15.5)
     message: the annotations declare more than 15 interceptors, so every EvictionRequest of the pod would be canceled
   - expression: size(variables.invalidPriorities) == 0
     messageExpression: >-
