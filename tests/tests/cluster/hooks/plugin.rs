@@ -38,7 +38,7 @@ async fn the_plugin_shows_a_hook_its_slot_and_the_log_of_its_failed_job() -> Res
     plugin.prints("preflight shown-a", 0, "HookWithoutBudget").await?;
 
     plugin.ok("drain shown-a").await?;
-    let runner = app.runner().await?;
+    let mut runner = app.runner().await?;
     let slot = app.get(&hook).await?["status"]["slots"][0].take();
     let holder = text(&slot["pod"])?;
     let waiting = if holder == name(&pods[0]) {
@@ -56,6 +56,11 @@ async fn the_plugin_shows_a_hook_its_slot_and_the_log_of_its_failed_job() -> Res
         shows(&plugin, line, &held).await?;
     }
 
+    // The backoff after the fourth failure is long enough for the commands below.
+    for _ in 0..3 {
+        app.end(&runner, "Failed").await?;
+        runner = app.runner().await?;
+    }
     let job = text(&runner["metadata"]["labels"]["job-name"])?;
     app.end(&runner, "Failed").await?;
     let log = format!("kubectl logs job/{job} -n shown");

@@ -113,7 +113,9 @@ fn of_node<'a>(progress: &Progress<'a>, one: NodeProgress<'a>) -> Vec<NodeBlocke
 fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> Option<Cause<'a>> {
     let (node, timer) = (one.node, progress.timer);
     if let Some(protected) = progress.targets.protected.get(&pod.id) {
-        let since = node.drain_start.max(pod.created).unwrap_or(timer.now);
+        // The first plan of a drain has not recorded its start yet.
+        let start = node.drain_start.unwrap_or(timer.now);
+        let since = pod.created.map_or(start, |created| created.max(start));
         Some(of_protected(*protected, since))
     } else if progress.is_targeted(pod) {
         let cause = of_targeted(progress.cluster.state, pod, timer);
