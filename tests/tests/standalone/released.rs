@@ -1,61 +1,133 @@
-//! What release 0.1.0 stored is served as it served it. Its server wrote the files of `tests/fixtures/0.1.0`: never
-//! regenerate them. Export 2 and the etcd values are encrypted, each kind by another provider.
+//! What a release stored is served as it served it. Its programs wrote the files of `tests/fixtures/VERSION`: never
+//! regenerate them. Export 2 and the etcd values are encrypted. The files of 0.1.1 are from real nodes in mid-rollout.
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use drydock_drain::agent::Agent;
+use drydock_drain::rollout::Marks;
+use drydock_drain::surge::{self, Raise, Release, deletion_cost};
 use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::objects::ROOT;
 use drydock_tests::standalone::Standalone;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/0.1.0");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 
-fn encryption() -> String {
-    format!("--encryption-provider-config={FIXTURES}/encryption.yaml")
+fn fixture<T: DeserializeOwned>(release: &str, file: &str) -> Result<T> {
+    let bytes = std::fs::read(format!("{FIXTURES}/{release}/{file}"))?;
+    Ok(serde_json::from_slice(&bytes)?)
 }
 
-async fn serves_the_objects(flags: &[&str]) -> Result<()> {
-    let server = Standalone::start_with(&[flags, &[&encryption()]].concat()).await?;
+fn encryption(release: &str) -> String {
+    format!("--encryption-provider-config={FIXTURES}/{release}/encryption.yaml")
+}
+
+/// The objects of a list, or a single one, without the resource versions that an import changes.
+fn comparable(objects: &Value) -> Vec<Value> {
+    let mut objects = objects
+        .as_array()
+        .cloned()
+        .unwrap_or_else(|| vec![objects.clone()]);
+    for object in &mut objects {
+        object["metadata"]["resourceVersion"] = Value::Null;
+    }
+    objects
+}
+
+async fn serves_the_objects(release: &str, flags: &[&str]) -> Result<()> {
+    let server = Standalone::start_with(&[flags, &[&encryption(release)]].concat()).await?;
     let caller = server.caller(Protocol::Http2)?;
-    let objects: BTreeMap<String, Value> =
-        serde_json::from_slice(&std::fs::read(format!("{FIXTURES}/objects.json"))?)?;
-    for (resource, mut object) in objects {
+    for (resource, objects) in fixture::<BTreeMap<String, Value>>(release, "objects.json")? {
         let list = caller.get(&format!("{ROOT}/{resource}")).await?.expect(200)?;
-        object["metadata"]["resourceVersion"] = list["items"][0]["metadata"]["resourceVersion"].clone();
-        assert_eq!(list["items"], json!([object]));
+        assert_eq!(comparable(&list["items"]), comparable(&objects), "{release}");
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn exports_are_imported() -> Result<()> {
-    for format in [1, 2] {
+    for (release, format) in [("0.1.0", 1), ("0.1.0", 2), ("0.1.1", 2)] {
         let directory = tempfile::tempdir()?;
         let data = directory.path().join("data").display().to_string();
         let output = Command::new(own_binaries().await?.join("drydock-apiserver"))
-            .args(["storage", "import", "--data-dir", &data, &encryption()])
-            .arg(format!("--from={FIXTURES}/format-{format}.export"))
+            .args(["storage", "import", "--data-dir", &data, &encryption(release)])
+            .arg(format!("--from={FIXTURES}/{release}/format-{format}.export"))
             .output()
             .await?;
         ensure!(output.status.success(), "{output:?}");
-        serves_the_objects(&["--data-dir", &data]).await?;
+        serves_the_objects(release, &["--data-dir", &data]).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn the_etcd_layout_is_served() -> Result<()> {
-    let etcd = Etcd::start(1, &[]).await?;
-    let values: BTreeMap<String, String> =
-        serde_json::from_slice(&std::fs::read(format!("{FIXTURES}/etcd-layout-1.json"))?)?;
-    for (key, value) in values {
-        etcd.etcdctl(&["put", &key], &STANDARD.decode(value)?).await?;
+    for release in ["0.1.0", "0.1.1"] {
+        let etcd = Etcd::start(1, &[]).await?;
+        for (key, value) in fixture::<BTreeMap<String, String>>(release, "etcd-layout-1.json")? {
+            etcd.etcdctl(&["put", &key], &STANDARD.decode(value)?).await?;
+        }
+        let flags = etcd.server_flags();
+        serves_the_objects(release, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     }
-    let flags = etcd.server_flags();
-    serves_the_objects(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await
+    Ok(())
+}
+
+/// The volume was copied while its server ran, so the newest writes are only in the write-ahead log.
+#[tokio::test]
+async fn the_volume_of_a_running_server_is_served() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let data = directory.path().display().to_string();
+    let output = Command::new("tar")
+        .args(["--extract", "--directory", &data])
+        .arg(format!("--file={FIXTURES}/0.1.1/rocksdb.tar.gz"))
+        .output()
+        .await?;
+    ensure!(output.status.success(), "{output:?}");
+    serves_the_objects("0.1.1", &["--data-dir", &data]).await
+}
+
+#[test]
+fn surges_are_recognized_and_can_be_undone() -> Result<()> {
+    let marks: Value = fixture("0.1.1", "marks.json")?;
+    let metadata = |name: &str| serde_json::from_value::<ObjectMeta>(marks[name]["metadata"].clone());
+
+    let pod = metadata("surgedPod")?;
+    assert!(surge::is_marked(&pod));
+    let release = Release::of(&pod).context("the record of the surge")?;
+    assert!(release.is_replacement(&metadata("replacementPod")?));
+    let undone = surge::undo_release(&pod, None);
+    assert_eq!(
+        undone["metadata"]["ownerReferences"][1]["uid"],
+        marks["replacementPod"]["metadata"]["ownerReferences"][0]["uid"]
+    );
+
+    let undone = Raise::undo(&metadata("raisedAutoscaler")?, 2);
+    assert_eq!(marks["raisedAutoscaler"]["spec"]["minReplicas"], 2);
+    assert_eq!(undone["spec"], json!({"minReplicas": 1}));
+
+    let restored = deletion_cost::restore(&metadata("loweredPod")?);
+    assert_eq!(restored["metadata"]["annotations"][deletion_cost::COST], "7");
+    Ok(())
+}
+
+#[test]
+fn the_marks_of_rollouts_and_agents_on_nodes_are_read() -> Result<()> {
+    let marks: Value = fixture("0.1.1", "marks.json")?;
+    let rollout = marks["rolloutUid"].as_str().context("the rollout's UID")?;
+    for (name, is_done) in [("doneNode", true), ("pendingNode", false)] {
+        let node: Node = serde_json::from_value(marks[name].clone())?;
+        assert_eq!(Marks::is_done(&node, rollout), is_done, "{name}");
+        assert_eq!(Marks::of(&node).is_pending, !is_done, "{name}");
+        assert!(Agent::of(&node, |namespace, _| namespace == "drydock-node-agent").is_some());
+    }
+    Ok(())
 }

@@ -37,3 +37,17 @@ fn an_upgraded_controller_continues_from_released_records_without_a_write() {
         assert_eq!(cluster.execute().nodes, [], "{text}");
     }
 }
+
+#[test]
+fn a_record_that_a_released_controller_wrote_in_a_rollout_is_read_whole() {
+    let marks = include_str!(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/fixtures/0.1.1/marks.json"
+    ));
+    let marks: serde_json::Value = serde_json::from_str(marks).unwrap();
+    let text =
+        marks.pointer("/drainingNode/metadata/annotations/nodemaintenance.coordination.k8s.io~1status");
+    let text = text.unwrap().as_str().unwrap();
+    let record: NodeRecord = serde_json::from_str(text).unwrap();
+    assert_eq!(serde_json::to_string(&record).unwrap(), text);
+}
