@@ -40,7 +40,7 @@ crates() {
 sbom() {
   local content=$work/content programs
   mkdir "$content"
-  tar --extract --file "$2" --directory "$content"
+  tar --extract --touch --file "$2" --directory "$content"
   if [ $# -eq 3 ]; then
     mapfile -t programs < <(find "$content" -type f -executable -printf '%f\n' | sed 's/\.exe$//')
     crates "$3" "${programs[@]}" >"$content/Cargo.lock"
