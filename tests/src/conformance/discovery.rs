@@ -145,7 +145,7 @@ pub async fn groups_are_listed_in_both_forms(api: &Endpoint) -> Result<()> {
         .with_context(|| format!("v1alpha3 is not listed: {group}"))?;
     assert_eq!(version["freshness"], "Current");
     let resources = version["resources"].as_array().context("resources")?;
-    assert_eq!(resources.len(), 4);
+    assert_eq!(resources.len(), RESOURCES.len() / 2);
     for resource in resources {
         assert_eq!(resource["verbs"], json!(VERBS));
         ensure!(
