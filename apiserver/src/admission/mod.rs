@@ -64,7 +64,7 @@ pub use self::configuration::{AdmissionFileError, AdmissionSettings};
 pub use self::enabled::{EnabledPlugins, PluginName};
 use self::hook_access::HookAccess;
 pub use self::hook_access::HookLimits;
-pub use self::namespace_records::{NamespaceGuard, NamespaceRecords};
+pub use self::namespace_records::{NamespaceGuard, NamespaceRecords, restored_record};
 pub use self::pod_interceptors::InterceptorRules;
 use self::rule::{Access, Rule};
 pub use self::stored_rules::StoredRules;

@@ -44,6 +44,29 @@ impl Record {
     fn of(entry: &Entry) -> Option<Self> {
         serde_json::from_slice(&entry.value.bytes).ok()
     }
+
+    fn to_value(&self) -> Value {
+        Value {
+            bytes: serde_json::json!(self).to_string().into(),
+            form: "record".into(),
+            splice_offset: 0,
+        }
+    }
+}
+
+/// The value of a restored record; `None` for any other key. It names no cluster, so the objects that somebody has restored are
+/// kept even if their namespace was recreated since the backup.
+#[must_use]
+pub fn restored_record(key: &Key, value: &Value) -> Option<Value> {
+    if (key.group(), key.resource()) != (GROUP, RECORDS) {
+        return None;
+    }
+    let stored: Record = serde_json::from_slice(&value.bytes).ok()?;
+    let restored = Record {
+        cluster: String::new(),
+        namespace: stored.namespace,
+    };
+    (!stored.cluster.is_empty()).then(|| restored.to_value())
 }
 
 /// What admission needs of [`NamespaceRecords`], whatever the store.
@@ -166,11 +189,7 @@ impl<S: Store> NamespaceRecords<S> {
             self.remove_objects(namespace, found.revision, live.is_some())
                 .await?;
         }
-        let value = live.map(|record| Value {
-            bytes: serde_json::json!(record).to_string().into(),
-            form: "record".into(),
-            splice_offset: 0,
-        });
+        let value = live.as_ref().map(Record::to_value);
         let transaction = match (found.entry, value) {
             (None, None) => return Ok(()),
             (None, Some(value)) => Transaction::create(key, value),
@@ -304,4 +323,25 @@ impl<S: Store> NamespaceGuard for NamespaceRecords<S> {
 
 fn text(object: &serde_json::Value, pointer: &str) -> Option<String> {
     Some(object.pointer(pointer)?.as_str()?.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_record_belongs_to_no_cluster() {
+        let record = |cluster: &str| {
+            Record {
+                cluster: cluster.to_owned(),
+                namespace: "uid".to_owned(),
+            }
+            .to_value()
+        };
+        let restored =
+            |resource, value| restored_record(&Key::new(GROUP, resource, "", "shop").unwrap(), &value);
+        assert_eq!(restored(RECORDS, record("here")).unwrap().bytes, record("").bytes);
+        assert!(restored(RECORDS, record("")).is_none());
+        assert!(restored("nodemaintenances", record("here")).is_none());
+    }
 }

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use serde::Deserialize as _;
 use serde_json::json;
 
+use crate::admission::restored_record;
 use crate::error::ApiError;
 use crate::registry::kinds;
 use crate::registry::registration::UnusableSchema;
@@ -30,11 +31,11 @@ impl Marker {
         })
     }
 
-    /// The object with its annotation; `None` if it needs none.
+    /// The object with its annotation, or the record of a namespace without its cluster; `None` if nothing changes.
     pub(super) fn mark(&self, key: &Key, value: &Value) -> Result<Option<Value>, ApiError> {
         let prefix = (key.group(), key.resource());
         let Some(resource) = self.resources.iter().find(|one| one.key_prefix() == prefix) else {
-            return Ok(None);
+            return Ok(restored_record(key, value));
         };
         let mut object = resource.decode(value)?;
         let Some(name) = annotation(resource.kind, &object) else {
