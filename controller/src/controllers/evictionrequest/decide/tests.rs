@@ -506,7 +506,12 @@ fn request_being_deleted_ends_with_its_pod() {
         ttl: Some(Duration::ZERO),
         ..request
     };
-    check(&finished, &absent(), &Step::Wait, None);
+    check(&finished, &absent(), &Step::RemoveRequesters, None);
+    let released = Request {
+        has_requesters: false,
+        ..finished
+    };
+    check(&released, &absent(), &Step::Wait, None);
 }
 
 #[test]
