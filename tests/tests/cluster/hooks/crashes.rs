@@ -1,20 +1,27 @@
 //! kill -9 of the controller after each of its writes, while two members with a Job hook are evicted.
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
 use anyhow::{Result, ensure};
 use drydock_tests::cluster::Part;
+use drydock_tests::lock;
 use serde_json::{Value, json};
 
 use super::app::{App, DB, members};
 use crate::fixture::{Cluster, Fuse, is_terminating, is_true, pdb};
 
 /// A controller that dies after the intent to evict writes it again, so the crash comes after the eviction that follows.
+/// A Job is deleted again by each controller until its slot is freed, so only the first deletion counts.
 fn is_write(request: &str) -> bool {
+    static DELETED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let line = request.lines().next().unwrap_or_default();
     line.contains("/namespaces/hook-crash/")
         && !["GET ", "dryRun", "/events"]
             .iter()
             .any(|other| line.contains(other))
         && !request.contains("lastAttemptTime")
+        && (!line.starts_with("DELETE ") || lock(&DELETED).insert(line.to_owned()))
 }
 
 fn revision(event: &Value) -> Option<u64> {
