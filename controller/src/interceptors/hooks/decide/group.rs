@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use drydock_client::evictionhook::{Phase, Slot};
 
 use crate::interceptors::hooks::model::{Health, Member, View};
+use crate::runtime::conditions::whole_seconds;
 
 /// How many unavailable members a message names.
 const NAMED: usize = 3;
@@ -200,6 +201,7 @@ impl Group {
             clauses.push(format!("{} has a slot", member.name));
         }
         let mut slot = Slot::default();
+        slot.start_time = Some(whole_seconds(view.now));
         slot.pod.clone_from(&member.name);
         slot.uid.clone_from(&member.uid);
         slot.request_uid.clone_from(&member.request.uid);
