@@ -43,6 +43,9 @@ pub(super) struct Reader<'a> {
     pub(super) now: Timestamp,
 }
 
+/// A node of a list. An empty spec may be left out.
+type ListedNode = Object<Option<NotUsed>, ListedStatus>;
+
 /// The part of a node's status that says whether it is ready. The rest, such as its images, is not decoded.
 #[derive(Debug, Clone, Default, Deserialize)]
 struct ListedStatus {
@@ -186,7 +189,7 @@ impl Reader<'_> {
     /// No field selector covers readiness, so this lists all nodes.
     async fn unready_nodes(&self) -> Result<Vec<Node>, Error> {
         let host = self.context.clients.host.clone();
-        let nodes: Api<Object<NotUsed, ListedStatus>> = Api::all_with(host, &ApiResource::erase::<Node>(&()));
+        let nodes: Api<ListedNode> = Api::all_with(host, &ApiResource::erase::<Node>(&()));
         let is_ready = |one: &ListedCondition| one.type_ == "Ready" && one.status == "True";
         let mut unready = Vec::new();
         for_each_listed(&nodes, ListParams::default(), |node| {
@@ -264,5 +267,20 @@ async fn get<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str) -> R
     match call(api.get(name)).await {
         Err(error) if error.is_not_found() => Ok(None),
         read => read.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_without_a_spec_is_read() {
+        let status = json!({"conditions": [{"type": "Ready", "status": "False"}]});
+        let node: ListedNode =
+            serde_json::from_value(json!({"metadata": {"name": "n1"}, "status": status})).unwrap();
+        assert_eq!(node.status.unwrap().conditions[0].status, "False");
     }
 }
