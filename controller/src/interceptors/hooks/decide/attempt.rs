@@ -252,6 +252,12 @@ impl<'a> Round<'a> {
                 Happening::Succeeded,
                 "The wait is over: spec.wait.until is true.".to_owned(),
             ),
+            // A typo or a label that is not set yet must not end the wait, since the eviction cannot be undone.
+            Evaluation::Error(cause) if !member.request.is_escalated && self.is_ahead(deadline) => {
+                let message = format!("The hook cannot be evaluated: {cause}.");
+                self.wait(member, Some(Reason::HookFailed), message, Some(deadline));
+                return None;
+            }
             Evaluation::Error(cause) => (
                 Happening::Failed,
                 format!("The hook cannot be evaluated: {cause}."),

@@ -234,6 +234,19 @@ fn the_wait_for_a_slot_does_not_count_against_the_timeout() {
 }
 
 #[test]
+fn a_wait_that_cannot_be_evaluated_keeps_the_pod_until_its_timeout() {
+    let mut world = requested(1, json!({"wait": {"until": "typo"}}), &["db-0"]);
+    world.pod("db-0").evaluation = Evaluation::Error("no such key".to_owned());
+    world.settle();
+    world.pass(100);
+    world.settle();
+    assert_eq!(world.blocked("db-0").0, Some(Reason::HookFailed));
+    world.pass(1);
+    world.settle();
+    assert_eq!(world.passed(), ["db-0"]);
+}
+
+#[test]
 fn a_wait_needs_no_slot_and_can_block_after_its_timeout() {
     let spec = json!({"wait": {"until": "idle"}, "onFailure": "Block"});
     let mut world = requested(2, spec, &["db-0", "db-1"]);
