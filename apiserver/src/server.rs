@@ -274,11 +274,8 @@ impl Base {
         let mut tasks = JoinSet::new();
         let catch_up = self.follow_outages(&store, &caches, &mut tasks);
         let (health, filled) = self.health(&store, catch_up, &host, &access.admission, of_encryption);
-        let namespaces = Arc::new(NamespaceRecords::new(
-            store.clone(),
-            Arc::clone(&host),
-            &resources,
-        ));
+        let namespaces = NamespaceRecords::new(store.clone(), Arc::clone(&host), &resources);
+        let namespaces = Arc::new(namespaces);
         access.admission.guard_namespaces(Arc::clone(&namespaces) as _);
         tasks.spawn(namespaces.run(self.stages.stopped().clone()));
         if config.reload_encryption {
@@ -298,11 +295,8 @@ impl Base {
         let catalog = Catalog::new(resources);
         let api = Api::new(catalog, stores, extensions, Arc::clone(&self.clock));
         let (tls, reloader) = Tls::load(certificate, config.min_tls_version, host.authentication()).await?;
-        tasks.spawn(reloader.run(
-            self.metrics.clone(),
-            Arc::clone(&self.clock),
-            self.stages.stopped().clone(),
-        ));
+        let (clock, stopped) = (Arc::clone(&self.clock), self.stages.stopped().clone());
+        tasks.spawn(reloader.run(self.metrics.clone(), clock, stopped));
         let routes_installed = Mark::default();
         routes_installed.set();
         let chain = Chain::new(ChainParts {

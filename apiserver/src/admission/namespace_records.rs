@@ -216,7 +216,7 @@ impl<S: Store> NamespaceRecords<S> {
                     entry
                         .filter(|entry| entry.created <= until)
                         .map(|entry| (key, entry)),
-                )
+                );
             };
             self.scan(&KeyRange::namespace(group, plural, namespace), note)
                 .await?;

@@ -46,24 +46,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     if let Some(outcome) = &explanation.outcome {
         text.wrapped("Outcome", outcome);
     }
-    for (index, asker) in explanation.asked_by.iter().enumerate() {
-        let mut line = asker.name.clone();
-        if !asker.maintenances.is_empty() {
-            line = format!("{line} ({})", asker.maintenances.join("; "));
-        }
-        if let Some(user) = &asker.user {
-            line = format!("{line} (evictions by {user})");
-        }
-        if let Some(cause) = &asker.cause {
-            let deadline = asker.deadline.filter(|_| explanation.outcome.is_none());
-            let deadline = deadline.map(|at| format!("; the pod is deleted by {at:.0}"));
-            line = format!("{line} ({cause}{})", deadline.unwrap_or_default());
-        }
-        if index == 0 && explanation.requested_at.is_some() {
-            line = format!("{line}, {} ago", ago(explanation.requested_at, now));
-        }
-        text.wrapped(if index == 0 { "Requester" } else { "" }, &line);
-    }
+    text.requesters(explanation, now);
     text.turns(explanation, now);
     if let Some(at) = explanation.ignore_budgets_after {
         let when = until(at, now).map_or_else(|| "now".to_owned(), |left| format!("in {left}"));
@@ -134,6 +117,27 @@ pub(crate) struct Text {
 }
 
 impl Text {
+    fn requesters(&mut self, explanation: &Explanation, now: Timestamp) {
+        for (index, asker) in explanation.asked_by.iter().enumerate() {
+            let mut line = asker.name.clone();
+            if !asker.maintenances.is_empty() {
+                line = format!("{line} ({})", asker.maintenances.join("; "));
+            }
+            if let Some(user) = &asker.user {
+                line = format!("{line} (evictions by {user})");
+            }
+            if let Some(cause) = &asker.cause {
+                let deadline = asker.deadline.filter(|_| explanation.outcome.is_none());
+                let deadline = deadline.map(|at| format!("; the pod is deleted by {at:.0}"));
+                line = format!("{line} ({cause}{})", deadline.unwrap_or_default());
+            }
+            if index == 0 && explanation.requested_at.is_some() {
+                line = format!("{line}, {} ago", ago(explanation.requested_at, now));
+            }
+            self.wrapped(if index == 0 { "Requester" } else { "" }, &line);
+        }
+    }
+
     fn heading(&mut self, explanation: &Explanation) {
         let mut line = match explanation.pod.as_str() {
             "" => "maintenance".to_owned(),
