@@ -83,7 +83,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["- --preemption-bridge", "- --bridge", "second", "condition DisruptionTarget to True"],
         &["- --daemonset-gate", "Ready to False"],
     ),
-    ("{preemption: null, daemonSetGate: null}", &[], &["/admit/", "DisruptionTarget"]),
+    ("{preemption: null, daemonSetGate: null}", &[], &["/admit/", "DisruptionTarget to True"]),
     ("{surge: {mode: off}}", &["- --surge=off"], &[]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),
     ("{balance: null, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),
