@@ -77,14 +77,15 @@ impl Bench<'_> {
             sleep(Duration::from_millis(100)).await;
         }
         let metrics = send(&self.host, Call::get("/metrics")).await?.start;
-        let calls = format!(
-            r#"apiserver_admission_webhook_request_total{{code="200",name="preemption.drydock.local",operation="DELETE",rejected="false",type="validating"}} {each}"#
-        );
+        let sample = r#"apiserver_admission_webhook_request_total{code="200",name="preemption.drydock.local",operation="DELETE",rejected="false",type="validating"} "#;
+        let metrics = String::from_utf8_lossy(&metrics);
+        let reviews = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(sample)?.parse::<u64>().ok());
+        // kube-apiserver may review one deletion more than once.
         ensure!(
-            String::from_utf8_lossy(&metrics)
-                .lines()
-                .any(|line| line == calls),
-            "the webhook did not answer exactly {each} reviews"
+            reviews >= Some(each),
+            "the webhook answered {reviews:?} reviews for {each} victims"
         );
         let what = "from a preemptor's creation to its binding, with the webhook to without";
         compare(report, what, 1.25, [reviewed, plain]);
