@@ -117,7 +117,7 @@ impl From<SentPod> for Pod {
         spec.volumes.retain(|volume| *volume != Volume::Other);
         spec.volumes.shrink_to_fit();
         if spec.node_name.is_some() {
-            (spec.pinned_node, spec.priority_class_name) = (None, None);
+            (spec.pinned_node, spec.priority_class_name, spec.scheduler_name) = (None, None, None);
         }
         status.conditions.retain(|condition| {
             condition.is_ready() || condition.is_unscheduled() || condition.is_preempted()
@@ -191,6 +191,9 @@ pub struct PodSpec {
     /// Its `PriorityClass`, until it is bound.
     #[serde(default)]
     pub priority_class_name: Option<Box<str>>,
+    /// Its scheduler, until it is bound.
+    #[serde(default)]
+    pub scheduler_name: Option<Box<str>>,
     /// The node for which a DaemonSet created it, until it is bound.
     #[serde(rename = "affinity", default, deserialize_with = "node_of_affinity")]
     pub pinned_node: Option<Box<str>>,
@@ -487,7 +490,9 @@ impl PodCondition {
         self.is_by_preemption && self.type_ == DISRUPTION_TARGET && self.status == "True"
     }
 
-    fn is_unscheduled(&self) -> bool {
+    /// Whether it says that the pod cannot be scheduled yet.
+    #[must_use]
+    pub fn is_unscheduled(&self) -> bool {
         self.type_ == "PodScheduled" && self.status == "False"
     }
 

@@ -12,6 +12,7 @@
 mod decide;
 mod metrics;
 pub mod register;
+mod stall;
 mod supervisor;
 mod waits;
 mod webhook;

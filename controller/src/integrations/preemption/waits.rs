@@ -14,6 +14,7 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::decide::{InvalidWait, Nominee, may_be_repeated, nominated_node, parse_wait};
+use super::stall::Queues;
 use crate::cache::pod::Pod;
 use crate::cache::request_labels::PREEMPTION_MANAGER;
 use crate::cache::stores::{Cached, drop_bookkeeping};
@@ -80,6 +81,7 @@ struct Indexes {
     by_preemptor: Groups<String, Timestamp>,
     /// The same by the namespace and the name of the victim.
     by_victim: Groups<ObjectKey, Timestamp>,
+    queues: Queues,
 }
 
 #[derive(Debug)]
@@ -95,6 +97,7 @@ impl Waits {
     }
 
     pub(super) fn pod_changed(&self, change: &Change<Pod>, now: Timestamp) {
+        lock(&self.indexes).queues.pod_changed(change, now);
         let [before, after] = [&change.old, &change.new].map(|pod| {
             let pod = pod.as_ref()?;
             Some((nominated_node(pod)?.to_owned(), pod.uid()))
@@ -177,6 +180,12 @@ impl Waits {
             .classes
             .get("", name.filter(|_| pod.group_name().is_none())?)?;
         wait_of(&class).ok()
+    }
+
+    /// Whether the preemptor's scheduler has left other pods waiting since that time.
+    pub(super) fn is_stalled(&self, preemptor: &Pod, since: Timestamp) -> bool {
+        let scheduler = preemptor.spec.scheduler_name.as_deref();
+        scheduler.is_some_and(|name| lock(&self.indexes).queues.is_stalled(name, since))
     }
 
     /// Whether the scheduler may still be deleting an earlier pod of this name.

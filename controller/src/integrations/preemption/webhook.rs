@@ -7,6 +7,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::pods::is_own_interceptor;
 use drydock_drain::preemption::Preemption;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -24,6 +25,8 @@ use crate::runtime::api::{Clients, call};
 pub(super) const PATH: &str = "/admit/preemptions";
 /// How long a review waits for a nomination. A synchronous scheduler writes it only after the deletion, and loses this time.
 const NOMINATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a review waits for the scheduler to try one of the pods in its queue.
+const STALL_TIMEOUT: Duration = Duration::from_millis(1400);
 const POLL: Duration = Duration::from_millis(20);
 /// From the arrival of a review. It leaves time for the response.
 const REVIEW_TIMEOUT: Duration = Duration::from_millis(1700);
@@ -78,6 +81,7 @@ impl Webhook {
         if !is_marked(sent) && self.waits.has_predecessor(sent, arrived) {
             return ("successor", not_found("the preempted pod of this name is gone"));
         }
+        let mut first_wait = None;
         loop {
             let pod = stores.pods.get(sent.namespace(), sent.name());
             let Some(pod) = pod.filter(|pod| pod.uid() == sent.uid()) else {
@@ -94,9 +98,18 @@ impl Webhook {
                 recorded: recorded.as_ref(),
                 nominees: &self.waits.nominees(&pod),
             };
-            let (verdict, is_certain) = decide(&deletion, self.context.clock.now());
-            if is_certain || began.elapsed() >= NOMINATION_TIMEOUT {
+            let now = self.context.clock.now();
+            let (verdict, is_certain) = decide(&deletion, now);
+            // By the first such verdict the cache shows the victim's mark, and so all that the scheduler did before.
+            let is_stalled = matches!(&verdict, Verdict::Wait(one) if self.is_stalled(one, *first_wait.get_or_insert(now)));
+            let patience = match (is_stalled, is_certain) {
+                (true, _) => STALL_TIMEOUT,
+                (false, false) => NOMINATION_TIMEOUT,
+                (false, true) => Duration::ZERO,
+            };
+            if began.elapsed() >= patience {
                 return match verdict {
+                    Verdict::Wait(_) if is_stalled => ("scheduler_stalled", allowed()),
                     Verdict::Allow(outcome) => (outcome, allowed()),
                     Verdict::Spare => (
                         "spared",
@@ -107,6 +120,15 @@ impl Webhook {
             }
             sleep(POLL).await;
         }
+    }
+
+    fn is_stalled(&self, preemption: &Preemption, since: Timestamp) -> bool {
+        let preemptor = self
+            .context
+            .stores
+            .pods
+            .get(&preemption.namespace, &preemption.name);
+        preemptor.is_some_and(|preemptor| self.waits.is_stalled(&preemptor, since))
     }
 
     async fn has_pending_interceptors(&self, pod: &Pod, request: Option<&EvictionRequest>) -> bool {

@@ -298,6 +298,33 @@ async fn pods_are_preempted_while_drydock_is_slow_stopped_or_killed() -> Result<
     .await
 }
 
+/// The first preemptor stays nominated, since its victim never ends, and looks like the sender of the second DELETE.
+async fn a_second_preemptor_does_not_wait_for_the_first(cluster: &Cluster) -> Result<()> {
+    let lasting = sized(pod("lasting"), 2).with(json!({"metadata": {"finalizers": ["example.com/stay"]}}));
+    let (scope, _) = full_node(cluster, "preempt-burst", "10m", vec![lasting]).await?;
+    let class = object("PriorityClass", "preempt-burst-low").with(json!({"value": 10}));
+    scope.create(class).await?;
+    let victim = guarded("a", 2).spec(json!({"priorityClassName": "preempt-burst-low"}));
+    let victim = path_of(&scope.create(victim).await?);
+    scope.ready_pods(2).await?;
+    preempt(&scope, 2).await?;
+    let second = sized(pod("second"), 2).spec(json!({"priorityClassName": scope.name}));
+    let second = path_of(&scope.create(second).await?);
+    // The scheduler reports on it only once its DELETE has returned, and would retry that for ten minutes.
+    scope
+        .until(&second, |pod| condition(pod, "PodScheduled").is_ok())
+        .await?;
+    scope.gone(&victim).await?;
+    requests(&scope, 0).await?;
+    scope
+        .patch(
+            &scope.path("Pod", "lasting"),
+            json!({"metadata": {"finalizers": null}}),
+        )
+        .await?;
+    scope.remove().await
+}
+
 /// Such a scheduler writes the nomination only after the deletion, and schedules nothing else meanwhile.
 #[tokio::test]
 #[ignore = "slow: make test-all"]
@@ -307,7 +334,11 @@ async fn a_synchronous_scheduler_is_not_made_to_wait() -> Result<()> {
         plane.kill_component(Component::Scheduler);
         let flags = ["--feature-gates=SchedulerAsyncPreemption=false"];
         plane.start_component_with(Component::Scheduler, &flags).await?;
-        let result = nothing_waits(cluster, "preempt-synchronous", "10m", guarded("a", 4)).await;
+        let result = async {
+            nothing_waits(cluster, "preempt-synchronous", "10m", guarded("a", 4)).await?;
+            a_second_preemptor_does_not_wait_for_the_first(cluster).await
+        };
+        let result = Box::pin(result).await;
         plane.kill_component(Component::Scheduler);
         plane.start_component(Component::Scheduler).await?;
         result

@@ -1,0 +1,142 @@
+//! Notices a scheduler that does nothing else while it deletes a victim.
+//!
+//! With `SchedulerAsyncPreemption` off, a DELETE that is delayed delays every other pod. Such a scheduler nominates a
+//! preemptor only afterwards, so usually nothing waits. But the nomination of an earlier preemptor on the same node looks
+//! like that of the pod that sent the DELETE, and no API says which kind of scheduler it is.
+
+use std::collections::HashMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::cache::pod::{Pod, PodCondition};
+use crate::runtime::informer::Change;
+
+/// A pod that was not tried for longer is held up by something else, such as a missing `ResourceClaim`. This exceeds the
+/// longest time between two retries of a DELETE.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(90);
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// When each pod appeared that the scheduler has not tried yet, by UID.
+    untried: HashMap<String, Timestamp>,
+    /// When it last tried one of them.
+    progress: Option<Timestamp>,
+}
+
+/// The queues that are not empty, by the name of their scheduler.
+#[derive(Debug, Default)]
+pub(super) struct Queues(HashMap<Box<str>, Queue>);
+
+/// The scheduler that has yet to bind the pod or to report on it. A gated pod has a report from its creation.
+fn untried(pod: &Pod) -> Option<&str> {
+    let is_tried = pod.is_terminating()
+        || pod.status.nominated_node.is_some()
+        || pod.status.conditions.iter().any(PodCondition::is_unscheduled);
+    pod.spec.scheduler_name.as_deref().filter(|_| !is_tried)
+}
+
+impl Queues {
+    pub(super) fn pod_changed(&mut self, change: &Change<Pod>, now: Timestamp) {
+        let [before, after] = [&change.old, &change.new].map(|pod| {
+            let pod = pod.as_deref()?;
+            Some((untried(pod)?, pod.uid()))
+        });
+        if before == after {
+            return;
+        }
+        if let Some((scheduler, uid)) = before
+            && let Some(queue) = self.0.get_mut(scheduler)
+        {
+            queue.untried.remove(uid);
+            if change.new.as_ref().is_some_and(|pod| !pod.is_terminating()) {
+                queue.progress = Some(now);
+            }
+            if queue.untried.is_empty() {
+                self.0.remove(scheduler);
+            }
+        }
+        if let Some((scheduler, uid)) = after {
+            let queue = self.0.entry(scheduler.into()).or_default();
+            queue.untried.insert(uid.to_owned(), now);
+        }
+    }
+
+    /// Whether pods were waiting for this scheduler at that time, and it has tried none since.
+    pub(super) fn is_stalled(&self, scheduler: &str, since: Timestamp) -> bool {
+        self.0.get(scheduler).is_some_and(|queue| {
+            let was_waiting = |at: &Timestamp| *at <= since && since.duration_since(*at) < PATIENCE;
+            queue.progress.is_none_or(|at| at < since) && queue.untried.values().any(was_waiting)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixtures::{merge, pod};
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    fn pending(uid: &str, patch: &Value) -> Arc<Pod> {
+        let mut pending = json!({"metadata": {"uid": uid}, "spec": {"nodeName": null, "schedulerName": "s"}});
+        merge(&mut pending, patch);
+        Arc::new(pod(&pending))
+    }
+
+    /// The pods `a` and `b` appear at second 10.
+    fn queues() -> Queues {
+        let mut queues = Queues::default();
+        for uid in ["a", "b"] {
+            let new = Some(pending(uid, &json!({})));
+            queues.pod_changed(&Change { old: None, new }, at(10));
+        }
+        queues
+    }
+
+    #[test]
+    fn only_recent_pods_of_the_same_scheduler_show_a_stall() {
+        let is_stalled = |scheduler, second| queues().is_stalled(scheduler, at(second));
+        assert_eq!(
+            [9, 10, 99, 100].map(|second| is_stalled("s", second)),
+            [false, true, true, false]
+        );
+        assert!(!is_stalled("other", 10));
+    }
+
+    #[test]
+    fn a_scheduler_with_a_backlog_is_not_stalled_while_it_tries_pods() {
+        let unschedulable = json!({"type": "PodScheduled", "status": "False"});
+        for (patch, is_progress) in [
+            (json!({"spec": {"nodeName": "one"}}), true),
+            (json!({"status": {"conditions": [unschedulable]}}), true),
+            (json!({"status": {"nominatedNodeName": "one"}}), true),
+            (json!({"metadata": {"labels": {"a": "b"}}}), false),
+            (
+                json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}}),
+                false,
+            ),
+        ] {
+            let (mut queues, old) = (queues(), Some(pending("a", &json!({}))));
+            let new = Some(pending("a", &patch));
+            queues.pod_changed(&Change { old, new }, at(20));
+            assert_eq!(queues.is_stalled("s", at(19)), !is_progress, "{patch}");
+            assert!(queues.is_stalled("s", at(21)), "{patch}");
+        }
+    }
+
+    #[test]
+    fn an_empty_queue_is_forgotten() {
+        let mut queues = queues();
+        for uid in ["a", "b"] {
+            let old = Some(pending(uid, &json!({})));
+            queues.pod_changed(&Change { old, new: None }, at(20));
+        }
+        assert!(queues.0.is_empty());
+    }
+}
