@@ -1,13 +1,17 @@
-//! What the preemption webhook costs pods that have no interceptors.
+//! What the preemption webhook costs pods that have no interceptors, and how soon a preemptor that has waited is bound.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Part, Webhooks};
-use drydock_tests::load::{Call, Report};
+use drydock_tests::load::{Call, Goal, Report, Unit};
+use drydock_tests::objects::{GROUP_VERSION, ROOT};
 use futures_util::TryStreamExt as _;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, WatchEvent, WatchParams};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Api, Patch, PatchParams, WatchEvent, WatchParams};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,6 +25,9 @@ const POOL: &str = "preemption";
 const NAMESPACES: [&str; 2] = [POOL, "kube-system"];
 /// The most preemptions in each. They alternate, so that both see the same load.
 const PREEMPTIONS: u64 = 100;
+/// How often each end of a wait is measured.
+const WAITS: u64 = 3;
+const WAIT: &str = "10s";
 
 /// Creates a pod that fills the node.
 fn create(namespace: &str, name: &str, number: u64, is_preemptor: bool) -> Call {
@@ -49,9 +56,9 @@ impl Bench<'_> {
             .start_part_with(Part::Controller, &Webhooks::FLAGS)
             .await?;
         self.create_namespace(POOL).await?;
-        self.create_pool(POOL, 2 * each).await?;
+        self.create_pool(POOL, 2 * each + 2 * WAITS).await?;
         let class = json!({
-            "metadata": {"name": POOL, "annotations": {"evictionrequest.coordination.k8s.io/preemption-wait": "90s"}},
+            "metadata": {"name": POOL, "annotations": {"evictionrequest.coordination.k8s.io/preemption-wait": WAIT}},
             "value": 1000,
         });
         let classes = "/apis/scheduling.k8s.io/v1/priorityclasses";
@@ -89,6 +96,7 @@ impl Bench<'_> {
         );
         let what = "from a preemptor's creation to its binding, with the webhook to without";
         compare(report, what, 1.25, [reviewed, plain]);
+        self.measure_waits(report, 2 * each).await?;
         self.drydock.stop_part(Part::Controller).await?;
         webhooks.remove(&self.drydock.control_plane().admin()).await?;
         send(
@@ -101,6 +109,58 @@ impl Bench<'_> {
             Call::delete(format!("/api/v1/nodes?labelSelector=pool%3D{POOL}")),
         )
         .await?;
+        Ok(())
+    }
+
+    /// Preempts pods with a hook on the nodes from this number on. Every other hook ends early.
+    async fn measure_waits(&self, report: &mut Report, first: u64) -> Result<()> {
+        let hook = json!({
+            "apiVersion": GROUP_VERSION, "kind": "EvictionHook", "metadata": {"name": POOL},
+            "spec": {"podSelector": {}, "timeoutSeconds": 600, "wait": {"until": "has(pod.metadata.labels)"}},
+        });
+        let hooks = format!("{ROOT}/namespaces/{POOL}/evictionhooks");
+        send(&self.ours, Call::post(hooks.clone(), hook.to_string().into())).await?;
+        let client = self.drydock.control_plane().client().await?;
+        let pods: Api<Pod> = Api::namespaced(client.clone(), POOL);
+        let requests: Api<EvictionRequest> = Api::namespaced(client, POOL);
+        let mut slowest = [Duration::ZERO; 2];
+        for (number, ends_early) in (first..first + 2 * WAITS).zip([false, true].into_iter().cycle()) {
+            let victim = format!("victim-{number}");
+            send(&self.host, create(POOL, &victim, number, false)).await?;
+            self.controller_is_idle().await?;
+            let uid = pods.get(&victim).await?.metadata.uid.context("no UID")?;
+            let end = async {
+                let deadline = eventually("the victim's request", PATIENCE, async || {
+                    Ok(requests.get(&uid).await?.spec.deadline())
+                })
+                .await?;
+                if !ends_early {
+                    return Ok(deadline);
+                }
+                let done = Patch::Merge(json!({"metadata": {"labels": {"done": ""}}}));
+                let end = Timestamp::now();
+                pods.patch(&victim, &PatchParams::default(), &done).await?;
+                Ok(end)
+            };
+            let bound = async {
+                timeout(PATIENCE, self.preempt(number))
+                    .await?
+                    .map(|_| Timestamp::now())
+            };
+            let (end, bound) = tokio::try_join!(end, bound)?;
+            let delay =
+                Duration::try_from(bound.duration_since(end)).context("bound before the wait's end")?;
+            let slot = &mut slowest[usize::from(ends_early)];
+            *slot = delay.max(*slot);
+        }
+        for (end, delay) in ["the deadline", "the end of the victim's hook"]
+            .into_iter()
+            .zip(slowest)
+        {
+            let what = format!("from {end} to the preemptor's binding, slowest of {WAITS}");
+            report.row(&what, Goal::AtMost(5.0, Unit::Seconds), delay.as_secs_f64(), &[]);
+        }
+        send(&self.ours, Call::delete(hooks)).await?;
         Ok(())
     }
 
