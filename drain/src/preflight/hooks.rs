@@ -1,21 +1,25 @@
 //! The hooks of a pod, and their groups as the drain uses them up: a slot is freed only by a replacement that runs.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use drydock_client::evictionhook::{ACCEPTED, AcceptedReason, EvictionHook, PROTECTED};
-use drydock_machinery::interceptors::hook::Selection;
+use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 use drydock_machinery::placement::Placement;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::facts::Facts;
+use super::facts::{Facts, FoundPod};
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::report::{Finding, Severity};
+use crate::hooks::{self, Evaluation, target};
+use crate::pod_fields;
 use crate::pods::{self, Profile};
-use crate::{hooks, pod_fields};
 
 struct Account<'a> {
     hook: &'a EvictionHook,
     selection: Selection,
+    /// Compiled only if one of its pods is drained.
+    conditions: OnceCell<Result<Conditions, InvalidHook>>,
     /// How many pods it selects.
     members: usize,
     /// The members that are not ready before the drain.
@@ -50,6 +54,7 @@ impl<'a> Hooks<'a> {
             let account = Selection::of(hook).ok().map(|selection| Account {
                 hook,
                 selection,
+                conditions: OnceCell::new(),
                 members: 0,
                 unready: Vec::new(),
                 lost: Vec::new(),
@@ -86,8 +91,8 @@ impl<'a> Hooks<'a> {
         }
     }
 
-    pub(super) fn check(&self, pod: &Pod, has_budget: bool) -> Vec<Finding> {
-        let mut findings = Vec::new();
+    pub(super) fn check(&self, found: &FoundPod, has_budget: bool) -> Vec<Finding> {
+        let (pod, mut findings) = (&found.pod, Vec::new());
         let accounts = self
             .accounts
             .get(pod_fields::namespace(pod))
@@ -102,7 +107,7 @@ impl<'a> Hooks<'a> {
             let log = hooks::failed_jobs(hook).next().map(|(_, command)| command);
             findings.push(severity.finding("Hook", message).with_command(log));
             let faults = self
-                .fault(hook)
+                .fault(account, found)
                 .into_iter()
                 .chain(self.without_slot(account, pod));
             findings.extend(faults.map(|one| one.with_command(command.clone())));
@@ -120,14 +125,35 @@ impl<'a> Hooks<'a> {
         findings
     }
 
-    fn fault(&self, hook: &EvictionHook) -> Option<Finding> {
-        // These reasons may be about another pod, and `when` may skip the action.
-        let of_one_pod = [AcceptedReason::PortNotFound, AcceptedReason::AddressRefused];
+    /// Why the hook would fail for the pod as it is now.
+    fn fault(&self, account: &Account<'_>, found: &FoundPod) -> Option<Finding> {
+        let (hook, spec) = (account.hook, &account.hook.spec);
+        let conditions = account.conditions.get_or_init(|| Conditions::compile(spec));
+        let evaluation = Evaluation::of(conditions, &found.object);
+        // No Job or call is started for a pod that has not started itself.
+        let is_skipped = evaluation == Evaluation::NotApplicable
+            || (spec.wait.is_none() && found.object.pointer("/status/phase") == Some(&"Pending".into()));
+        let severity = |concerns_pod: bool| {
+            let blocks = concerns_pod && !is_skipped && spec.blocks_on_failure();
+            if blocks { self.blocking } else { Warns }
+        };
+        let refusal = spec.http.as_ref().and_then(|http| {
+            let refusal = target::of(&found.object, &http.port, |_| false).err()?;
+            refusal
+                .reason()
+                .map(|_| format!("cannot call the pod: {refusal}"))
+        });
+        let failure = match evaluation {
+            Evaluation::Error(cause) => Some(format!("cannot be evaluated for the pod: {cause}")),
+            _ => refusal.filter(|_| !is_skipped),
+        };
+        if let Some(failure) = failure {
+            let message = format!("EvictionHook {} {failure}.", hooks::name(hook));
+            return Some(severity(true).finding("HookWouldFail", message));
+        }
+        let of_another_pod = [AcceptedReason::PortNotFound, AcceptedReason::AddressRefused];
         let reason = AcceptedReason::from(hooks::unmet(hook, ACCEPTED)?.reason.as_str());
-        let blocks =
-            hook.spec.blocks_on_failure() && hook.spec.when.is_empty() && !of_one_pod.contains(&reason);
-        let severity = if blocks { self.blocking } else { Warns };
-        Some(severity.finding("HookNotAccepted", hooks::fault(hook)?))
+        Some(severity(!of_another_pod.contains(&reason)).finding("HookNotAccepted", hooks::fault(hook)?))
     }
 
     /// Why the group has no slot for the pod. One that is not ready needs none.

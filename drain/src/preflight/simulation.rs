@@ -127,7 +127,7 @@ impl<'a> Simulation<'a> {
             Some(Blocks) => End::BlockedByBudget,
             Some(Warns) | None => End::Gone,
         };
-        let by_hooks = self.hooks.check(pod, !self.disruptions.of(pod).is_empty());
+        let by_hooks = self.hooks.check(found, !self.disruptions.of(pod).is_empty());
         let is_evicted = unless_blocked(&by_hooks, end) == End::Gone;
         findings.extend(by_hooks);
         let replacement = self.replace(pod, is_evicted, handover.is_surged());

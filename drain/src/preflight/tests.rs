@@ -101,7 +101,7 @@ impl Scene {
                 object,
             });
         let facts = Facts {
-            has_gate: false,
+            has_gate: part("gate") == true,
             spec: typed(part("spec")),
             pods: pods
                 .filter(|one| nodes.iter().any(|node| node == pod_fields::node(&one.pod)))
@@ -324,6 +324,18 @@ fn the_rules_of_the_eviction_api_decide_what_blocks() {
     starting
         .with("pods.2.status.conditions.0.type", "PodScheduled")
         .finds("!BudgetExhausted Protected");
+}
+
+#[test]
+fn a_daemon_set_pod_that_tolerates_everything_leaves_only_with_the_gate_and_its_consent() {
+    let agent = scene("a")
+        .owned_by("DaemonSet")
+        .with("pods.0.spec.tolerations", json!([{"operator": "Exists"}]));
+    let consent = json!({crate::gate::DRAIN_ANNOTATION: "true"});
+    let willing = agent.with("pods.0.metadata.annotations", consent);
+    agent.with("gate", true).finds("DaemonSetPod");
+    willing.finds("DaemonSetPod");
+    willing.with("gate", true).finds("");
 }
 
 #[test]

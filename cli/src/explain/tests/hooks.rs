@@ -33,7 +33,11 @@ fn a_hook_shows_its_timeout_the_holder_of_its_slot_and_the_log_of_its_job() {
     let waiting = hooked(&blocked("HookSlot", "m"), &slot("db-1", "u-2", "Running"));
     waiting.says("held by db-1 (Running)", "kubectl logs");
     waiting.says("kubectl drydock explain pod/db-1 -n shop", "kubectl logs");
-    let mut failed = hooked(&blocked("HookFailed", "m"), &slot("db-0", "u-1", "Failed"));
+    let mut ended = slot("db-0", "u-1", "Failed");
+    hooked(&blocked("HookFailed", "m"), &ended)
+        .says("kubectl describe evictionhook db -n shop", "kubectl logs");
+    ended["message"] = json!(drydock_drain::hooks::job_failure("shop", "j", "exit code 1."));
+    let mut failed = hooked(&blocked("HookFailed", "m"), &ended);
     failed.says("kubectl logs job/j -n shop", "kubectl describe");
     failed.surroundings.hooks.clear();
     failed.says("kubectl describe evictionhook db -n shop", "kubectl logs");

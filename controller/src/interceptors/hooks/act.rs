@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use drydock_client::evictionhook::{EvictionHook, HttpAction, Slot, interceptor_name};
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::interceptor::{Turn, is_turn_of};
+use drydock_drain::hooks::target;
 use http::Method;
 use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
@@ -13,8 +14,8 @@ use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
 use super::http::{ASK_AGAIN_AFTER, Answer, Limits, send};
+use super::job;
 use super::model::Progress;
-use super::{job, target};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::request::requester_names;

@@ -7,6 +7,7 @@ use drydock_client::evictionhook::{
     EvictionHook, NAME_LABEL, POD_ANNOTATION, REQUEST_UID_LABEL, Slot, UID_LABEL,
 };
 use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
+use drydock_drain::hooks;
 use drydock_drain::pods::UNSCHEDULABLE_TAINT;
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::node_conditions::{self, DRAINED};
@@ -187,9 +188,7 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], now: Timestamp) -> Prog
     if let Some(failure) = jobs::condition(job, "Failed") {
         let (namespace, name) = (job.namespace().unwrap_or_default(), job.name_any());
         let cause = quote(jobs::cause(failure));
-        return Progress::Failed(format!(
-            "Job {name} failed: {cause} See: kubectl logs -n {namespace} job/{name}"
-        ));
+        return Progress::Failed(hooks::job_failure(&namespace, &name, &cause));
     }
     let obstacle = |pod: &&Pod| {
         let is_failing = pod.status.has_failing_container || pod.status.has_failing_init_container;

@@ -15,5 +15,4 @@ mod model;
 mod observe;
 mod reconciler;
 pub mod register;
-mod target;
 mod tickets;

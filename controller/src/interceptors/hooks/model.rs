@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use drydock_client::evictionhook::{EvictionHook, Slot};
 use drydock_client::reason::Reason;
+pub(super) use drydock_drain::hooks::Evaluation;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 
@@ -84,18 +85,6 @@ pub(super) enum Stage {
     Active(Timestamp),
     /// The hook has completed or was skipped.
     Past,
-}
-
-/// What the hook's expressions say about a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Evaluation {
-    /// `when` is true, and `until` is not.
-    Applies,
-    /// `when` is false.
-    NotApplicable,
-    /// `until` is true.
-    Over,
-    Error(String),
 }
 
 /// How far the Job or call of a slot is.

@@ -14,7 +14,6 @@ use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 use futures_util::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kube::{Api, ResourceExt};
-use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::act::{Actor, namespace};
@@ -352,7 +351,7 @@ impl Pass<'_> {
                 Ok(Some(complete)) => {
                     let conditions = conditions.clone();
                     let evaluation =
-                        blocking(move || Some(evaluate(conditions.as_deref()?, &complete))).await;
+                        blocking(move || Some(Evaluation::of(conditions.as_deref()?, &complete))).await;
                     let evaluation = evaluation
                         .flatten()
                         .unwrap_or_else(|| Evaluation::Error("it panicked".to_owned()));
@@ -534,17 +533,4 @@ impl Pass<'_> {
     fn failed(&mut self, error: Error) {
         self.failure.get_or_insert(error);
     }
-}
-
-fn evaluate(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> Evaluation {
-    let evaluation = conditions.as_ref().map_err(Clone::clone).and_then(|conditions| {
-        Ok(if !conditions.when(pod)? {
-            Evaluation::NotApplicable
-        } else if conditions.until(pod)? {
-            Evaluation::Over
-        } else {
-            Evaluation::Applies
-        })
-    });
-    evaluation.unwrap_or_else(|error| Evaluation::Error(error.to_string()))
 }

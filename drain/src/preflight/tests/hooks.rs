@@ -48,7 +48,8 @@ fn a_hook_is_described_with_its_slots_and_needs_a_pdb() {
         .finds("?HookWithoutBudget FewerReplicas Hook")
         .says("CronJob handover, for up to 10m");
     let protected = hooked("ab").pdb(2, 1);
-    let slot = json!({"pod": "web-1", "uid": "1", "phase": "Failed", "job": "j", "nextAttemptTime": PAST});
+    let slot = json!({"pod": "web-1", "uid": "1", "phase": "Failed", "job": "j", "nextAttemptTime": PAST,
+        "message": crate::hooks::job_failure("shop", "j", "exit code 1.")});
     let failed = protected.with("hooks.0.status.slots", json!([slot]));
     failed
         .finds("Hook Protected")
@@ -69,6 +70,9 @@ fn a_hook_that_is_not_accepted_blocks_only_if_it_must_run() {
         .pdb(2, 1)
         .with("hooks.0.status.conditions", json!([condition]));
     faulty.finds("!HookNotAccepted Hook Protected");
+    faulty
+        .with("hooks.0.spec.when", "true")
+        .finds("!HookNotAccepted Hook Protected");
     for (path, value) in [
         ("hooks.0.spec.onFailure", json!("Continue")),
         ("hooks.0.spec.when", json!("false")),
@@ -76,6 +80,29 @@ fn a_hook_that_is_not_accepted_blocks_only_if_it_must_run() {
     ] {
         faulty.with(path, value).finds("?HookNotAccepted Hook Protected");
     }
+}
+
+#[test]
+fn a_hook_whose_expression_or_call_would_fail_for_the_pod_is_found() {
+    let protected = hooked("ab").pdb(2, 1);
+    let typo = protected.with("hooks.0.spec.when", "pod.metadata.labels.rolle == 'primary'");
+    typo.finds("!HookWouldFail Hook Protected").says("rolle");
+    typo.with("hooks.0.spec.onFailure", "Continue")
+        .finds("?HookWouldFail Hook Protected");
+
+    let calling = protected
+        .with("hooks.0.spec.job", Value::Null)
+        .with("hooks.0.spec.http", json!({"port": "admin", "path": "/"}));
+    calling
+        .finds("!HookWouldFail Hook Protected")
+        .says("no TCP container port named admin");
+    calling.with("hooks.0.spec.when", "false").finds("Hook Protected");
+    let ports = json!([{"name": "main", "ports": [{"name": "admin", "containerPort": 80}]}]);
+    let listening = calling.with("pods.0.spec.containers", ports);
+    listening.finds("Hook Protected");
+    listening
+        .with("pods.0.spec.hostNetwork", true)
+        .says("the host's network");
 }
 
 #[test]

@@ -1,9 +1,13 @@
-//! EvictionHooks in words, for reports to people.
+//! EvictionHooks: what they would do with a pod, and the words for reports to people.
+
+mod evaluation;
+pub mod target;
 
 use drydock_client::evictionhook::{ACCEPTED, EvictionHook, Phase, Slot, hook_name};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+pub use self::evaluation::Evaluation;
 use crate::{shell, times};
 
 /// How many holders of slots a sentence names.
@@ -120,10 +124,26 @@ pub fn holders(hook: &EvictionHook) -> Option<String> {
     (!names.is_empty()).then(|| format!("Slots of {} are held by {}.", title(hook), names.join(", ")))
 }
 
-/// The command that prints the log of the slot's last Job.
+fn job_failure_prefix(job: &str) -> String {
+    format!("Job {job} failed: ")
+}
+
+/// The message of a slot whose Job has run and failed.
+#[must_use]
+pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
+    let prefix = job_failure_prefix(job);
+    format!("{prefix}{cause} See: kubectl logs -n {namespace} job/{job}")
+}
+
+/// The command that prints the log of the slot's last Job. One that could not be created, or that was deleted at its
+/// timeout, has no log.
 #[must_use]
 pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
-    (!slot.job.is_empty()).then(|| {
+    let exists = match slot.phase {
+        Phase::Failed => slot.message.starts_with(&job_failure_prefix(&slot.job)),
+        _ => !slot.job.is_empty(),
+    };
+    exists.then(|| {
         let (job, namespace) = (shell::quoted(&slot.job), shell::quoted(namespace(hook)));
         format!("kubectl logs job/{job} -n {namespace}")
     })

@@ -7,20 +7,25 @@ use serde_json::Value;
 
 /// Why a pod is not called.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub enum Refusal {
+    /// Its address is that of its node.
     #[error("it uses the host's network")]
     HostNetwork,
+    /// No container has a TCP port of this name.
     #[error("it has no TCP container port named {0}")]
     NoPort(String),
+    /// It has no address yet.
     #[error("it has no IP address")]
     NoAddress,
+    /// Its address is not that of a pod, and what it is instead.
     #[error("its address {0} is {1}")]
     Address(IpAddr, &'static str),
 }
 
 impl Refusal {
     /// The reason of the condition `Accepted`; `None` for what passes by itself.
-    pub(super) const fn reason(&self) -> Option<AcceptedReason> {
+    #[must_use]
+    pub const fn reason(&self) -> Option<AcceptedReason> {
         match self {
             Self::HostNetwork | Self::Address(..) => Some(AcceptedReason::AddressRefused),
             Self::NoPort(_) => Some(AcceptedReason::PortNotFound),
@@ -30,12 +35,16 @@ impl Refusal {
 }
 
 /// The primary IP address of a complete pod.
-pub(super) fn address(pod: &Value) -> Option<&str> {
+#[must_use]
+pub fn address(pod: &Value) -> Option<&str> {
     pod.pointer("/status/podIP")?.as_str()
 }
 
 /// Where the named port of a complete pod is called.
-pub(super) fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<SocketAddr, Refusal> {
+///
+/// # Errors
+/// Why the pod is not called.
+pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<SocketAddr, Refusal> {
     if pod.pointer("/spec/hostNetwork") == Some(&Value::Bool(true)) {
         return Err(Refusal::HostNetwork);
     }
@@ -77,7 +86,8 @@ pub(super) fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> R
 }
 
 /// An IPv4 address in IPv6 notation reaches the same host.
-pub(super) fn parse(address: &str) -> Option<IpAddr> {
+#[must_use]
+pub fn parse(address: &str) -> Option<IpAddr> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical())
 }
 
@@ -90,7 +100,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::fixtures::merge;
 
     /// Nothing here connects.
     fn target(patch: &Value) -> Result<SocketAddr, Refusal> {
@@ -100,7 +109,11 @@ mod tests {
         let mut pod = json!({
             "spec": {"containers": [{}, {"ports": ports}]}, "status": {"podIP": "10.1.0.7", "hostIP": "192.0.2.1"},
         });
-        merge(&mut pod, patch);
+        for part in ["spec", "status"] {
+            for (key, value) in patch[part].as_object().into_iter().flatten() {
+                pod[part][key] = value.clone();
+            }
+        }
         let port = patch["port"].as_str().unwrap_or("admin");
         of(&pod, port, |ip| Some(ip) == parse("192.0.2.2"))
     }

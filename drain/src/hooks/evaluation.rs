@@ -1,0 +1,34 @@
+//! What the expressions of a hook say about a pod.
+
+use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
+use serde_json::Value;
+
+/// The outcome of `when` and `wait.until`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Evaluation {
+    /// `when` is true, and `until` is not.
+    Applies,
+    /// `when` is false.
+    NotApplicable,
+    /// `until` is true.
+    Over,
+    /// An expression does not compile, or fails for this pod.
+    Error(String),
+}
+
+impl Evaluation {
+    /// Evaluates the expressions for a complete pod. It may block for milliseconds.
+    #[must_use]
+    pub fn of(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> Self {
+        let evaluation = conditions.as_ref().map_err(Clone::clone).and_then(|conditions| {
+            Ok(if !conditions.when(pod)? {
+                Self::NotApplicable
+            } else if conditions.until(pod)? {
+                Self::Over
+            } else {
+                Self::Applies
+            })
+        });
+        evaluation.unwrap_or_else(|error| Self::Error(error.to_string()))
+    }
+}
