@@ -142,6 +142,16 @@ fn a_hook_that_is_not_accepted_is_a_warning() {
         check(expected, words, |facts| facts.hooks = Ok(vec![typed(hook)]));
     }
     check(Status::Ok, "is healthy.", |facts| facts.hooks = forbidden());
+    for (age, expected, words) in [
+        (61, Warning, "shop/db has no status"),
+        (5, Status::Ok, "is healthy."),
+    ] {
+        check(expected, words, |facts| {
+            let created = facts.now - jiff::SignedDuration::from_secs(age);
+            let metadata = json!({"namespace": "shop", "name": "db", "creationTimestamp": created});
+            facts.hooks = Ok(vec![typed(json!({"metadata": metadata}))]);
+        });
+    }
 }
 
 #[test]
