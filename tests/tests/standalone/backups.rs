@@ -7,7 +7,7 @@ use drydock_proto::kinds::{evictionrequest, nodemaintenance};
 use drydock_tests::clients::{Protocol, eventually};
 use drydock_tests::cluster::own_binaries;
 use drydock_tests::files::files_with;
-use drydock_tests::objects::{ROOT, eviction_request, idle_maintenance, requests_of};
+use drydock_tests::objects::{GROUP_VERSION, ROOT, eviction_request, idle_maintenance, requests_of};
 use drydock_tests::standalone::Standalone;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -24,7 +24,11 @@ resources:
   providers: [{aesgcm: {keys: [{name: a, secret: bmV3bmV3bmV3bmV3bmV3bmV3bmV3bmV3bmV3bmV3bmU=}]}}]
 ";
 
-/// Creates a maintenance in each stage and a request. Returns the last revision.
+fn hooks() -> String {
+    format!("{ROOT}/namespaces/default/evictionhooks")
+}
+
+/// Creates a maintenance in each stage, a rollout, a hook with a slot, and a request. Returns the last revision.
 async fn fill(server: &Standalone) -> Result<u64> {
     let caller = server.caller(Protocol::Http2)?;
     for stage in ["Idle", "Cordon", "Drain", "Complete"] {
@@ -40,6 +44,17 @@ async fn fill(server: &Standalone) -> Result<u64> {
         .post(&format!("{ROOT}/noderollouts"), &rollout)
         .await?
         .expect(201)?;
+    let hook = json!({
+        "apiVersion": GROUP_VERSION, "kind": "EvictionHook", "metadata": {"name": "db"},
+        "spec": {"podSelector": {}, "timeoutSeconds": 600, "job": {"fromCronJob": "handover"}},
+    });
+    let mut hook = caller.post(&hooks(), &hook).await?.expect(201)?;
+    hook["status"] =
+        json!({"slots": [{"pod": "web", "uid": UID, "requestUID": UID, "phase": "Running", "job": "j"}]});
+    caller
+        .put(&format!("{}/db/status", hooks()), &hook)
+        .await?
+        .expect(200)?;
     let request = eviction_request("default", "web", UID);
     let created = caller
         .post(&requests_of("default"), &request)
@@ -48,7 +63,7 @@ async fn fill(server: &Standalone) -> Result<u64> {
     drydock_tests::conformance::version(&created)
 }
 
-/// Starts and stops the server, and returns the names of the objects that are annotated as restored.
+/// Starts and stops the server, and returns the names of the objects that are annotated as restored. The hook must be whole.
 async fn restored(server: &Standalone) -> Result<Vec<Value>> {
     server.start_again().await?;
     let (caller, mut names) = (server.caller(Protocol::Http2)?, Vec::new());
@@ -64,6 +79,14 @@ async fn restored(server: &Standalone) -> Result<Vec<Value>> {
             }
         }
     }
+    let hook = caller.get(&format!("{}/db", hooks())).await?.expect(200)?;
+    assert_eq!(
+        [
+            &hook["spec"]["job"]["fromCronJob"],
+            &hook["status"]["slots"][0]["job"]
+        ],
+        ["handover", "j"]
+    );
     server.stop().await?;
     Ok(names)
 }
