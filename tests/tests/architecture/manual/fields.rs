@@ -5,6 +5,13 @@ use serde_json::Value;
 
 use super::{check, header, row};
 
+/// Types whose fields Kubernetes documents, and the fields by which they are recognised.
+const STANDARD_TYPES: [(&str, &[&str]); 3] = [
+    ("LabelSelector", &["matchLabels", "matchExpressions"]),
+    ("NodeSelector", &["nodeSelectorTerms"]),
+    ("Condition", &["type", "status", "lastTransitionTime"]),
+];
+
 /// The rows of a schema, one for each field, in the order of the schema.
 fn rows(schema: &Value, path: &str, table: &mut String) {
     let Some(properties) = schema["properties"].as_object() else {
@@ -26,6 +33,14 @@ fn rows(schema: &Value, path: &str, table: &mut String) {
                 "any"
             })
             .to_owned();
+        let standard = STANDARD_TYPES.iter().find(|(_, fields)| {
+            fields
+                .iter()
+                .all(|field| inner["properties"].get(field).is_some())
+        });
+        if let Some((name, _)) = standard {
+            kind = format!("Kubernetes' {name}");
+        }
         if let Some(values) = inner["enum"].as_array() {
             let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
             kind = values.join(", ");
@@ -36,7 +51,9 @@ fn rows(schema: &Value, path: &str, table: &mut String) {
             kind = format!("{kind}; default {}", default.to_string().trim_matches('"'));
         }
         table.push_str(&row(&[&format!("`{path}`"), &kind, description]));
-        rows(inner, &path, table);
+        if standard.is_none() {
+            rows(inner, &path, table);
+        }
     }
 }
 

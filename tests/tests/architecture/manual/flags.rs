@@ -43,6 +43,7 @@ fn sections(directory: &Path, command: &str, seen: &mut BTreeMap<Flag, String>) 
         .expect("the program runs");
     assert!(output.status.success(), "{command}: {output:?}");
     let help = String::from_utf8_lossy(&output.stdout).replace("=]", "]");
+    let help = help.replace("[possible values: true, false]", "");
     let mut rows = String::new();
     let mut shared = BTreeMap::<String, Vec<String>>::new();
     for flag in flags(&help) {
