@@ -194,6 +194,9 @@ pub struct PodSpec {
     /// Its scheduler, until it is bound.
     #[serde(default)]
     pub scheduler_name: Option<Box<str>>,
+    /// Whether it has `ResourceClaim`s.
+    #[serde(default)]
+    pub resource_claims: Option<IgnoredAny>,
     /// The node for which a DaemonSet created it, until it is bound.
     #[serde(rename = "affinity", default, deserialize_with = "node_of_affinity")]
     pub pinned_node: Option<Box<str>>,

@@ -129,12 +129,16 @@ impl<'a> Hooks<'a> {
     fn fault(&self, account: &Account<'_>, found: &FoundPod) -> Option<Finding> {
         let (hook, spec) = (account.hook, &account.hook.spec);
         let conditions = account.conditions.get_or_init(|| Conditions::compile(spec));
-        let evaluation = Evaluation::of(conditions, &found.object);
         // No Job or call is started for a pod that has not started itself.
-        let is_skipped = evaluation == Evaluation::NotApplicable
-            || (spec.wait.is_none() && found.object.pointer("/status/phase") == Some(&"Pending".into()));
-        let severity = |concerns_pod: bool| {
-            let blocks = concerns_pod && !is_skipped && spec.blocks_on_failure();
+        let is_pending = found.object.pointer("/status/phase") == Some(&"Pending".into());
+        let evaluation = if spec.action_name().is_none() || (spec.wait.is_none() && is_pending) {
+            Evaluation::NotApplicable
+        } else {
+            Evaluation::of(conditions, &found.object)
+        };
+        let is_skipped = evaluation == Evaluation::NotApplicable;
+        let severity = |is_certain: bool| {
+            let blocks = is_certain && !is_skipped && spec.blocks_on_failure();
             if blocks { self.blocking } else { Warns }
         };
         let refusal = spec.http.as_ref().and_then(|http| {
@@ -149,7 +153,8 @@ impl<'a> Hooks<'a> {
         };
         if let Some(failure) = failure {
             let message = format!("EvictionHook {} {failure}.", hooks::name(hook));
-            return Some(severity(true).finding("HookWouldFail", message));
+            // A wait goes on while its expression fails, since the pod may yet get the key that it reads.
+            return Some(severity(spec.wait.is_none()).finding("HookWouldFail", message));
         }
         let of_another_pod = [AcceptedReason::PortNotFound, AcceptedReason::AddressRefused];
         let reason = AcceptedReason::from(hooks::unmet(hook, ACCEPTED)?.reason.as_str());

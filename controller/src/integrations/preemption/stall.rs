@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::cache::pod::{Pod, PodCondition};
 use crate::runtime::informer::Change;
 
-/// A pod that was not tried for longer is held up by something else, such as a missing `ResourceClaim`. This exceeds the
+/// A pod that was not tried for longer is held up by something else, such as a plugin of the scheduler. This exceeds the
 /// longest time between two retries of a DELETE.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(90);
 
@@ -32,7 +32,12 @@ fn untried(pod: &Pod) -> Option<&str> {
     let is_tried = pod.is_terminating()
         || pod.status.nominated_node.is_some()
         || pod.status.conditions.iter().any(PodCondition::is_unscheduled);
-    pod.spec.scheduler_name.as_deref().filter(|_| !is_tried)
+    // The scheduler does not queue such a pod until its claims exist or its group is complete.
+    let may_be_held = pod.spec.resource_claims.is_some() || pod.group_name().is_some();
+    pod.spec
+        .scheduler_name
+        .as_deref()
+        .filter(|_| !is_tried && !may_be_held)
 }
 
 impl Queues {
@@ -127,6 +132,18 @@ mod tests {
             queues.pod_changed(&Change { old, new }, at(20));
             assert_eq!(queues.is_stalled("s", at(19)), !is_progress, "{patch}");
             assert!(queues.is_stalled("s", at(21)), "{patch}");
+        }
+    }
+
+    #[test]
+    fn a_pod_that_the_scheduler_may_hold_back_shows_no_stall() {
+        for spec in [
+            json!({"resourceClaims": [{"name": "gpu"}]}),
+            json!({"schedulingGroup": {"podGroupName": "g"}}),
+        ] {
+            let (mut queues, new) = (Queues::default(), Some(pending("a", &json!({"spec": spec}))));
+            queues.pod_changed(&Change { old: None, new }, at(10));
+            assert!(!queues.is_stalled("s", at(10)), "{spec}");
         }
     }
 

@@ -90,6 +90,15 @@ fn a_hook_whose_expression_or_call_would_fail_for_the_pod_is_found() {
     typo.with("hooks.0.spec.onFailure", "Continue")
         .finds("?HookWouldFail Hook Protected");
 
+    let without_job = typo.with("hooks.0.spec.job", Value::Null);
+    without_job
+        .with("hooks.0.spec.group", json!({}))
+        .finds("Hook Protected");
+    without_job
+        .with("hooks.0.spec.wait", json!({}))
+        .with("hooks.0.spec.onFailure", "Block")
+        .finds("?Hook ?HookWouldFail Protected");
+
     let calling = protected
         .with("hooks.0.spec.job", Value::Null)
         .with("hooks.0.spec.http", json!({"port": "admin", "path": "/"}));

@@ -95,6 +95,9 @@ async fn one_of_four_is_asked_despite_its_pdb(cluster: &Cluster) -> Result<()> {
     let victims = ["a", "b", "c", "d"].map(|name| guarded(name, 1)).to_vec();
     let (scope, _) = full_node(cluster, "preempt-one", "10m", victims).await?;
     scope.protect(pdb("victim", "minAvailable", 4), 4).await?;
+    // The scheduler never tries this pod, which must not look like a stall.
+    let claims = json!({"resourceClaims": [{"name": "gpu", "resourceClaimName": "missing"}]});
+    let held = path_of(&scope.create(pod("held").spec(claims)).await?);
     let preemptor = preempt(&scope, 1).await?;
     let request = requests(&scope, 1).await?.remove(0);
     let entry = &request["spec"]["requesters"][0];
@@ -103,6 +106,7 @@ async fn one_of_four_is_asked_despite_its_pdb(cluster: &Cluster) -> Result<()> {
         [REQUESTER, "urgent"]
     );
     assert_eq!(entry["deadline"], recorded(&request)["deadline"]);
+    scope.delete(&held).await?;
 
     let name = text(&request["spec"]["target"]["pod"]["name"])?;
     let plugin = Plugin::new(cluster).await?;
@@ -298,6 +302,14 @@ async fn pods_are_preempted_while_drydock_is_slow_stopped_or_killed() -> Result<
     .await
 }
 
+const SYNCHRONOUS: &[&str] = &["--feature-gates=SchedulerAsyncPreemption=false"];
+
+async fn restart_scheduler(cluster: &Cluster, flags: &[&str]) -> Result<()> {
+    let plane = cluster.control_plane();
+    plane.kill_component(Component::Scheduler);
+    plane.start_component_with(Component::Scheduler, flags).await
+}
+
 /// The first preemptor stays nominated, since its victim never ends, and looks like the sender of the second DELETE.
 async fn a_second_preemptor_does_not_wait_for_the_first(cluster: &Cluster) -> Result<()> {
     let lasting = sized(pod("lasting"), 2).with(json!({"metadata": {"finalizers": ["example.com/stay"]}}));
@@ -307,14 +319,18 @@ async fn a_second_preemptor_does_not_wait_for_the_first(cluster: &Cluster) -> Re
     let victim = guarded("a", 2).spec(json!({"priorityClassName": "preempt-burst-low"}));
     let victim = path_of(&scope.create(victim).await?);
     scope.ready_pods(2).await?;
+    // Both are in the queue when the scheduler starts, so it preempts for them in quick succession.
+    cluster.control_plane().kill_component(Component::Scheduler);
     preempt(&scope, 2).await?;
     let second = sized(pod("second"), 2).spec(json!({"priorityClassName": scope.name}));
     let second = path_of(&scope.create(second).await?);
+    restart_scheduler(cluster, SYNCHRONOUS).await?;
     // The scheduler reports on it only once its DELETE has returned, and would retry that for ten minutes.
     scope
         .until(&second, |pod| condition(pod, "PodScheduled").is_ok())
         .await?;
     scope.gone(&victim).await?;
+    counted(cluster, r#"outcome="scheduler_stalled""#).await?;
     requests(&scope, 0).await?;
     scope
         .patch(
@@ -330,17 +346,16 @@ async fn a_second_preemptor_does_not_wait_for_the_first(cluster: &Cluster) -> Re
 #[ignore = "slow: make test-all"]
 async fn a_synchronous_scheduler_is_not_made_to_wait() -> Result<()> {
     with_webhooks(async |cluster, _| {
-        let plane = cluster.control_plane();
-        plane.kill_component(Component::Scheduler);
-        let flags = ["--feature-gates=SchedulerAsyncPreemption=false"];
-        plane.start_component_with(Component::Scheduler, &flags).await?;
+        restart_scheduler(cluster, SYNCHRONOUS).await?;
         let result = async {
             nothing_waits(cluster, "preempt-synchronous", "10m", guarded("a", 4)).await?;
-            a_second_preemptor_does_not_wait_for_the_first(cluster).await
+            if can_wait(cluster) {
+                a_second_preemptor_does_not_wait_for_the_first(cluster).await?;
+            }
+            Ok(())
         };
         let result = Box::pin(result).await;
-        plane.kill_component(Component::Scheduler);
-        plane.start_component(Component::Scheduler).await?;
+        restart_scheduler(cluster, &[]).await?;
         result
     })
     .await
