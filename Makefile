@@ -149,7 +149,7 @@ RUST_TEST_THREADS ?= $(shell expr $$(nproc) + 2)
 # Always --workspace: with -p, dependencies get other features and are compiled again.
 CARGO_TEST := $(CARGO) test --locked --workspace
 BUILD_TESTS := $(CARGO) build --locked --workspace --message-format=json-render-diagnostics
-RUN_TESTS := DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) RUST_TEST_THREADS=$(RUST_TEST_THREADS) \
+RUN_TESTS = DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) RUST_TEST_THREADS=$(RUST_TEST_THREADS) \
 	tests/run.py
 
 .PHONY: unit
@@ -194,8 +194,10 @@ test-api: tools ## Compares the Rust API of the library crates with that of the 
 	@tests/releases/api.sh
 
 .PHONY: test-oldest
-test-oldest: ## Runs the cluster suite on the oldest Kubernetes that the chart allows
-	@$(MAKE) --no-print-directory test-cluster KUBERNETES_VERSION=$(shell sed -n 's/^kubeVersion: ">=\(1\.[0-9]*\).*/\1/p' deploy/chart/Chart.yaml)
+test-oldest: KUBERNETES_VERSION := $(shell sed -n 's/^kubeVersion: ">=\(1\.[0-9]*\).*/\1/p' deploy/chart/Chart.yaml)
+test-oldest: tools cluster-binaries ## Runs the cluster suite on the oldest Kubernetes that the chart allows, and its slow tests of scheduling and outages
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored scheduling:: install::stand_in
 
 .PHONY: test-all
 test-all: test test-integrations test-api test-oldest ## Runs test, test-integrations, test-api and test-oldest
