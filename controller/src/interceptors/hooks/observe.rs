@@ -58,22 +58,26 @@ impl Observed {
     ) -> Self {
         let namespace = hook.metadata.namespace.as_deref().unwrap_or_default();
         let all = stores.pods.in_namespace(namespace);
-        let chosen = all
-            .iter()
-            .filter(|pod| !pod.is_terminal() && selection.selects(pod.labels()));
+        // Most pods of a namespace are not the hook's, so the cheapest test comes first, here and below.
+        let chosen = all.iter().filter(|pod| {
+            may_match(hook.spec.pod_selector.as_ref(), pod.labels())
+                && !pod.is_terminal()
+                && selection.selects(pod.labels())
+        });
         let chosen: Vec<_> = chosen.collect();
         let selected: HashSet<_> = chosen.iter().map(|pod| pod.uid().to_owned()).collect();
         let holders: HashSet<_> = slots(hook).iter().map(|slot| slot.uid.as_str()).collect();
         let owners = slots(hook).iter().map(|slot| slot.owner_uid.as_str());
-        let owners: HashSet<_> = owners.chain(chosen.iter().filter_map(|pod| owner(pod))).collect();
-        let concerned = all.iter().filter(|pod| {
+        let owners: BTreeSet<_> = owners.chain(chosen.iter().filter_map(|pod| owner(pod))).collect();
+        let involved = holders.iter().copied().chain(turns.keys().map(String::as_str));
+        let unselected: BTreeSet<_> = involved.filter(|uid| !selected.contains(*uid)).collect();
+        let others = all.iter().filter(|pod| {
             owner(pod).is_some_and(|owner| owners.contains(owner))
-                || selected.contains(pod.uid())
-                || holders.contains(pod.uid())
-                || turns.contains_key(pod.uid())
+                || unselected.contains(pod.uid())
                 || job_of(hook, pod).is_some()
         });
-        let pods: HashMap<_, _> = concerned
+        let pods: HashMap<_, _> = others
+            .chain(chosen.iter().copied())
             .map(|pod| (pod.uid().to_owned(), Arc::clone(pod)))
             .collect();
         let requests = pods.keys().map(String::as_str).chain(holders).filter_map(|uid| {
