@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_machinery::clock::{Clock as _, SystemClock};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Part, Webhooks};
 use drydock_tests::load::{Call, Goal, Report, Unit};
 use drydock_tests::objects::{GROUP_VERSION, ROOT};
 use futures_util::TryStreamExt as _;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams, WatchEvent, WatchParams};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
@@ -123,7 +123,7 @@ impl Bench<'_> {
         let client = self.drydock.control_plane().client().await?;
         let pods: Api<Pod> = Api::namespaced(client.clone(), POOL);
         let requests: Api<EvictionRequest> = Api::namespaced(client, POOL);
-        let mut slowest = [Duration::ZERO; 2];
+        let (mut after_deadline, mut after_hook) = (Duration::ZERO, Duration::ZERO);
         for (number, ends_early) in (first..first + 2 * WAITS).zip([false, true].into_iter().cycle()) {
             let victim = format!("victim-{number}");
             send(&self.host, create(POOL, &victim, number, false)).await?;
@@ -138,25 +138,29 @@ impl Bench<'_> {
                     return Ok(deadline);
                 }
                 let done = Patch::Merge(json!({"metadata": {"labels": {"done": ""}}}));
-                let end = Timestamp::now();
+                let end = SystemClock.now();
                 pods.patch(&victim, &PatchParams::default(), &done).await?;
                 Ok(end)
             };
             let bound = async {
                 timeout(PATIENCE, self.preempt(number))
                     .await?
-                    .map(|_| Timestamp::now())
+                    .map(|_| SystemClock.now())
             };
             let (end, bound) = tokio::try_join!(end, bound)?;
             let delay =
                 Duration::try_from(bound.duration_since(end)).context("bound before the wait's end")?;
-            let slot = &mut slowest[usize::from(ends_early)];
-            *slot = delay.max(*slot);
+            let slowest = if ends_early {
+                &mut after_hook
+            } else {
+                &mut after_deadline
+            };
+            *slowest = delay.max(*slowest);
         }
-        for (end, delay) in ["the deadline", "the end of the victim's hook"]
-            .into_iter()
-            .zip(slowest)
-        {
+        for (end, delay) in [
+            ("the deadline", after_deadline),
+            ("the end of the victim's hook", after_hook),
+        ] {
             let what = format!("from {end} to the preemptor's binding, slowest of {WAITS}");
             report.row(&what, Goal::AtMost(5.0, Unit::Seconds), delay.as_secs_f64(), &[]);
         }
