@@ -442,12 +442,10 @@ async fn an_evacuator_withdraws_and_the_pod_is_evicted() -> Result<()> {
         .gone(&format!("/api/v1/namespaces/{namespace}/pods/evacuated"))
         .await?;
     cluster.until(&path, |object| is_true(object, "Evicted")).await?;
-    let listed = host.get(&collection).await?.expect(200)?;
-    assert_eq!(
-        listed["items"][0]["metadata"]["finalizers"],
-        json!([OBSERVER, INSTIGATOR])
-    );
-    let seen = json!({ "metadata": { "finalizers": [INSTIGATOR] } });
+    // The controller deletes the finished Evacuation, and then removes its instigators.
+    let is_observed = |object: &Value| object["metadata"]["finalizers"] == json!([OBSERVER]);
+    cluster.until(&path, is_observed).await?;
+    let seen = json!({ "metadata": { "finalizers": null } });
     host.patch(&path, MERGE_PATCH, &seen).await?.expect(200)?;
     cluster.gone(&path).await
 }

@@ -97,6 +97,8 @@ struct Outcome {
 async fn run(plugin: &Plugin, pool: &Apps, line: &str, code: i32) -> Result<Outcome> {
     let (out, error) = plugin.kubectl_ends(&pool.expand(line), code).await?;
     let (out, error) = (pool.anonymous(&out), pool.anonymous(&error));
+    // kubectl 1.32 repeats these words in one message.
+    let error = error.replace("cannot delete cannot delete", "cannot delete");
     let messages = error.lines().flat_map(|line| line.split("; "));
     let messages = messages.map(|line| line.trim_start_matches("Warning: ").trim_start_matches("error: "));
     let starts = [
