@@ -89,6 +89,9 @@ impl Tickets {
                 message,
                 until,
             } => {
+                // The hook is skipped at a requester's deadline.
+                let deadline = ticket.turn.request().spec.deadline();
+                let until = until.map(|at| deadline.map_or(at, |deadline| at.min(deadline)));
                 if std::mem::replace(&mut ticket.until, until) != until {
                     // A time that has passed removes the estimate.
                     ticket.turn.expect_finish(until.unwrap_or_default());

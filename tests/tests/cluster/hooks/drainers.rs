@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use drydock_tests::clients::eventually;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::app::{App, DB, hook, members};
@@ -38,6 +39,27 @@ async fn kubectl_drain_runs_the_job_and_does_not_evict_its_pod() -> Result<()> {
     ensure!(output.status.success(), "{output:?}");
     app.is_clean(0).await?;
     assert_eq!(app.evictions(&pods, 1).await?.len(), 2);
+    app.remove().await
+}
+
+#[tokio::test]
+async fn a_hook_expects_to_finish_no_later_than_a_requesters_deadline() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let mut app = App::new(&cluster, cluster.scope("hook-deadline").await?).await?;
+    let pods = app.deploy(members(1)).await?;
+    app.install(hook(DB, json!({"wait": {}, "timeoutSeconds": 3600})))
+        .await?;
+    let request = app.request_eviction(&pods[0]).await?;
+    let (path, mut requester) = (path_of(&request), request["spec"]["requesters"][0].clone());
+    app.shows(&path, "Waiting for the pod").await?;
+    let created: Timestamp = text(&request["metadata"]["creationTimestamp"])?.parse()?;
+    requester["deadline"] = json!(created + SignedDuration::from_mins(10));
+    app.patch(&path, json!({"spec": {"requesters": [requester]}}))
+        .await?;
+    app.until(&path, |request| {
+        request["status"]["interceptors"][0]["expectedFinishTime"] == requester["deadline"]
+    })
+    .await?;
     app.remove().await
 }
 
