@@ -6,10 +6,14 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::PART_OF;
+use k8s_openapi::api::admissionregistration::v1::{
+    MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
+};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::authorization::v1::{SelfSubjectAccessReview, SubjectAccessReview};
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 use kube::api::ListParams;
 use serde::de::DeserializeOwned;
@@ -20,6 +24,7 @@ use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::controller::CONTROLLER;
 use crate::doctor::permissions::{OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
+use crate::doctor::scheduling::{Configuration, Feature, GATE, PREEMPTION};
 use crate::doctor::{
     API_SERVICES, DEFAULT_NAMESPACE, Facts, INSTALLER, Read, SERVER, Status, WEBHOOK, Workload, diagnose,
     text,
@@ -98,6 +103,8 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         secrets,
         controller,
         webhook: session.find(None, WEBHOOK).await,
+        scheduling: scheduling(session).await,
+        controller_endpoints: controller_endpoints(session, namespace).await,
         user: user
             .ok()
             .and_then(|review| text_at(&review, "/status/userInfo/username")),
@@ -126,6 +133,23 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         facts.denied.push((component, read));
     }
     Ok(facts)
+}
+
+async fn scheduling(session: &Session) -> Vec<(Feature, Read<Option<Configuration>>)> {
+    let preemption = session
+        .get_as::<ValidatingWebhookConfiguration, Configuration>(None, PREEMPTION.name)
+        .await;
+    let gate = session
+        .get_as::<MutatingWebhookConfiguration, Configuration>(None, GATE.name)
+        .await;
+    vec![(PREEMPTION, optional(preemption)), (GATE, optional(gate))]
+}
+
+async fn controller_endpoints(session: &Session, namespace: &str) -> Read<Vec<EndpointSlice>> {
+    let selector = format!("kubernetes.io/service-name={CONTROLLER}");
+    session
+        .list(Some(namespace), &ListParams::default().labels(&selector))
+        .await
 }
 
 /// Whether a dry run of the eviction of a pod that does not exist reaches the bridge.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use drydock_drain::stand_in;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
 use rustls::RootCertStore;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::pem::PemObject as _;
@@ -54,7 +55,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             Ok(Some(spec)) if spec.insecure_skip_tls_verify == Some(true) => {
                 let command =
                     format!(r#"kubectl patch {object} -p '{{"spec":{{"insecureSkipTLSVerify":false}}}}'"#);
-                let fix = Fix::new("Turn it on, then run doctor again to set the caBundle:", command);
+                let fix = Fix::new("Turn it on. It then needs a valid caBundle:", command);
                 findings.push(CHECK.warning(format!("{object} skips TLS verification."), fix));
             }
             Ok(Some(spec)) => {
@@ -71,14 +72,28 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         }
     }
     findings.extend(stand_in_name(facts));
-    let webhooks = facts
-        .webhook
-        .iter()
-        .flatten()
-        .flat_map(|one| one.webhooks.iter().flatten());
-    for (index, config) in webhooks.map(|webhook| &webhook.client_config).enumerate() {
+    if let Ok(Some(bridge)) = &facts.webhook {
+        let object = format!("validatingwebhookconfiguration/{WEBHOOK}");
+        findings.extend(of_webhooks(
+            facts,
+            &object,
+            bridge.webhooks.as_deref().unwrap_or_default(),
+        ));
+    }
+    for (feature, read) in &facts.scheduling {
+        if let Ok(Some(configuration)) = read {
+            let object = format!("{}/{}", feature.kind, feature.name);
+            findings.extend(of_webhooks(facts, &object, &configuration.webhooks));
+        }
+    }
+    findings
+}
+
+fn of_webhooks(facts: &Facts, object: &str, webhooks: &[ValidatingWebhook]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (index, config) in webhooks.iter().map(|webhook| &webhook.client_config).enumerate() {
         let bundle = Bundle {
-            object: format!("validatingwebhookconfiguration/{WEBHOOK}"),
+            object: object.to_owned(),
             pointer: format!("/webhooks/{index}/clientConfig/caBundle"),
             pem: config.ca_bundle.as_ref(),
             component: CONTROLLER,
@@ -222,7 +237,7 @@ fn reissue(facts: &Facts, secret: &str) -> Fix {
         },
         (_, Some(component @ (SERVER | CONTROLLER))) if facts.namespace == DEFAULT_NAMESPACE => Fix::new(
             &format!(
-                "{BY_ISSUER} Without one, run this (it uses kubectl's current context), then doctor again:"
+                "{BY_ISSUER} Without one, run this (it uses kubectl's current context). A new CA also needs a new caBundle:"
             ),
             format!("deploy/certificates/create.sh 365 {component}"),
         ),

@@ -5,6 +5,7 @@ mod hooks;
 mod nodes;
 pub(crate) mod permissions;
 mod registration;
+pub(crate) mod scheduling;
 pub(crate) mod text;
 mod versions;
 mod workloads;
@@ -19,12 +20,14 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use serde::{Deserialize, Serialize};
 
+use self::scheduling::{Configuration, Feature};
 use crate::components;
-use crate::controller::{CONTROLLER, Liveness};
+use crate::controller::{CONTROLLER, DOCTOR, Liveness};
 use crate::error::Error;
 use crate::terminal::quoted;
 
@@ -57,6 +60,10 @@ pub(crate) struct Facts {
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
     /// Whether a dry run of an eviction has reached the bridge.
     pub(crate) is_bridge_reached: Read<bool>,
+    /// The webhooks for preemption and for the DaemonSet gate.
+    pub(crate) scheduling: Vec<(Feature, Read<Option<Configuration>>)>,
+    /// The endpoints of the Service that they call.
+    pub(crate) controller_endpoints: Read<Vec<EndpointSlice>>,
     /// The name of the user, if the cluster reports it.
     pub(crate) user: Option<String>,
     /// The permissions that the user lacks.
@@ -259,7 +266,12 @@ pub(crate) struct Finding {
 struct Check(&'static str);
 
 impl Check {
-    fn finding(self, status: Status, message: String, fix: Option<Fix>) -> Finding {
+    fn finding(self, status: Status, mut message: String, fix: Option<Fix>) -> Finding {
+        // Errors, and the responses of the stand-in, end with advice to run this command.
+        if let Some(advice) = message.find(&format!("Find the cause: {DOCTOR}")) {
+            message.truncate(advice);
+            message.truncate(message.trim_end().len());
+        }
         Finding {
             check: self.0,
             status,
@@ -325,6 +337,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.extend(workloads::check(facts, Check("Controller"), CONTROLLER));
         findings.push(workloads::leader(facts));
         findings.push(registration::bridge(facts));
+        findings.extend(scheduling::check(facts));
     }
     findings.extend(nodes::check(facts));
     findings.extend(hooks::check(facts));

@@ -39,7 +39,7 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
         },
         // An APIService without a server would block namespace deletion.
         None if ready(facts, SERVER).next().is_none() && facts.api.is_err() => {
-            Fix::advice("Get a server ready first, then run doctor again.")
+            Fix::advice("Get a server ready first. Only then register the API.")
         }
         None => facts.reapply(Some("apiserver/apiservice.yaml")),
     };

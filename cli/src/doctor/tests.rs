@@ -3,6 +3,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Status::{Failed, NotChecked, Warning};
+use super::scheduling::{GATE, PREEMPTION};
 use super::*;
 use crate::golden;
 use crate::terminal::Colour;
@@ -76,6 +77,8 @@ fn installed(data: Certificates) -> Facts {
         controller: Liveness::Running("c is the leader.".to_owned()),
         webhook: Ok(None),
         is_bridge_reached: Ok(false),
+        scheduling: vec![(PREEMPTION, Ok(None)), (GATE, Ok(None))],
+        controller_endpoints: Ok(Vec::new()),
         user: Some("ann o'hara".to_owned()),
         denied_to_user: Ok(Vec::new()),
         denied: components.map(|name| (name, Ok(Vec::new()))).into(),
@@ -93,6 +96,7 @@ fn check(status: Status, words: &str, change: impl FnOnce(&mut Facts)) {
     change(&mut facts);
     let mut report = diagnose(&facts);
     assert_eq!(report.status, status, "{report:#?}");
+    assert!(!format!("{report:?}").contains("doctor"), "{report:#?}");
     report.findings.retain(|finding| finding.status == status);
     report.findings.truncate(1);
     let text = text::render(&report, 999, Colour::Off);
@@ -422,4 +426,91 @@ fn a_bridge_is_healthy_only_if_the_probe_reaches_it() {
             (facts.webhook, facts.is_bridge_reached) = (Ok(typed(json!({}))), is_reached);
         });
     }
+}
+
+#[test]
+fn an_outage_is_reported_without_advice_to_run_doctor() {
+    let outage = || Error::NotAvailable(drydock_drain::stand_in::MESSAGE.to_owned());
+    check(NotChecked, "so that namespaces can be deleted.\n", |facts| {
+        facts.maintenances = Err(outage());
+    });
+    check(Failed, "so that namespaces can be deleted.\n", |facts| {
+        facts.api = Err(outage());
+    });
+}
+
+fn endpoints(is_ready: bool) -> Vec<EndpointSlice> {
+    typed(json!([{"endpoints": [{"conditions": {"ready": is_ready}}]}]))
+}
+
+/// Turns on preemption and the DaemonSet gate, in working order.
+fn enable_scheduling(facts: &mut Facts) {
+    let controller = facts.workloads.as_mut().unwrap()[1].spec.template.spec.as_mut();
+    controller.unwrap().containers[0].args = typed(json!(["--preemption-bridge", "--daemonset-gate"]));
+    let ca = &facts.secrets[SECRET].as_ref().unwrap().as_ref().unwrap().data.ca;
+    // All components of the fixture have the server's certificate.
+    let client = json!({"caBundle": ca, "service": {"name": SERVER}});
+    let by_scheduler =
+        json!({"expression": r#"request.userInfo.username in ["system:kube-scheduler","batch"]"#});
+    let preemption = json!({"webhooks": [{"clientConfig": client, "matchConditions": [by_scheduler]}]});
+    let gate = json!({"webhooks": [{"clientConfig": client, "reinvocationPolicy": "Never"}]});
+    facts.scheduling = vec![(PREEMPTION, Ok(typed(preemption))), (GATE, Ok(typed(gate)))];
+    facts.controller_endpoints = Ok(endpoints(true));
+}
+
+#[test]
+fn scheduling_webhooks_are_reported_only_if_they_are_on() {
+    let mut facts = installed(issue(HOST, 2036));
+    facts.scheduling[0].1 = forbidden();
+    facts.controller_endpoints = forbidden();
+    assert!(scheduling::check(&facts).is_empty());
+    enable_scheduling(&mut facts);
+    assert_eq!(diagnose(&facts).status, Status::Ok);
+    let findings = scheduling::check(&facts);
+    let users = "user names: system:kube-scheduler, batch (Helm: preemption.schedulers).";
+    assert!(findings[0].message.ends_with(users), "{findings:#?}");
+    assert_eq!(
+        findings[1].message,
+        "The webhook drydock-daemonset-gate has a ready endpoint."
+    );
+}
+
+#[test]
+fn a_broken_scheduling_webhook_is_found() {
+    let broken = |status: Status, words: &str, change: fn(&mut Facts)| {
+        check(status, words, |facts| {
+            enable_scheduling(facts);
+            change(facts);
+        });
+    };
+    broken(Failed, "drydock-preemption is missing", |facts| {
+        facts.scheduling[0].1 = Ok(None);
+    });
+    broken(
+        Failed,
+        "patch mutatingwebhookconfiguration/drydock-daemonset-gate",
+        |facts| {
+            let gate = facts.scheduling[1].1.as_mut().unwrap().as_mut().unwrap();
+            gate.webhooks[0].client_config.ca_bundle = None;
+        },
+    );
+    broken(Failed, "no ready endpoint", |facts| {
+        facts.controller_endpoints = Ok(endpoints(false));
+    });
+    broken(Failed, "helm get manifest", |facts| {
+        facts.controller_endpoints = Ok(Vec::new());
+    });
+    broken(
+        Warning,
+        "no controller has the argument --preemption-bridge",
+        |facts| {
+            facts.workloads.as_mut().unwrap()[1].spec.template = typed(pod(CONTROLLER));
+        },
+    );
+    broken(NotChecked, "drydock-preemption: forbidden", |facts| {
+        facts.scheduling[0].1 = forbidden();
+    });
+    broken(NotChecked, "forbidden", |facts| {
+        facts.controller_endpoints = forbidden();
+    });
 }

@@ -1,0 +1,126 @@
+//! The webhooks for preemption and for the DaemonSet gate. Both fail open, so nothing else shows that one is broken.
+//!
+//! Unlike the bridge, they are not probed: only a scheduler's deletion or a new pod of a DaemonSet would reach them.
+
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
+use serde::Deserialize;
+
+use super::{Check, Facts, Finding, Fix, Read};
+use crate::components;
+use crate::controller::CONTROLLER;
+
+/// A feature of the chart that depends on a webhook.
+#[derive(Clone, Copy)]
+pub(crate) struct Feature {
+    check: Check,
+    /// The kind of its configuration, as kubectl names it.
+    pub(super) kind: &'static str,
+    /// The name of its configuration.
+    pub(crate) name: &'static str,
+    flag: &'static str,
+    /// What happens without the webhook.
+    effect: &'static str,
+}
+
+pub(crate) const PREEMPTION: Feature = Feature {
+    check: Check("Preemption"),
+    kind: "validatingwebhookconfiguration",
+    name: "drydock-preemption",
+    flag: "--preemption-bridge",
+    effect: "preemptions bypass interceptors",
+};
+
+pub(crate) const GATE: Feature = Feature {
+    check: Check("DaemonSets"),
+    kind: "mutatingwebhookconfiguration",
+    name: "drydock-daemonset-gate",
+    flag: "--daemonset-gate",
+    effect: "new DaemonSet pods get no scheduling gate",
+};
+
+/// A webhook configuration of either kind: a mutating webhook has all fields of a validating one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Configuration {
+    pub(super) webhooks: Vec<ValidatingWebhook>,
+}
+
+pub(super) fn check(facts: &Facts) -> Vec<Finding> {
+    let all = facts.scheduling.iter();
+    all.filter_map(|(feature, read)| webhook(facts, feature, read))
+        .collect()
+}
+
+/// No finding unless something shows that the feature is on.
+fn webhook(facts: &Facts, feature: &Feature, read: &Read<Option<Configuration>>) -> Option<Finding> {
+    let Feature {
+        check,
+        kind,
+        name,
+        flag,
+        effect,
+    } = *feature;
+    let controller = facts.workload(CONTROLLER);
+    let is_enabled = controller.is_some_and(|one| components::flag(&one.spec.template, flag) == Some("true"));
+    Some(match (read, is_enabled) {
+        (Ok(None) | Err(_), false) => return None,
+        (Err(error), true) => check.unread(name, error),
+        (Ok(None), true) => check.failed(
+            format!("The webhook {name} is missing: {effect}."),
+            facts.reapply(None),
+        ),
+        (Ok(Some(_)), false) => match &facts.workloads {
+            Err(error) => check.unread(name, error),
+            // A warning only: the flag can also come from a file or the environment.
+            Ok(_) => check.warning(
+                format!("The webhook {name} exists, and no controller has the argument {flag}."),
+                Fix::new(
+                    "Enable it in the controller. If you do not want it:",
+                    format!("kubectl delete {kind} {name}"),
+                ),
+            ),
+        },
+        (Ok(Some(configuration)), true) => served(facts, feature, configuration),
+    })
+}
+
+fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Finding {
+    let Feature {
+        check, name, effect, ..
+    } = *feature;
+    let slices = match &facts.controller_endpoints {
+        Ok(slices) => slices,
+        Err(error) => return check.unread(&format!("The endpoints of the webhook {name}"), error),
+    };
+    let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    // Kubernetes takes an endpoint without this condition for ready.
+    if endpoints.any(|one| one.conditions.as_ref().and_then(|all| all.ready) != Some(false)) {
+        let scope = schedulers(configuration).map(|users| {
+            format!(
+                " It applies only to schedulers with these user names: {users} (Helm: preemption.schedulers)."
+            )
+        });
+        return check.ok(format!(
+            "The webhook {name} has a ready endpoint.{}",
+            scope.unwrap_or_default()
+        ));
+    }
+    // A Service has a slice even without pods.
+    let fix = if slices.is_empty() {
+        facts.reapply(None)
+    } else {
+        facts.logs(CONTROLLER)
+    };
+    check.failed(
+        format!("The Service {CONTROLLER} has no ready endpoint for the webhook {name}: {effect}."),
+        fix,
+    )
+}
+
+/// The users that a match condition of the chart lists.
+fn schedulers(configuration: &Configuration) -> Option<String> {
+    let webhooks = configuration.webhooks.iter();
+    let mut conditions = webhooks.flat_map(|one| one.match_conditions.iter().flatten());
+    let list = conditions.find_map(|one| one.expression.strip_prefix("request.userInfo.username in "))?;
+    Some(serde_json::from_str::<Vec<String>>(list).ok()?.join(", "))
+}
