@@ -24,10 +24,10 @@ use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::controller::CONTROLLER;
 use crate::doctor::permissions::{OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
-use crate::doctor::scheduling::{Configuration, Feature, GATE, PREEMPTION};
+use crate::doctor::scheduling::{GATE, PREEMPTION};
 use crate::doctor::{
-    API_SERVICES, DEFAULT_NAMESPACE, Facts, INSTALLER, Read, SERVER, Status, WEBHOOK, Workload, diagnose,
-    text,
+    API_SERVICES, Configuration, DEFAULT_NAMESPACE, Facts, Feature, INSTALLER, Read, SERVER, Status, WEBHOOK,
+    Workload, diagnose, text,
 };
 use crate::error::Error;
 use crate::output::{print, print_as};

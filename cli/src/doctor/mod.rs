@@ -18,14 +18,13 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::own_pods::API_SERVICE;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
-use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
+use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use serde::{Deserialize, Serialize};
 
-use self::scheduling::{Configuration, Feature};
 use crate::components;
 use crate::controller::{CONTROLLER, DOCTOR, Liveness};
 use crate::error::Error;
@@ -74,6 +73,26 @@ pub(crate) struct Facts {
     pub(crate) maintenances: Read<Vec<NodeMaintenance>>,
     pub(crate) rollouts: Read<Vec<NodeRollout>>,
     pub(crate) hooks: Read<Vec<EvictionHook>>,
+}
+
+/// A feature of the chart that depends on a webhook.
+#[derive(Clone, Copy)]
+pub(crate) struct Feature {
+    check: Check,
+    /// The kind of its configuration, as kubectl names it.
+    kind: &'static str,
+    /// The name of its configuration.
+    pub(crate) name: &'static str,
+    flag: &'static str,
+    /// What happens without the webhook.
+    effect: &'static str,
+}
+
+/// A webhook configuration of either kind: a mutating webhook has all fields of a validating one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Configuration {
+    webhooks: Vec<ValidatingWebhook>,
 }
 
 /// A Deployment or a `StatefulSet`.

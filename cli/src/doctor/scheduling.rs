@@ -2,25 +2,9 @@
 //!
 //! Unlike the bridge, they are not probed: only a scheduler's deletion or a new pod of a DaemonSet would reach them.
 
-use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
-use serde::Deserialize;
-
-use super::{Check, Facts, Finding, Fix, Read};
+use super::{Check, Configuration, Facts, Feature, Finding, Fix, Read};
 use crate::components;
 use crate::controller::CONTROLLER;
-
-/// A feature of the chart that depends on a webhook.
-#[derive(Clone, Copy)]
-pub(crate) struct Feature {
-    check: Check,
-    /// The kind of its configuration, as kubectl names it.
-    pub(super) kind: &'static str,
-    /// The name of its configuration.
-    pub(crate) name: &'static str,
-    flag: &'static str,
-    /// What happens without the webhook.
-    effect: &'static str,
-}
 
 pub(crate) const PREEMPTION: Feature = Feature {
     check: Check("Preemption"),
@@ -37,13 +21,6 @@ pub(crate) const GATE: Feature = Feature {
     flag: "--daemonset-gate",
     effect: "new DaemonSet pods get no scheduling gate",
 };
-
-/// A webhook configuration of either kind: a mutating webhook has all fields of a validating one.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Configuration {
-    pub(super) webhooks: Vec<ValidatingWebhook>,
-}
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let all = facts.scheduling.iter();
