@@ -46,3 +46,15 @@ async fn counted(cluster: &Cluster, label: &str) -> Result<()> {
     })
     .await
 }
+
+/// The counts of preemption reviews by outcome, which say why a wait ended early.
+async fn reviews(cluster: &Cluster) -> Result<String> {
+    let controller = Caller::new(cluster.drydock.controller_client(None, Protocol::Http1)?);
+    let page = controller.get("/metrics").await?;
+    let text = page.text();
+    let samples: Vec<&str> = text
+        .lines()
+        .filter(|line| line.starts_with("drydock_controller_preemption_reviews"))
+        .collect();
+    Ok(samples.join("\n"))
+}

@@ -5,8 +5,9 @@ use drydock_tests::cluster::{Component, Part};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tokio::sync::Barrier;
 
-use super::{counted, with_webhooks};
+use super::{counted, reviews, with_webhooks};
 use crate::fixture::{
     Actor, Build as _, Cluster, GUARD, SURGE, Scope, condition, deployment, is_terminating, node, object,
     path_of, pdb, pod, request_of, signal, text, texts, workload,
@@ -172,7 +173,7 @@ async fn a_victim_runs_its_interceptors_if_the_preemptor_allows_it() -> Result<(
     .await
 }
 
-async fn victims_share_one_deadline(cluster: &Cluster) -> Result<()> {
+async fn victims_share_one_deadline(cluster: &Cluster, set_up: &Barrier) -> Result<()> {
     let (scope, _) = full_node(
         cluster,
         "preempt-two",
@@ -180,6 +181,7 @@ async fn victims_share_one_deadline(cluster: &Cluster) -> Result<()> {
         vec![guarded("a", 2), guarded("b", 2)],
     )
     .await?;
+    set_up.wait().await;
     let preemptor = preempt(&scope, 4).await?;
     complete(&scope, &requests(&scope, 1).await?[0]).await?;
     let both = requests(&scope, 2).await?;
@@ -188,8 +190,9 @@ async fn victims_share_one_deadline(cluster: &Cluster) -> Result<()> {
     scope.remove().await
 }
 
-async fn the_victim_of_a_deleted_preemptor_stays(cluster: &Cluster) -> Result<()> {
+async fn the_victim_of_a_deleted_preemptor_stays(cluster: &Cluster, set_up: &Barrier) -> Result<()> {
     let (scope, victims) = full_node(cluster, "preempt-gone", "60s", vec![guarded("a", 4)]).await?;
+    set_up.wait().await;
     let preemptor = preempt(&scope, 4).await?;
     requests(&scope, 1).await?;
     scope.delete(&preemptor).await?;
@@ -199,9 +202,10 @@ async fn the_victim_of_a_deleted_preemptor_stays(cluster: &Cluster) -> Result<()
     scope.remove().await
 }
 
-async fn a_successor_of_the_same_name_stays(cluster: &Cluster) -> Result<()> {
+async fn a_successor_of_the_same_name_stays(cluster: &Cluster, set_up: &Barrier) -> Result<()> {
     let set = sized(workload("StatefulSet", "db", 1), 4).intercepted_by(GUARD);
     let (scope, victims) = full_node(cluster, "preempt-successor", "3m", vec![set]).await?;
+    set_up.wait().await;
     let preemptor = preempt(&scope, 4).await?;
     complete(&scope, &requests(&scope, 1).await?[0]).await?;
     scope.becomes(&preemptor, "PodScheduled").await?;
@@ -219,13 +223,14 @@ async fn a_successor_of_the_same_name_stays(cluster: &Cluster) -> Result<()> {
     scope.remove().await
 }
 
-async fn forbid_does_not_extend_the_wait(cluster: &Cluster) -> Result<()> {
+async fn forbid_does_not_extend_the_wait(cluster: &Cluster, set_up: &Barrier) -> Result<()> {
     let (scope, victims) = full_node(cluster, "preempt-forbid", "8s", vec![guarded("a", 4)]).await?;
     let path = path_of(&scope.request_eviction(&victims[0]).await?);
     let forbid = json!({"evictionRequestCancellationPolicy": "Forbid"});
     Actor::new(&scope, GUARD, &path)
         .begin("migrating", &forbid)
         .await?;
+    set_up.wait().await;
     let preemptor = preempt(&scope, 4).await?;
     let request = scope
         .until(&path, |request| recorded(request).is_object())
@@ -235,11 +240,12 @@ async fn forbid_does_not_extend_the_wait(cluster: &Cluster) -> Result<()> {
     scope.remove().await
 }
 
-async fn no_replacement_is_surged(cluster: &Cluster) -> Result<()> {
+async fn no_replacement_is_surged(cluster: &Cluster, set_up: &Barrier) -> Result<()> {
     let web = sized(deployment("web", 1), 4)
         .annotation(SURGE, "true")
         .intercepted_by(GUARD);
     let (scope, victims) = full_node(cluster, "preempt-surge", "10m", vec![web]).await?;
+    set_up.wait().await;
     let preemptor = preempt(&scope, 4).await?;
     complete(&scope, &requests(&scope, 1).await?[0]).await?;
     scope.becomes(&preemptor, "PodScheduled").await?;
@@ -256,14 +262,20 @@ async fn a_wait_ends_with_its_deadline_its_preemptor_or_its_victims() -> Result<
         if !can_wait(cluster) {
             return nothing_waits(cluster, "preempt-short", "8s", guarded("a", 4)).await;
         }
-        tokio::try_join!(
-            Box::pin(victims_share_one_deadline(cluster)),
-            Box::pin(the_victim_of_a_deleted_preemptor_stays(cluster)),
-            Box::pin(a_successor_of_the_same_name_stays(cluster)),
-            Box::pin(forbid_does_not_extend_the_wait(cluster)),
-            Box::pin(no_replacement_is_surged(cluster)),
-        )
-        .map(drop)
+        // A review that is slow, or that finds pods in the scheduler's queue for too long, ends the wait. So no scene preempts
+        // while another one is being built.
+        let set_up = Barrier::new(5);
+        let ended = tokio::try_join!(
+            Box::pin(victims_share_one_deadline(cluster, &set_up)),
+            Box::pin(the_victim_of_a_deleted_preemptor_stays(cluster, &set_up)),
+            Box::pin(a_successor_of_the_same_name_stays(cluster, &set_up)),
+            Box::pin(forbid_does_not_extend_the_wait(cluster, &set_up)),
+            Box::pin(no_replacement_is_surged(cluster, &set_up)),
+        );
+        match ended {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.context(reviews(cluster).await.unwrap_or_default())),
+        }
     })
     .await
 }
