@@ -388,22 +388,25 @@ async fn states_on_the_way(folder: &Path) -> Vec<State> {
 async fn an_ignored_sync_is_found() {
     let _shared = FAILPOINTS.read().await;
     let disk = Disk::new();
-    let (store, _) = open(&disk.store(), false);
+    let (store, before) = open(&disk.store(), false);
     store.close(Duration::from_secs(10)).await.unwrap();
     disk.settle();
+    // With concurrent writers, the kill could fall between a commit and the line that reports it.
     let plan = ChildPlan {
-        injection: Injection::kill("commit-before-sync", 60),
+        job: Job::WriteOnce,
         ..ChildPlan::to_write(&disk.store(), 8_000_000)
     };
     let journal = disk.run(&plan, Some(".log"));
-    let (after, _) = disk.cut(Unsynced::Lost, &mut fastrand::Rng::with_seed(0));
     let newest = journal.acks.keys().next_back().copied().unwrap();
+    let (after, _) = disk.cut(Unsynced::Lost, &mut fastrand::Rng::with_seed(0));
+    // The mark is synced by a timer. Here it has reached the disk.
+    fs::copy(disk.store().join("mark"), after.store().join("mark")).unwrap();
     match RocksStore::open(options(&after.store(), false)).map(|(_, opened)| opened) {
         Err(OpenError::AcknowledgedLost {
             recovered,
             acknowledged,
             ..
-        }) => assert!(recovered < acknowledged && acknowledged.0 <= newest),
+        }) => assert_eq!((recovered.0, acknowledged.0), (before.revision, newest)),
         other => panic!("{newest} was acknowledged and is lost: {other:?}"),
     }
 }
