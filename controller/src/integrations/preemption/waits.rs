@@ -79,8 +79,8 @@ struct Indexes {
     nominated: Groups<String, (Arc<Pod>, Option<Timestamp>)>,
     /// The recorded deadlines of victims, by the UID of their preemptor.
     by_preemptor: Groups<String, Timestamp>,
-    /// The same by the namespace and the name of the victim.
-    by_victim: Groups<ObjectKey, Timestamp>,
+    /// The recorded preemptions, by the namespace and the name of the victim.
+    by_victim: Groups<ObjectKey, Preemption>,
     queues: Queues,
 }
 
@@ -138,7 +138,7 @@ impl Waits {
                 .by_victim
                 .entry(victim)
                 .or_default()
-                .insert(uid.clone(), deadline);
+                .insert(uid.clone(), preemption.clone());
             indexes
                 .by_preemptor
                 .entry(preemption.uid)
@@ -188,12 +188,13 @@ impl Waits {
         scheduler.is_some_and(|name| lock(&self.indexes).queues.is_stalled(name, since))
     }
 
-    /// Whether the scheduler may still be deleting an earlier pod of this name.
-    pub(super) fn has_predecessor(&self, pod: &Pod, now: Timestamp) -> bool {
+    /// The preemption for which the scheduler may still be deleting an earlier pod of this name.
+    pub(super) fn of_predecessor(&self, pod: &Pod, now: Timestamp) -> Option<Preemption> {
         let key = (pod.namespace().to_owned(), pod.name().to_owned());
         let indexes = lock(&self.indexes);
-        let mut victims = indexes.by_victim.get(&key).into_iter().flatten();
-        victims.any(|(uid, deadline)| uid != pod.uid() && may_be_repeated(*deadline, now))
+        let victims = indexes.by_victim.get(&key)?.iter();
+        let earlier = victims.filter(|(uid, one)| *uid != pod.uid() && may_be_repeated(one.deadline, now));
+        earlier.map(|(_, one)| one).max_by_key(|one| one.since).cloned()
     }
 }
 

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::decide::{Deletion, Verdict, decide, retry_after};
+use super::decide::{Deletion, Verdict, decide, nominated_node, retry_after};
 use super::metrics::PreemptionMetrics;
 use super::waits::{PARTY, Waits, record};
 use crate::cache::context::Context;
@@ -38,6 +38,9 @@ const VERSION_RETRY: Duration = Duration::from_secs(2);
 
 /// The outcome in metrics, and the `AdmissionResponse`.
 type Answer = (&'static str, Value);
+
+/// The victim's request has changed, and the cache will show how. The answer is for a review that has no time left.
+struct Outdated(Answer);
 
 #[derive(Debug)]
 pub(super) struct Webhook {
@@ -78,8 +81,10 @@ impl Webhook {
             return ("failed", allowed());
         }
         // The scheduler deletes by name, so its retry would hit the next pod of a StatefulSet.
-        if !is_marked(sent) && self.waits.has_predecessor(sent, arrived) {
-            return ("successor", not_found("the preempted pod of this name is gone"));
+        if !is_marked(sent)
+            && let Some(preemption) = self.waits.of_predecessor(sent, arrived)
+        {
+            return ("successor", self.spare_successor(&preemption));
         }
         let mut first_wait = None;
         loop {
@@ -108,26 +113,55 @@ impl Webhook {
                 (false, true) => Duration::ZERO,
             };
             if began.elapsed() >= patience {
-                return match verdict {
+                let answer = match verdict {
                     Verdict::Wait(_) if is_stalled => ("scheduler_stalled", allowed()),
                     Verdict::Allow(outcome) => (outcome, allowed()),
                     Verdict::Spare => (
                         "spared",
                         not_found("the preemptor no longer needs this pod's node"),
                     ),
-                    Verdict::Wait(preemption) => self.wait(&pod, request.as_deref(), &preemption).await,
+                    Verdict::Wait(preemption) => match self.wait(&pod, request.as_deref(), &preemption).await
+                    {
+                        Ok(answer) => answer,
+                        // At the scheduler's retry the nomination may be too old to count, so this review tries again.
+                        Err(_) if began.elapsed() < STALL_TIMEOUT => {
+                            sleep(POLL).await;
+                            continue;
+                        }
+                        Err(Outdated(answer)) => answer,
+                    },
                 };
+                return answer;
             }
             sleep(POLL).await;
         }
     }
 
-    fn is_stalled(&self, preemption: &Preemption, since: Timestamp) -> bool {
-        let preemptor = self
+    /// The scheduler also looks up by name whether its victim is gone. If it saw the successor instead, it holds the
+    /// preemptor back for up to five minutes, unless the deletion ends with an error other than 404.
+    fn spare_successor(&self, preemption: &Preemption) -> Value {
+        let message = "the preempted pod of this name is gone";
+        if self
+            .preemptor(preemption)
+            .is_some_and(|pod| nominated_node(&pod).is_some())
+        {
+            denied(409, "Conflict", message)
+        } else {
+            not_found(message)
+        }
+    }
+
+    fn preemptor(&self, preemption: &Preemption) -> Option<Arc<Pod>> {
+        let pod = self
             .context
             .stores
             .pods
             .get(&preemption.namespace, &preemption.name);
+        pod.filter(|pod| pod.uid() == preemption.uid)
+    }
+
+    fn is_stalled(&self, preemption: &Preemption, since: Timestamp) -> bool {
+        let preemptor = self.preemptor(preemption);
         preemptor.is_some_and(|preemptor| self.waits.is_stalled(&preemptor, since))
     }
 
@@ -148,7 +182,12 @@ impl Webhook {
         found.await.is_ok_and(|found| found != Some(false))
     }
 
-    async fn wait(&self, pod: &Pod, request: Option<&EvictionRequest>, preemption: &Preemption) -> Answer {
+    async fn wait(
+        &self,
+        pod: &Pod,
+        request: Option<&EvictionRequest>,
+        preemption: &Preemption,
+    ) -> Result<Answer, Outdated> {
         let is_recorded = request.is_some_and(|request| {
             !request.is_finished()
                 && (PARTY.is_requester(request) || PARTY.is_locked_out(request))
@@ -167,21 +206,18 @@ impl Webhook {
             let target = Target::of(pod, &self.context.labels);
             match record(&self.clients.drydock, &target, preemption, request).await {
                 Ok(()) => {}
-                // The request has changed, and the cache will show how.
                 Err(error) if error.is_conflict() || error.is_invalid() => {
-                    return ("waiting", retry(&message, 1));
+                    return Err(Outdated(("waiting", retry(&message, 1))));
                 }
                 Err(error) => {
                     tracing::warn!(pod = pod.name(), %error, "cannot request the eviction of a preempted pod, which is deleted now");
-                    return ("failed", allowed());
+                    return Ok(("failed", allowed()));
                 }
             }
         }
         let seconds = retry_after(preemption, self.context.clock.now());
-        (
-            if is_recorded { "waiting" } else { "requested" },
-            retry(&message, seconds),
-        )
+        let outcome = if is_recorded { "waiting" } else { "requested" };
+        Ok((outcome, retry(&message, seconds)))
     }
 }
 
@@ -198,7 +234,11 @@ fn retry(message: &str, seconds: i64) -> Value {
 
 /// The scheduler takes this for a victim that is gone, and does not retry.
 fn not_found(message: &str) -> Value {
-    json!({"allowed": false, "status": {"status": "Failure", "code": 404, "reason": "NotFound", "message": message}})
+    denied(404, "NotFound", message)
+}
+
+fn denied(code: u16, reason: &str, message: &str) -> Value {
+    json!({"allowed": false, "status": {"status": "Failure", "code": code, "reason": reason, "message": message}})
 }
 
 /// Keeps `can_wait` up to date with the release of Kubernetes. It never returns.

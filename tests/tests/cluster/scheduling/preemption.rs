@@ -280,6 +280,46 @@ async fn a_wait_ends_with_its_deadline_its_preemptor_or_its_victims() -> Result<
     .await
 }
 
+/// The scheduler looks up by name whether its victim is gone. After a pause it finds the next pod of the StatefulSet there.
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_successor_does_not_hold_back_the_preemptor() -> Result<()> {
+    with_webhooks(async |cluster, _| {
+        let set = sized(workload("StatefulSet", "db", 2), 2)
+            .spec(json!({"podManagementPolicy": "Parallel"}))
+            .intercepted_by(GUARD);
+        let (scope, _) = full_node(cluster, "preempt-paused", "2m", Vec::new()).await?;
+        scope.create(set).await?;
+        scope.ready_pods(2).await?;
+        let preemptor = preempt(&scope, 4).await?;
+        let scheduler = cluster.control_plane().process_id(Component::Scheduler);
+        let mut deadlines = Vec::new();
+        for count in (1..=2).filter(|_| can_wait(cluster)) {
+            let all = requests(&scope, count).await?;
+            let request = all.iter().find(|one| condition(one, "Evicted").is_err());
+            let request = request.context("an open request")?;
+            deadlines.push(recorded(request)["deadline"].take());
+            let victim = &request["spec"]["target"]["pod"];
+            let path = scope.path("Pod", &text(&victim["name"])?);
+            signal(scheduler, Signal::STOP)?;
+            let replaced = async {
+                complete(&scope, request).await?;
+                scope.becomes(&path_of(request), "Evicted").await?;
+                scope
+                    .until(&path, |pod| pod["metadata"]["uid"] != victim["uid"])
+                    .await
+            };
+            let replaced = replaced.await;
+            signal(scheduler, Signal::CONT)?;
+            replaced?;
+        }
+        scope.becomes(&preemptor, "PodScheduled").await?;
+        assert_eq!(deadlines.first(), deadlines.last());
+        scope.remove().await
+    })
+    .await
+}
+
 #[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn pods_are_preempted_while_drydock_is_slow_stopped_or_killed() -> Result<()> {
