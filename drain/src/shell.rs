@@ -12,6 +12,12 @@ pub fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// The command that prints the log of a Job.
+#[must_use]
+pub fn job_log(namespace: &str, job: &str) -> String {
+    format!("kubectl logs job/{} -n {}", quoted(job), quoted(namespace))
+}
+
 /// kubectl's arguments for an object. The name of a PDB can be almost any text, such as `--all`.
 pub(crate) fn object(kind: &str, name: &str, namespace: &str) -> String {
     let separator = if name.starts_with('-') { '/' } else { ' ' };

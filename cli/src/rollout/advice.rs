@@ -8,6 +8,7 @@ use drydock_drain::explain::{Advice, does, patch, says};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
 use drydock_drain::rollout::phrases::{HAS_NO_POD, LOSES_QUORUM, REJECTS_POD};
 use drydock_drain::rollout::{Activity, OwnNodes, Pool, Postponed, Unavailable, is_retried};
+use drydock_drain::shell::job_log;
 use drydock_machinery::rollout::max_unavailable;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
@@ -484,11 +485,7 @@ impl Adviser<'_> {
                 "See the output of the Job on {} (needs get on jobs and pods/log there, which the role view grants):",
                 node.name
             ),
-            format!(
-                "kubectl logs job/{} -n {}",
-                quoted(&node.job),
-                quoted(&job.namespace)
-            ),
+            job_log(&job.namespace, &node.job),
         ))
     }
 

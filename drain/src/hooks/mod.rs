@@ -3,7 +3,7 @@
 mod evaluation;
 pub mod target;
 
-use drydock_client::evictionhook::{ACCEPTED, EvictionHook, Phase, Slot, hook_name};
+use drydock_client::evictionhook::{ACCEPTED, EvictionHook, EvictionHookSpec, Phase, Slot, hook_name};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -124,6 +124,15 @@ pub fn holders(hook: &EvictionHook) -> Option<String> {
     (!names.is_empty()).then(|| format!("Slots of {} are held by {}.", title(hook), names.join(", ")))
 }
 
+/// Why no action runs for a pod, whatever `when` says. No Job or call is started for a pod that has not started itself.
+#[must_use]
+pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<&'static str> {
+    if spec.action_name().is_none() {
+        return Some("The pod has a slot of the group.");
+    }
+    (spec.wait.is_none() && is_pending).then_some("Skipped: the pod has not started.")
+}
+
 fn job_failure_prefix(job: &str) -> String {
     format!("Job {job} failed: ")
 }
@@ -131,8 +140,8 @@ fn job_failure_prefix(job: &str) -> String {
 /// The message of a slot whose Job has run and failed.
 #[must_use]
 pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
-    let prefix = job_failure_prefix(job);
-    format!("{prefix}{cause} See: kubectl logs -n {namespace} job/{job}")
+    let (prefix, log) = (job_failure_prefix(job), shell::job_log(namespace, job));
+    format!("{prefix}{cause} See: {log}")
 }
 
 /// The command that prints the log of the slot's last Job. One that could not be created, or that was deleted at its
@@ -143,10 +152,7 @@ pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
         Phase::Failed => slot.message.starts_with(&job_failure_prefix(&slot.job)),
         _ => !slot.job.is_empty(),
     };
-    exists.then(|| {
-        let (job, namespace) = (shell::quoted(&slot.job), shell::quoted(namespace(hook)));
-        format!("kubectl logs job/{job} -n {namespace}")
-    })
+    exists.then(|| shell::job_log(namespace(hook), &slot.job))
 }
 
 /// A sentence and the command for the log of each Job that has failed.

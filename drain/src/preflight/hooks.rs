@@ -129,9 +129,8 @@ impl<'a> Hooks<'a> {
     fn fault(&self, account: &Account<'_>, found: &FoundPod) -> Option<Finding> {
         let (hook, spec) = (account.hook, &account.hook.spec);
         let conditions = account.conditions.get_or_init(|| Conditions::compile(spec));
-        // No Job or call is started for a pod that has not started itself.
         let is_pending = found.object.pointer("/status/phase") == Some(&"Pending".into());
-        let evaluation = if spec.action_name().is_none() || (spec.wait.is_none() && is_pending) {
+        let evaluation = if hooks::without_action(spec, is_pending).is_some() {
             Evaluation::NotApplicable
         } else {
             Evaluation::of(conditions, &found.object)

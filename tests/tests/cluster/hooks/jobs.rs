@@ -52,7 +52,7 @@ async fn the_leader_goes_last_after_a_job_whose_failure_blocks_it() -> Result<()
         .expect(422)?;
     app.end(&first, "Failed").await?;
     let log = format!(
-        "kubectl logs -n hook-leader job/{}",
+        "kubectl logs job/{} -n hook-leader",
         text(&first["metadata"]["labels"]["job-name"])?
     );
     let request = app.blocked(leader, "HookFailed", &log).await?;

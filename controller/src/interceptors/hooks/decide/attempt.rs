@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drydock_client::evictionhook::{MAX_SLOT_MESSAGE_BYTES, Phase, Slot};
 use drydock_client::reason::Reason;
+use drydock_drain::hooks;
 use drydock_machinery::excerpt::cut;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -177,11 +178,8 @@ impl<'a> Round<'a> {
             round.complete(member, message);
             Some(slot)
         };
-        if spec.action_name().is_none() {
-            return skip(self, slot, "The pod has a slot of the group.");
-        }
-        if spec.wait.is_none() && member.health == Health::Pending {
-            return skip(self, slot, "Skipped: the pod has not started.");
+        if let Some(message) = hooks::without_action(spec, member.health == Health::Pending) {
+            return skip(self, slot, message);
         }
         // An attempt that failed halfway may itself have made `when` false, and still has to be finished.
         let has_acted = !slot.job.is_empty() || slot.http.is_some();

@@ -116,7 +116,7 @@ fn progress_quotes_the_scheduler_names_the_log_and_waits_for_a_terminating_pod()
         pod(&json!({})),
     );
     let ending = pod(&json!({"metadata": {"deletionTimestamp": at(30)}}));
-    let failed = "Job j failed: BackoffLimitExceeded. See: kubectl logs -n shop job/j";
+    let failed = "Job j failed: BackoffLimitExceeded. See: kubectl logs job/j -n shop";
     for (type_, pods, second, expected) in [
         (Some("Complete"), vec![], 0, Progress::Succeeded),
         (Some("Failed"), vec![], 0, Progress::Failed(failed.to_owned())),
