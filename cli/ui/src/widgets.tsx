@@ -26,6 +26,16 @@ export function Time({ at, until }: { at?: string | null; until?: boolean }) {
   );
 }
 
+/** Text that wraps only at spaces, so that no flag is broken at a hyphen. */
+function Words({ text }: { text: string }) {
+  const wrap = (word: string, index: number) => (
+    <span class="word" key={`${index} ${word}`}>
+      {word}
+    </span>
+  );
+  return <>{text.split(/( )/).map((word, index) => (word === " " ? word : wrap(word, index)))}</>;
+}
+
 export function Command({ text }: { text: string }) {
   const [label, setLabel] = useState("Copy");
   const code = useRef<HTMLElement>(null);
@@ -41,9 +51,7 @@ export function Command({ text }: { text: string }) {
   return (
     <div class="command">
       <code ref={code}>
-        {text
-          .split(/( )/)
-          .map((word, index) => (word === " " ? word : <span key={`${index} ${word}`}>{word}</span>))}
+        <Words text={text} />
       </code>
       <button type="button" aria-live="polite" onClick={copy} onBlur={() => setLabel("Copy")}>
         {label}
@@ -58,7 +66,9 @@ export function Advices({ advice = [] }: { advice?: Advice[] }) {
       {advice.length > 0 && <h3>What you can do</h3>}
       {advice.map(({ text, command }) => (
         <div key={text + command}>
-          <p>{text}</p>
+          <p>
+            <Words text={text} />
+          </p>
           {command && <Command text={command} />}
         </div>
       ))}

@@ -47,7 +47,7 @@ async function tabTo(target: Locator) {
   }
 }
 
-/** No card scrolls, no text is cut off, and no word of a command that fits into a line is broken. */
+/** No card scrolls, no text is cut off, and no word of a command or of advice that fits into a line is broken. */
 async function nothingIsClipped() {
   const clipped = await page.evaluate(() => {
     const all = (selector: string) => [...document.querySelectorAll<HTMLElement>(selector)];
@@ -56,7 +56,7 @@ async function nothingIsClipped() {
     const isBroken = (word: HTMLElement) => word.textContent.length < 40 && word.offsetHeight > 30;
     return [
       ...all("main .card, .rows p, .member > .message").filter(overflows),
-      ...all("code > span").filter(isBroken),
+      ...all(".word").filter(isBroken),
     ].map((one) => one.textContent);
   });
   assert.deepEqual(clipped, []);
