@@ -66,7 +66,7 @@ reasons! {
         /// Only the kubelet can stop a static pod.
         /// Remove its manifest from the node, or let the node agent stop static pods.
         StaticPod,
-        /// A DaemonSet's pod is evicted only by a drain of its node, and never if it tolerates the drain taint.
+        /// A DaemonSet's pod is evicted only by a drain of its node. One that tolerates the drain taint must also opt in.
         /// Drain the node.
         DaemonSetPod,
         /// drydock-apiserver rejects the timestamps that drydock-controller writes.
