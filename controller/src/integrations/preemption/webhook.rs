@@ -39,9 +39,6 @@ const VERSION_RETRY: Duration = Duration::from_secs(2);
 /// The outcome in metrics, and the `AdmissionResponse`.
 type Answer = (&'static str, Value);
 
-/// The victim's request has changed, and the cache will show how. The answer is for a review that has no time left.
-struct Outdated(Answer);
-
 #[derive(Debug)]
 pub(super) struct Webhook {
     pub(super) endpoint: Endpoint,
@@ -113,25 +110,24 @@ impl Webhook {
                 (false, true) => Duration::ZERO,
             };
             if began.elapsed() >= patience {
-                let answer = match verdict {
-                    Verdict::Wait(_) if is_stalled => ("scheduler_stalled", allowed()),
-                    Verdict::Allow(outcome) => (outcome, allowed()),
-                    Verdict::Spare => (
-                        "spared",
-                        not_found("the preemptor no longer needs this pod's node"),
-                    ),
-                    Verdict::Wait(preemption) => match self.wait(&pod, request.as_deref(), &preemption).await
-                    {
-                        Ok(answer) => answer,
-                        // At the scheduler's retry the nomination may be too old to count, so this review tries again.
-                        Err(_) if began.elapsed() < STALL_TIMEOUT => {
-                            sleep(POLL).await;
-                            continue;
-                        }
-                        Err(Outdated(answer)) => answer,
-                    },
+                let preemption = match verdict {
+                    Verdict::Wait(_) if is_stalled => return ("scheduler_stalled", allowed()),
+                    Verdict::Allow(outcome) => return (outcome, allowed()),
+                    Verdict::Spare => {
+                        return (
+                            "spared",
+                            not_found("the preemptor no longer needs this pod's node"),
+                        );
+                    }
+                    Verdict::Wait(preemption) => preemption,
                 };
-                return answer;
+                if let Some(answer) = self.wait(&pod, request.as_deref(), &preemption).await {
+                    return answer;
+                }
+                // At the scheduler's retry the nomination may be too old to count, so this review tries again while it can.
+                if began.elapsed() >= STALL_TIMEOUT {
+                    return ("waiting", retry("the pod's eviction request has changed", 1));
+                }
             }
             sleep(POLL).await;
         }
@@ -182,12 +178,13 @@ impl Webhook {
         found.await.is_ok_and(|found| found != Some(false))
     }
 
+    /// `None` if the request has changed, and the cache does not show it yet.
     async fn wait(
         &self,
         pod: &Pod,
         request: Option<&EvictionRequest>,
         preemption: &Preemption,
-    ) -> Result<Answer, Outdated> {
+    ) -> Option<Answer> {
         let is_recorded = request.is_some_and(|request| {
             !request.is_finished()
                 && (PARTY.is_requester(request) || PARTY.is_locked_out(request))
@@ -206,18 +203,16 @@ impl Webhook {
             let target = Target::of(pod, &self.context.labels);
             match record(&self.clients.drydock, &target, preemption, request).await {
                 Ok(()) => {}
-                Err(error) if error.is_conflict() || error.is_invalid() => {
-                    return Err(Outdated(("waiting", retry(&message, 1))));
-                }
+                Err(error) if error.is_conflict() || error.is_invalid() => return None,
                 Err(error) => {
                     tracing::warn!(pod = pod.name(), %error, "cannot request the eviction of a preempted pod, which is deleted now");
-                    return Ok(("failed", allowed()));
+                    return Some(("failed", allowed()));
                 }
             }
         }
         let seconds = retry_after(preemption, self.context.clock.now());
         let outcome = if is_recorded { "waiting" } else { "requested" };
-        Ok((outcome, retry(&message, seconds)))
+        Some((outcome, retry(&message, seconds)))
     }
 }
 
