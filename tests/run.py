@@ -18,6 +18,9 @@ from pathlib import Path
 
 # These take longest, so they come last and print each result as it arrives.
 CLUSTER_SUITES = ("tests/cluster", "tests/nodes")
+# These tests of the cluster suite run last and alone. kube-apiserver gives a preemption's review 2 s, which a machine that is busy with
+# other tests misses, and the browser comes close to its time limit.
+ALONE = ("scheduling::preemption::", "plugin::ui::the_web_page_")
 TEST_LINE = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. (ok|FAILED) <([\d.]+)s>", re.MULTILINE)
 RESULT_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
 
@@ -27,6 +30,15 @@ class Suite:
     name: str
     executable: str
     directory: Path
+
+
+@dataclass(frozen=True)
+class Pass:
+    """One run of a suite's executable."""
+
+    suite: Suite
+    skipped: list[str]
+    threads: str | None
 
 
 @dataclass(frozen=True)
@@ -54,13 +66,26 @@ def built_suites() -> list[Suite]:
     return sorted(suites, key=lambda suite: (suite.name in CLUSTER_SUITES, suite.name))
 
 
-def run(suite: Suite, is_live: bool) -> Result:
+def passes(suite: Suite) -> list[Pass]:
+    threads = os.environ.get("RUST_TEST_THREADS")
+    if suite.name != "tests/cluster":
+        return [Pass(suite, [], threads)]
+    listed = subprocess.run([suite.executable, "--list", *sys.argv[1:]], cwd=suite.directory, stdout=subprocess.PIPE, text=True, check=False)
+    names = re.findall(r"^(\S+): test$", listed.stdout, re.MULTILINE)
+    alone = [name for name in names if name.startswith(ALONE)]
+    others = [name for name in names if not name.startswith(ALONE)]
+    # A test that waits for an exclusive control plane occupies a thread.
+    together = Pass(suite, alone, threads and str(2 * int(threads) - 1))
+    return [together, Pass(suite, others, "1")] if alone else [together]
+
+
+def run(one: Pass, is_live: bool) -> Result:
+    suite = one.suite
     # The test harness reports the time of each test only as an unstable option.
-    command = [suite.executable, "-Zunstable-options", "--report-time", *sys.argv[1:]]
+    command = [suite.executable, "-Zunstable-options", "--report-time", *sys.argv[1:], *(f"--skip={name}" for name in one.skipped)]
     environment = {**os.environ, "RUSTC_BOOTSTRAP": "1"}
-    if suite.name == "tests/cluster" and (threads := environment.get("RUST_TEST_THREADS")):
-        # A test that waits for an exclusive control plane occupies a thread.
-        environment["RUST_TEST_THREADS"] = str(2 * int(threads) - 1)
+    if one.threads:
+        environment["RUST_TEST_THREADS"] = one.threads
     started, lines = time.monotonic(), []
     with subprocess.Popen(
         command, cwd=suite.directory, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
@@ -95,7 +120,7 @@ def report(results: list[Result], seconds: float) -> None:
 def main() -> None:
     suites = built_suites()
     started = time.monotonic()
-    results = [run(suite, len(suites) == 1 or suite.name in CLUSTER_SUITES) for suite in suites]
+    results = [run(one, len(suites) == 1 or suite.name in CLUSTER_SUITES) for suite in suites for one in passes(suite)]
     report(results, time.monotonic() - started)
     if failed := [result.suite.name for result in results if not result.succeeded]:
         sys.exit(f"tests: failed suites: {', '.join(failed)}")
