@@ -18,9 +18,9 @@ from pathlib import Path
 
 # These take longest, so they come last and print each result as it arrives.
 CLUSTER_SUITES = ("tests/cluster", "tests/nodes")
-# These tests of the cluster suite run last and alone. kube-apiserver gives a preemption's review 2 s, which a machine that is busy with
-# other tests misses, and the browser comes close to its time limit.
-ALONE = ("scheduling::preemption::", "plugin::ui::the_web_page_")
+# These tests of the cluster suite run last and alone, since a busy machine misses their time limits: the 2 s that kube-apiserver gives
+# a preemption's review, that of the browser, and the delay that the generated scenes allow a drain.
+ALONE = ("scheduling::preemption::", "plugin::ui::the_web_page_", "surge::differential::drydock_is_never_worse_in_generated_")
 TEST_LINE = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. (ok|FAILED) <([\d.]+)s>", re.MULTILINE)
 RESULT_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
 

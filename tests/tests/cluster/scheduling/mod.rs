@@ -24,16 +24,10 @@ async fn with_webhooks(test: impl AsyncFnOnce(&Cluster, &Webhooks) -> Result<()>
     result
 }
 
-/// Replaces the controller, and waits until the new one leads.
+/// Replaces the controller by one whose metrics need no credentials.
 async fn restart(cluster: &Cluster, flags: &[&str]) -> Result<()> {
-    cluster.drydock.stop_part(Part::Controller).await?;
-    let before = cluster.leader().await.unwrap_or_default();
     let flags = [flags, &["--authorization-always-allow-paths=/metrics"]].concat();
-    cluster.drydock.start_part_with(Part::Controller, &flags).await?;
-    eventually("the new controller to lead", TIMEOUT, async || {
-        Ok((cluster.leader().await? != before).then_some(()))
-    })
-    .await
+    cluster.restart_controller(&flags).await
 }
 
 /// Waits until the controller's metrics have a sample with this label.

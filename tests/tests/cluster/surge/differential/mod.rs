@@ -147,10 +147,7 @@ async fn compare(cluster: &Cluster, plugin: &Plugin, name: &str, scene: &Scene) 
 async fn compare_all(scenes: Vec<(String, Scene)>) -> Result<Vec<Outcome>> {
     let cluster = Cluster::exclusive().await?;
     let plugin = Plugin::new(&cluster).await?;
-    cluster.drydock.stop_part(Part::Controller).await?;
-    let mut command = cluster.drydock.command_of(Part::Controller);
-    command.arg("--surge=all");
-    cluster.drydock.start_command(Part::Controller, command).await?;
+    cluster.restart_controller(&["--surge=all"]).await?;
     let (cluster, plugin) = (&cluster, &plugin);
     let comparisons = stream::iter(scenes.iter().enumerate()).map(|(index, (name, scene))| async move {
         let outcome = Box::pin(compare(cluster, plugin, name, scene)).await;
