@@ -132,7 +132,7 @@ impl Session {
     pub(crate) async fn discovery(&self) -> Result<Value, Error> {
         let document = self.get_path(DRYDOCK).await?;
         if drydock_drain::stand_in::has_answered(&document) {
-            return Err(Error::NotAvailable("the stand-in answers for it".to_owned()));
+            return Err(Error::of_stand_in());
         }
         Ok(document)
     }

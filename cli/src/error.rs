@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use drydock_drain::stand_in;
 use kube::core::Status;
 
 use crate::terminal::printable;
@@ -70,7 +71,7 @@ impl ExitStatus {
 const RECOVERY: &str = "Find the cause: kubectl drydock doctor\n\
     Return a node to service without Drydock's server: kubectl drydock release NODE --force";
 
-/// Why a command failed.
+/// Why a command failed. It displays without advice on an outage, so that other messages can quote it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The command line is wrong in a way that clap cannot see.
@@ -83,18 +84,13 @@ pub enum Error {
     #[error("the cluster cannot be reached: {0}")]
     Unreachable(String),
     /// No response within `--request-timeout`.
-    #[error("no response from the cluster within {0} s (--request-timeout)\n{RECOVERY}")]
+    #[error("no response from the cluster within {0} s (--request-timeout)")]
     NoResponse(u64),
     /// The cluster does not serve Drydock's kinds.
-    #[error(
-        "Drydock is not installed in this cluster: it does not serve coordination.k8s.io/v1alpha3. See deploy/README.md, \
-         or choose another cluster with --context\n{RECOVERY}"
-    )]
+    #[error("Drydock is not installed in this cluster: it does not serve coordination.k8s.io/v1alpha3")]
     NotInstalled,
     /// Drydock's API is registered, and its server does not respond.
-    #[error(
-        "Drydock is installed, and its server is not available: {0}\nSee: kubectl get apiservice v1alpha3.coordination.k8s.io\n{RECOVERY}"
-    )]
+    #[error("Drydock is installed, and its server is not available: {0}")]
     NotAvailable(String),
     /// Drydock's server is of a version without NodeRollouts.
     #[error(
@@ -209,6 +205,22 @@ impl Error {
         matches!(self, Self::Forbidden(_))
     }
 
+    /// The message, and what to do about an outage. For the one place where the user is told that a command has failed.
+    pub(crate) fn with_advice(&self) -> String {
+        match self {
+            Self::NotInstalled => {
+                format!("{self}. See deploy/README.md, or choose another cluster with --context\n{RECOVERY}")
+            }
+            Self::NoResponse(_) | Self::NotAvailable(_) => format!("{self}\n{RECOVERY}"),
+            _ => self.to_string(),
+        }
+    }
+
+    /// The stand-in has answered instead of a server.
+    pub(crate) fn of_stand_in() -> Self {
+        Self::NotAvailable("the stand-in answers for it".to_owned())
+    }
+
     /// The error of a call. `is_ours` tells whether it went to Drydock's API.
     pub(crate) fn of_call(error: &kube::Error, is_ours: bool) -> Self {
         if let kube::Error::Service(cause) = error
@@ -230,6 +242,8 @@ impl Error {
         let names_an_object = status.details.iter().any(|details| !details.name.is_empty());
         match status.code {
             404 if is_ours && !names_an_object => Self::NotInstalled,
+            // Its message has advice of its own, for other clients.
+            503 if is_ours && message.contains(stand_in::MESSAGE) => Self::of_stand_in(),
             503 if is_ours => Self::NotAvailable(message),
             404 => Self::NotFound(message),
             401 => Self::Forbidden(format!("the cluster does not know this user: {message}")),
@@ -283,6 +297,26 @@ mod tests {
             let row = format!("| {} | {meaning} |", status.code());
             assert!(page.contains(&row), "{row}");
         }
+    }
+
+    #[test]
+    fn advice_on_an_outage_is_given_once_and_apart_from_the_message() {
+        let response = |code: u16, message: &str| {
+            let status = serde_json::json!({"code": code, "message": message});
+            Error::of_status(&serde_json::from_value::<Status>(status).unwrap(), true)
+        };
+        for error in [
+            response(503, stand_in::MESSAGE),
+            response(503, "service unavailable"),
+            response(404, "404 page not found"),
+            Error::NoResponse(30),
+        ] {
+            assert!(!error.to_string().contains("kubectl"), "{error}");
+            let text = error.with_advice();
+            assert_eq!(text.matches("kubectl drydock doctor").count(), 1, "{text}");
+            assert!(!text.contains("apiservice"), "{text}");
+        }
+        assert_eq!(response(403, "no").with_advice(), "no");
     }
 
     #[test]

@@ -94,7 +94,7 @@ fn exit_code(result: Result<(), Error>, is_compatible: bool) -> ExitCode {
         error,
         Error::OutputClosed | Error::Blocked | Error::Unhealthy | Error::NotChecked | Error::NotDrained
     ) {
-        terminal::note(&format!("error: {error}"));
+        terminal::note(&format!("error: {}", error.with_advice()));
     }
     if is_compatible && !matches!(error, Error::Interrupted) {
         return ExitCode::FAILURE;

@@ -62,7 +62,9 @@ pub(super) async fn run(
 
 async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Result<Facts, Error> {
     let host_version = match session.get_path("/version").await {
-        Err(error @ (Error::Unreachable(_) | Error::NoResponse(_))) => return Err(error),
+        Err(error @ Error::Unreachable(_)) => return Err(error),
+        // kube-apiserver itself is silent, so the advice on an outage of Drydock does not apply.
+        Err(error @ Error::NoResponse(_)) => return Err(Error::Unreachable(error.to_string())),
         read => read.map(|version| text_at(&version, "/gitVersion").unwrap_or_default()),
     };
     let found = namespace(session, given).await;

@@ -109,7 +109,7 @@ async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clo
     loop {
         let mut health = Health::default();
         match session.discovery().await {
-            Err(error) if !error.is_forbidden() => health.unreachable = Some(error.to_string()),
+            Err(error) if !error.is_forbidden() => health.unreachable = Some(error.with_advice()),
             discovery => {
                 health.lacks_rollouts = discovery.is_ok_and(|found| !is_served::<NodeRollout>(&found));
                 let controller = installation::controller(session, clock).await;

@@ -11,6 +11,7 @@ mod versions;
 mod workloads;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
@@ -26,7 +27,7 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use serde::{Deserialize, Serialize};
 
 use crate::components;
-use crate::controller::{CONTROLLER, DOCTOR, Liveness};
+use crate::controller::{CONTROLLER, Liveness};
 use crate::error::Error;
 use crate::terminal::quoted;
 
@@ -285,12 +286,7 @@ pub(crate) struct Finding {
 struct Check(&'static str);
 
 impl Check {
-    fn finding(self, status: Status, mut message: String, fix: Option<Fix>) -> Finding {
-        // Errors, and the responses of the stand-in, end with advice to run this command.
-        if let Some(advice) = message.find(&format!("Find the cause: {DOCTOR}")) {
-            message.truncate(advice);
-            message.truncate(message.trim_end().len());
-        }
+    fn finding(self, status: Status, message: String, fix: Option<Fix>) -> Finding {
         Finding {
             check: self.0,
             status,
@@ -315,14 +311,8 @@ impl Check {
         self.finding(Status::Failed, message.into(), Some(fix))
     }
 
-    fn unread(self, what: &str, why: &impl ToString) -> Finding {
-        let why = why.to_string();
-        // Further lines of an error are advice to run this command.
-        self.finding(
-            Status::NotChecked,
-            format!("{what}: {}", why.lines().next().unwrap_or_default()),
-            None,
-        )
+    fn unread(self, what: &str, why: &impl Display) -> Finding {
+        self.finding(Status::NotChecked, format!("{what}: {why}"), None)
     }
 }
 

@@ -319,7 +319,7 @@ fn a_server_that_is_locked_out_is_reported() {
 }
 
 fn stand_in(facts: &mut Facts, available: &str) {
-    facts.api = Err(Error::NotAvailable("the stand-in answers for it".to_owned()));
+    facts.api = Err(Error::of_stand_in());
     facts.secrets.clear();
     for service in facts.api_services.iter_mut().flat_map(|(_, read)| read).flatten() {
         service.spec.as_mut().unwrap().service = typed(json!({"name": "drydock-stand-in"}));
@@ -430,12 +430,11 @@ fn a_bridge_is_healthy_only_if_the_probe_reaches_it() {
 
 #[test]
 fn an_outage_is_reported_without_advice_to_run_doctor() {
-    let outage = || Error::NotAvailable(drydock_drain::stand_in::MESSAGE.to_owned());
-    check(NotChecked, "so that namespaces can be deleted.\n", |facts| {
-        facts.maintenances = Err(outage());
+    check(NotChecked, "the stand-in answers for it\n", |facts| {
+        facts.maintenances = Err(Error::of_stand_in());
     });
-    check(Failed, "so that namespaces can be deleted.\n", |facts| {
-        facts.api = Err(outage());
+    check(NotChecked, "(--request-timeout)\n", |facts| {
+        facts.controller = Liveness::Unknown(Error::NoResponse(30).to_string());
     });
 }
 

@@ -110,7 +110,7 @@ impl<K: Cached> Store<K> {
             self.objects.clear();
             Source::Forbidden(error.to_string())
         } else {
-            Source::Failed(error.to_string())
+            Source::Failed(error.with_advice())
         };
     }
 }

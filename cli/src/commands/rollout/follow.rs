@@ -93,12 +93,7 @@ impl Follower<'_> {
                 // A rollout takes hours, in which it reboots the nodes of the servers.
                 Err(error) if is_transient(&error) => {
                     if !is_unavailable {
-                        // Without the advice: to release a node would return it in the middle of its action.
-                        let cause = error.to_string();
-                        note(&format!(
-                            "waiting for the cluster: {}",
-                            cause.lines().next().unwrap_or_default()
-                        ));
+                        note(&format!("waiting for the cluster: {error}"));
                         if let View::Screen(frame) = &mut self.view {
                             *frame = Frame::default();
                         }

@@ -685,7 +685,7 @@ async fn a_server_that_is_away_is_named() -> Result<()> {
     cluster.drydock.stop_part(Part::ApiServer).await?;
     let (_, error) = plugin.ends("status", 5).await?;
     ensure!(
-        error.contains("its server is not available") && error.contains("kubectl get apiservice"),
+        error.contains("its server is not available") && error.matches("kubectl drydock doctor").count() == 1,
         "{error}"
     );
     Ok(())
