@@ -17,6 +17,12 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let mut findings = held(facts);
     match &facts.maintenances {
         Ok(maintenances) => findings.extend(maintenances.iter().filter_map(restored)),
+        Err(error) if findings.is_empty() => {
+            findings.push(CHECK.unread(
+                "No node has the mark of a maintenance, but maintenances cannot be listed",
+                error,
+            ));
+        }
         Err(error) => findings.push(CHECK.unread("Maintenances", error)),
     }
     match &facts.rollouts {
@@ -24,6 +30,9 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         // An older server has no rollouts, and one that is down has been reported.
         Err(error) if matches!(error, Error::NotInstalled) || facts.maintenances.is_err() => {}
         Err(error) => findings.push(CHECK.unread("Rollouts", error)),
+    }
+    if findings.is_empty() {
+        findings.push(CHECK.ok("No node is under maintenance."));
     }
     findings
 }
@@ -67,9 +76,6 @@ fn held(facts: &Facts) -> Vec<Finding> {
                 Fix::new("Return it to service:", command),
             ),
         });
-    }
-    if findings.is_empty() {
-        findings.push(CHECK.ok("No node is under maintenance."));
     }
     findings
 }

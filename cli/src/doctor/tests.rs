@@ -181,6 +181,23 @@ fn what_cannot_be_read_is_not_checked() {
 }
 
 #[test]
+fn nodes_are_ok_only_if_everything_about_them_was_read() {
+    type Change = fn(&mut Facts);
+    let changes: [(Change, Status); 4] = [
+        (|_| {}, Status::Ok),
+        (|facts| facts.nodes = forbidden(), NotChecked),
+        (|facts| facts.maintenances = Err(Error::of_stand_in()), NotChecked),
+        (|facts| facts.rollouts = forbidden(), NotChecked),
+    ];
+    for (change, expected) in changes {
+        let mut facts = installed(issue(HOST, 2036));
+        change(&mut facts);
+        let statuses: Vec<Status> = nodes::check(&facts).iter().map(|one| one.status).collect();
+        assert_eq!(statuses, [expected]);
+    }
+}
+
+#[test]
 fn a_pod_that_is_not_ready_has_its_cause() {
     for (list, reason, words) in [
         ("containerStatuses", "ImagePullBackOff", "cannot pull the image i"),
