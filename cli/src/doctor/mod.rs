@@ -38,6 +38,8 @@ pub(crate) const WEBHOOK: &str = "drydock-eviction-bridge";
 pub(crate) const SERVER: &str = "drydock-apiserver";
 pub(crate) const INSTALLER: &str = "drydock-installer";
 const ETCD: &str = "drydock-etcd";
+/// The fix for installers and controllers, which are unready by design during an outage.
+const FOLLOWS_THE_API: &str = "Fix the findings above. These pods are ready only while the API is available.";
 
 /// A fact, or why it could not be read.
 pub(crate) type Read<T> = Result<T, Error>;
@@ -180,6 +182,22 @@ impl Facts {
     /// Whether the API is served without an `APIService`.
     pub(crate) fn is_standalone(&self) -> bool {
         self.api.is_ok() && self.api_services.iter().all(|(_, read)| matches!(read, Ok(None)))
+    }
+
+    /// Whether the API is registered, and no server answers.
+    fn is_unavailable(&self) -> bool {
+        self.api
+            .as_ref()
+            .is_err_and(|error| !matches!(error, Error::Forbidden(_) | Error::NotInstalled))
+    }
+
+    /// The fix for what needs a ready controller.
+    fn unready_controller(&self) -> Fix {
+        if self.is_unavailable() && workloads::is_running(self, CONTROLLER) {
+            Fix::advice(FOLLOWS_THE_API)
+        } else {
+            self.logs(CONTROLLER)
+        }
     }
 
     /// A fix that runs kubectl in Drydock's namespace.
@@ -332,18 +350,25 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
     } else {
         findings.extend(versions::check(facts));
         findings.extend(permissions::check(facts));
-        let mut installer = workloads::check(facts, Check("Installer"), INSTALLER);
-        let certificates = certificates::check(facts);
-        let mut api = workloads::check(facts, Check("Etcd"), ETCD);
-        api.extend(workloads::check(facts, Check("Server"), SERVER));
-        // The installer is ready only while the server is. It is the cause if it does not run or issues no certificate.
         let has_failed = |all: &[Finding]| all.iter().any(|one| one.status == Status::Failed);
+        let certificates = certificates::check(facts);
+        let is_server_silent =
+            facts.is_unavailable() && !has_failed(&certificates) && !registration::misses_server(facts);
+        let mut installer = workloads::check(facts, Check("Installer"), INSTALLER, is_server_silent);
+        let mut api = workloads::check(facts, Check("Etcd"), ETCD, false);
+        api.extend(workloads::check(facts, Check("Server"), SERVER, is_server_silent));
+        // The installer is ready only while the server is. It is the cause if it does not run or issues no certificate.
         if has_failed(&api) && !has_failed(&certificates) && workloads::is_running(facts, INSTALLER) {
             api.append(&mut installer);
         }
         findings.extend(installer.into_iter().chain(certificates).chain(api));
         findings.extend(registration::api(facts));
-        findings.extend(workloads::check(facts, Check("Controller"), CONTROLLER));
+        findings.extend(workloads::check(
+            facts,
+            Check("Controller"),
+            CONTROLLER,
+            facts.is_unavailable(),
+        ));
         findings.push(workloads::leader(facts));
         findings.push(registration::bridge(facts));
         findings.extend(scheduling::check(facts));

@@ -2,7 +2,7 @@
 
 use drydock_drain::{pod_fields, stand_in};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceCondition};
 
 use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, WEBHOOK, workloads};
 use crate::components;
@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::terminal::quoted;
 
 const CHECK: Check = Check("APIService");
+const SERVICE_NOT_FOUND: &str = "ServiceNotFound";
 
 /// The one finding about a cluster without any part of Drydock.
 pub(super) fn not_installed(facts: &Facts) -> Option<Finding> {
@@ -66,6 +67,17 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+/// Whether requests would miss even a healthy server: its Service is gone, or no installer hands back from the stand-in.
+pub(super) fn misses_server(facts: &Facts) -> bool {
+    let registered = facts.api_services.iter();
+    registered
+        .flat_map(|(_, read)| read.iter().flatten())
+        .any(|service| {
+            available(service).reason.as_deref() == Some(SERVICE_NOT_FOUND)
+                || (is_stand_in(service) && !workloads::is_running(facts, INSTALLER))
+        })
+}
+
 fn ready<'a>(facts: &'a Facts, component: &'a str) -> impl Iterator<Item = &'a Pod> {
     facts
         .pods
@@ -86,25 +98,33 @@ fn repair(facts: &Facts) -> Fix {
         );
     }
     facts.kubectl(
-        "Fix the findings above. If there are none, let kube-apiserver reach these endpoints (firewall, NetworkPolicy):",
+        "Fix the findings above. Only if the server and its node run, let kube-apiserver reach these endpoints (firewall, NetworkPolicy):",
         &format!("get endpointslices -l kubernetes.io/service-name={SERVER}"),
     )
 }
 
-fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
+fn available(service: &APIService) -> APIServiceCondition {
     let mut conditions = service
         .status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten());
-    let available = conditions
+    conditions
         .find(|one| one.type_ == "Available")
         .cloned()
-        .unwrap_or_default();
+        .unwrap_or_default()
+}
+
+fn is_stand_in(service: &APIService) -> bool {
     let target = service
         .spec
         .as_ref()
         .and_then(|spec| spec.service.as_ref()?.name.as_deref());
-    if target == Some(stand_in::SERVICE) {
+    target == Some(stand_in::SERVICE)
+}
+
+fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
+    let available = available(service);
+    if is_stand_in(service) {
         return standing_in(
             facts,
             name,
@@ -115,7 +135,7 @@ fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
     if available.status == "True" {
         return CHECK.ok(format!("{name} is available."));
     }
-    let fix = if available.reason.as_deref() == Some("ServiceNotFound") && facts.workload(SERVER).is_some() {
+    let fix = if available.reason.as_deref() == Some(SERVICE_NOT_FOUND) && facts.workload(SERVER).is_some() {
         facts.reapply(Some("apiserver/service.yaml"))
     } else {
         repair(facts)
@@ -142,7 +162,7 @@ fn standing_in(facts: &Facts, name: &str, is_available: bool, why: &str) -> Find
         )
     } else {
         facts.kubectl(
-            "Fix the findings above, and let kube-apiserver reach the stand-in too (firewall, NetworkPolicy):",
+            "Fix the findings above. Only if the installers and their nodes run, let kube-apiserver reach the stand-in (firewall, NetworkPolicy):",
             &format!("get endpointslices -l kubernetes.io/service-name={}", stand_in::SERVICE),
         )
     };
@@ -182,7 +202,7 @@ pub(super) fn bridge(facts: &Facts) -> Finding {
         ),
         (true, true) if ready(facts, CONTROLLER).next().is_none() => check.failed(
             format!("No controller is ready to serve the webhook {WEBHOOK}."),
-            facts.logs(CONTROLLER),
+            facts.unready_controller(),
         ),
         (true, true) => match &facts.is_bridge_reached {
             Ok(true) => check.ok(format!("kube-apiserver reaches the webhook {WEBHOOK}.")),

@@ -86,7 +86,7 @@ fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Fi
     let fix = if slices.is_empty() {
         facts.reapply(None)
     } else {
-        facts.logs(CONTROLLER)
+        facts.unready_controller()
     };
     check.failed(
         format!("The Service {CONTROLLER} has no ready endpoint for the webhook {name}: {effect}."),

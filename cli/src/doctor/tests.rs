@@ -356,12 +356,67 @@ fn the_stand_in_is_not_taken_for_a_server() {
         r#"-p '{"spec":{"service":{"name":"drydock-apiserver"}}}'"#,
         |facts| stand_in(facts, "False"),
     );
-    check(Failed, "service-name=drydock-stand-in", |facts| {
-        stand_in(facts, "False");
-        let running = json!({"name": "main", "state": {"running": {}}});
-        let installer = &mut facts.pods.as_mut().unwrap()[2];
-        installer.status.as_mut().unwrap().container_statuses = typed(json!([running]));
-    });
+    let mut facts = installed(issue(HOST, 2036));
+    stand_in(&mut facts, "False");
+    wait_for_api(&mut facts);
+    let text = text::render(&diagnose(&facts), 999, Colour::Off);
+    assert!(text.contains("service-name=drydock-stand-in"), "{text}");
+}
+
+/// The controller and the installer run on another node than the server, and are not ready.
+fn wait_for_api(facts: &mut Facts) {
+    for pod in facts.pods.as_mut().unwrap().iter_mut().skip(1) {
+        pod.spec.as_mut().unwrap().node_name = Some("b".to_owned());
+        pod.status = typed(json!({"containerStatuses": [{"name": "main", "state": {"running": {}}}]}));
+    }
+}
+
+#[test]
+fn after_a_power_cut_the_server_and_its_node_come_first() {
+    for (ready, words) in [
+        ("True", "drydock-apiserver-0 or its node a may be down"),
+        ("Unknown", "The node a of drydock-apiserver-0 is not ready"),
+    ] {
+        let outages: [fn(&mut Facts); 2] = [
+            |facts| facts.api = Err(Error::NoResponse(30)),
+            |facts| stand_in(facts, "True"),
+        ];
+        for outage in outages {
+            let mut facts = installed(issue(HOST, 2036));
+            enable_scheduling(&mut facts);
+            facts.controller_endpoints = Ok(endpoints(false));
+            outage(&mut facts);
+            wait_for_api(&mut facts);
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            facts.nodes = Ok(typed(json!([{"metadata": {"name": "a"}, "status": status}])));
+            let report = diagnose(&facts);
+            let text = text::render(&report, 999, Colour::Off);
+            let first = report.findings.iter().find(|one| one.status == Failed).unwrap();
+            assert!(first.message.contains(words), "{text}");
+            assert!(text.contains("kubectl describe node a"), "{text}");
+            assert_eq!(text.matches("waits for the API.").count(), 2, "{text}");
+            assert!(!text.contains(" logs "), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_ready_server_is_no_suspect_if_the_outage_has_another_cause() {
+    let causes: [fn(&mut Facts); 2] = [
+        |facts| facts.secrets = [(SECRET.to_owned(), Ok(None))].into(),
+        |facts| {
+            let condition = json!({"type": "Available", "status": "False", "reason": "ServiceNotFound"});
+            facts.api_services[0].1 = Ok(typed(json!({"status": {"conditions": [condition]}})));
+        },
+    ];
+    for cause in causes {
+        let mut facts = installed(issue(HOST, 2036));
+        facts.api = Err(Error::NotAvailable("service unavailable".to_owned()));
+        cause(&mut facts);
+        let report = diagnose(&facts);
+        let found = report.findings.iter().find(|one| one.check == "Server").unwrap();
+        assert_eq!(found.status, Status::Ok, "{report:#?}");
+    }
 }
 
 #[test]

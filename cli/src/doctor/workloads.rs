@@ -4,11 +4,12 @@ use drydock_drain::pod_fields;
 use drydock_machinery::{node_release, placement};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Check, ETCD, Facts, Finding, Fix, INSTALLER, SERVER, Workload};
+use super::{Check, ETCD, FOLLOWS_THE_API, Facts, Finding, Fix, INSTALLER, SERVER, Workload};
 use crate::components;
 use crate::controller::{CONTROLLER, Liveness, WAITS_FOR_LEADER};
 
-pub(super) fn check(facts: &Facts, check: Check, component: &str) -> Vec<Finding> {
+/// `is_outage` makes the server's pods suspects whatever their status, and excuses others that run and are not ready.
+pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: bool) -> Vec<Finding> {
     let all = match facts.workloads.as_ref().and(facts.pods.as_ref()) {
         Ok(all) => all,
         Err(error) => return vec![check.unread(component, error)],
@@ -37,12 +38,13 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str) -> Vec<Finding
     let (ready, unready): (Vec<&Pod>, Vec<&Pod>) = all
         .iter()
         .filter(|pod| components::component(pod) == Some(component) && !pod_fields::is_terminal(pod))
-        .partition(|pod| pod_fields::is_ready(pod));
+        .partition(|pod| pod_fields::is_ready(pod) && !is_on_unready_node(facts, pod));
     let count = format!("{name}: {} of {wanted} ready.", ready.len());
     let needed = if component == ETCD { wanted / 2 + 1 } else { 1 };
+    let is_suspect = is_outage && component == SERVER;
     let problem = |(why, fix): (String, Fix)| {
         let message = format!("{count} {why}");
-        if ready.len() < needed {
+        if ready.len() < needed || is_suspect {
             check.failed(message, fix)
         } else {
             check.warning(message, fix)
@@ -51,8 +53,11 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str) -> Vec<Finding
     if !unready.is_empty() {
         return unready
             .iter()
-            .map(|pod| problem(cause(facts, workload, pod)))
+            .map(|pod| problem(cause(facts, workload, pod, is_outage && !is_suspect)))
             .collect();
+    }
+    if is_suspect && !ready.is_empty() {
+        return ready.iter().map(|pod| problem(silent(pod))).collect();
     }
     if ready.len() < wanted {
         let fix = facts.kubectl(
@@ -105,11 +110,30 @@ fn is_outdated(workload: &Workload, pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && revisions.is_some_and(|(own, current)| own != current)
 }
 
-/// Why a pod is not ready.
-fn cause(facts: &Facts, workload: &Workload, pod: &Pod) -> (String, Fix) {
-    let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
+/// The status of such a pod is the last that its kubelet has reported.
+fn is_on_unready_node(facts: &Facts, pod: &Pod) -> bool {
+    let node = pod_fields::node(pod);
     let mut nodes = facts.nodes.iter().flatten();
-    if nodes.any(|one| one.metadata.name.as_deref() == Some(node) && !placement::is_node_ready(one)) {
+    nodes.any(|one| one.metadata.name.as_deref() == Some(node) && !placement::is_node_ready(one))
+}
+
+/// Why a server that counts as ready may not answer.
+fn silent(pod: &Pod) -> (String, Fix) {
+    let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
+    let fix = Fix::new(
+        "Start the node if it is off. A running kubelet updates the RenewTime of its Lease every 10 seconds:",
+        format!("kubectl describe node {node}"),
+    );
+    let why = format!(
+        "But the API is unavailable, so {name} or its node {node} may be down: Kubernetes takes about a minute to notice."
+    );
+    (why, fix)
+}
+
+/// Why a pod is not ready.
+fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> (String, Fix) {
+    let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
+    if is_on_unready_node(facts, pod) {
         let fix = Fix::new(
             "Start the node, or repair its kubelet:",
             format!("kubectl describe node {node}"),
@@ -167,6 +191,8 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod) -> (String, Fix) {
         )
     } else if reason == "CrashLoopBackOff" || state.terminated.is_some() {
         (format!("{name} crashes."), logs)
+    } else if state.running.is_some() && waits_for_api {
+        (format!("{name} waits for the API."), Fix::advice(FOLLOWS_THE_API))
     } else if state.running.is_some() {
         (format!("{name} runs and is not ready."), logs)
     } else {
