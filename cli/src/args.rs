@@ -244,7 +244,6 @@ impl Command {
             Self::Explain(flags) => (flags.output, flags.watch),
             Self::Interceptors(flags) => (flags.output, flags.watch),
             Self::Preflight(flags) => (flags.nodes.output, flags.watch),
-            Self::Doctor(flags) => (flags.output, false),
             _ => return None,
         };
         match output? {
@@ -360,7 +359,7 @@ pub struct ReleaseFlags {
 #[derive(Debug, Clone, Args)]
 pub struct DoctorFlags {
     /// Print json, yaml, or unwrapped lines.
-    #[arg(short, long, value_enum, value_name = "FORMAT")]
+    #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
 }
 
@@ -491,6 +490,7 @@ mod tests {
             "kubectl-drydock --insecure-skip-tls-verify cancel -l a=b --wait=true -v=6",
             "kubectl-drydock preflight -l pool=old --watch",
             "kubectl-drydock interceptors web-1 -w",
+            "kubectl-drydock doctor -o wide",
         ] {
             assert!(parse(good).is_ok(), "{good}");
         }
@@ -500,6 +500,7 @@ mod tests {
             "kubectl-drydock complete a --timeout 5m",
             "kubectl-drydock drain a --force --wait=false",
             "kubectl-drydock explain a -o name",
+            "kubectl-drydock doctor -o name",
             "kubectl-drydock status -w -o json",
             "kubectl-drydock preflight node-a -w -o json",
             "kubectl-drydock interceptors web-1 -w -o json",

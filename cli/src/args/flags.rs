@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use drydock_client::nodemaintenance::NodeSelector;
 
@@ -23,6 +24,13 @@ pub enum Format {
     Wide,
     /// The names of the objects.
     Name,
+}
+
+/// The formats of a command that prints no objects.
+pub(super) fn report_format() -> impl TypedValueParser<Value = Format> {
+    let formats = [Format::Json, Format::Yaml, Format::Wide];
+    PossibleValuesParser::new(formats.iter().filter_map(ValueEnum::to_possible_value))
+        .try_map(|name: String| <Format as ValueEnum>::from_str(&name, false))
 }
 
 /// Which nodes.
