@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::facts::{Facts, FoundPod};
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::report::{Finding, Severity};
+use crate::busy::can_finish;
 use crate::hooks::{self, Evaluation, target};
 use crate::pod_fields;
 use crate::pods::{self, Profile};
@@ -32,6 +33,34 @@ impl Account<'_> {
     fn selects(&self, pod: &Pod) -> bool {
         self.selection.selects(Profile::of(pod).labels)
     }
+
+    fn evaluate(&self, found: &FoundPod) -> Evaluation {
+        let spec = &self.hook.spec;
+        let is_pending = found.object.pointer("/status/phase") == Some(&"Pending".into());
+        if hooks::without_action(spec, is_pending).is_some() {
+            return Evaluation::NotApplicable;
+        }
+        let conditions = self.conditions.get_or_init(|| Conditions::compile(spec));
+        Evaluation::of(conditions, &found.object)
+    }
+
+    fn awaits_end(&self, found: &FoundPod) -> bool {
+        self.hook
+            .spec
+            .wait
+            .as_ref()
+            .is_some_and(|wait| wait.until.is_empty())
+            && self.selects(&found.pod)
+            && self.evaluate(found) == Evaluation::Applies
+    }
+}
+
+/// How long its hooks let a pod run to its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Awaited {
+    No,
+    UpToSeconds(u64),
+    WithoutLimit,
 }
 
 /// The hooks, by namespace.
@@ -40,6 +69,8 @@ pub(super) struct Hooks<'a> {
     placement: &'a Placement<'a>,
     /// That of a finding which either step of an escalation ends.
     blocking: Severity,
+    /// [`Facts::hook_steps`].
+    steps: [Option<i32>; 2],
 }
 
 impl<'a> Hooks<'a> {
@@ -49,6 +80,7 @@ impl<'a> Hooks<'a> {
             accounts: BTreeMap::new(),
             placement,
             blocking: if steps == [None; 2] { Blocks } else { Warns },
+            steps,
         };
         for hook in facts.hooks.iter().filter(|_| !steps.contains(&Some(0))) {
             let account = Selection::of(hook).ok().map(|selection| Account {
@@ -125,16 +157,47 @@ impl<'a> Hooks<'a> {
         findings
     }
 
+    /// Hooks take turns, so their timeouts add up. Skipping interceptors ends a wait. Ignoring PDBs ends only the
+    /// block that follows a timeout.
+    pub(super) fn awaited(&self, found: &FoundPod) -> Awaited {
+        let policy = found
+            .pod
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.restart_policy.as_deref());
+        let accounts = self
+            .accounts
+            .get(pod_fields::namespace(&found.pod))
+            .into_iter()
+            .flatten();
+        let specs: Vec<_> = accounts
+            .filter(|one| can_finish(policy) && one.awaits_end(found))
+            .map(|one| &one.hook.spec)
+            .collect();
+        if specs.is_empty() {
+            return Awaited::No;
+        }
+        let [skip, ignore_budgets] = self.steps.map(|step| step.map(i64::from));
+        let total: i64 = specs
+            .iter()
+            .filter_map(|spec| spec.timeout_seconds)
+            .map(i64::from)
+            .sum();
+        let end = if specs.iter().any(|spec| spec.blocks_on_failure()) {
+            ignore_budgets.map(|after| after.max(total))
+        } else {
+            Some(total)
+        };
+        let limit = end.into_iter().chain(skip).min();
+        limit.map_or(Awaited::WithoutLimit, |seconds| {
+            Awaited::UpToSeconds(seconds.unsigned_abs())
+        })
+    }
+
     /// Why the hook would fail for the pod as it is now.
     fn fault(&self, account: &Account<'_>, found: &FoundPod) -> Option<Finding> {
         let (hook, spec) = (account.hook, &account.hook.spec);
-        let conditions = account.conditions.get_or_init(|| Conditions::compile(spec));
-        let is_pending = found.object.pointer("/status/phase") == Some(&"Pending".into());
-        let evaluation = if hooks::without_action(spec, is_pending).is_some() {
-            Evaluation::NotApplicable
-        } else {
-            Evaluation::of(conditions, &found.object)
-        };
+        let evaluation = account.evaluate(found);
         let is_skipped = evaluation == Evaluation::NotApplicable;
         let severity = |is_certain: bool| {
             let blocks = is_certain && !is_skipped && spec.blocks_on_failure();

@@ -6,6 +6,7 @@ use drydock_machinery::placement::{Volumes, claims};
 use jiff::Timestamp;
 
 use super::facts::FoundPod;
+use super::hooks::Awaited;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
 use crate::busy::NOT_WAITING;
@@ -25,12 +26,37 @@ fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
     Some(Warns.finding(wait.reason().as_str(), message))
 }
 
-pub(super) fn check(found: &FoundPod, rules: &Rules, volumes: &Volumes, now: Timestamp) -> Vec<Finding> {
+/// What an eviction costs the Job of this name. The finding of the hook describes a wait without a limit.
+fn lost_work(job: &str, awaited: Awaited) -> Option<Finding> {
+    let message = match awaited {
+        Awaited::No => {
+            format!("job/{job} loses the unsaved work of these pods, and may count them as failed.")
+        }
+        Awaited::UpToSeconds(limit) => format!(
+            "The drain waits up to {} for these pods to finish. job/{job} loses unsaved work only if they take longer.",
+            times::seconds(limit)
+        ),
+        Awaited::WithoutLimit => return None,
+    };
+    Some(Warns.finding("Job", message))
+}
+
+pub(super) fn check(
+    found: &FoundPod,
+    rules: &Rules,
+    awaited: Awaited,
+    volumes: &Volumes,
+    now: Timestamp,
+) -> Vec<Finding> {
     let (pod, profile) = (&found.pod, Profile::of(&found.pod));
     let wait = plan::wait(&profile, [(rules, now)].into_iter()).and_then(|wait| waiting(wait, now));
     let waits = wait.is_some();
+    let is_interrupted = !waits && awaited == Awaited::No;
     let mut findings = Vec::from_iter(wait);
-    if profile.is_busy(now) && profile.is(&PodType::Default) && rules.spec.busy_pod_timeout_seconds.is_none()
+    if awaited == Awaited::No
+        && profile.is_busy(now)
+        && profile.is(&PodType::Default)
+        && rules.spec.busy_pod_timeout_seconds.is_none()
     {
         findings.push(Warns.finding(Reason::BusyPod.as_str(), NOT_WAITING));
     }
@@ -39,10 +65,7 @@ pub(super) fn check(found: &FoundPod, rules: &Rules, volumes: &Volumes, now: Tim
             "Unmanaged",
             "Nothing creates these pods again: they have no controller.",
         )),
-        Some(("Job", name)) if !waits => findings.push(Warns.finding(
-            "Job",
-            format!("job/{name} loses the unsaved work of these pods, and may count them as failed."),
-        )),
+        Some(("Job", name)) if !waits => findings.extend(lost_work(name, awaited)),
         Some(_) => {}
     }
     if profile.has_empty_dir {
@@ -70,7 +93,7 @@ pub(super) fn check(found: &FoundPod, rules: &Rules, volumes: &Volumes, now: Tim
         let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. They are not checked.";
         findings.push(Warns.finding(Reason::PodGroup.as_str(), message));
     }
-    for habit in pod_fields::habits(pod).into_iter().filter(|_| !waits) {
+    for habit in pod_fields::habits(pod).into_iter().filter(|_| is_interrupted) {
         findings.push(Notes.finding(
             "Annotated",
             format!("The pods have the annotation {habit}, which node autoscalers respect. Drydock evicts them anyway."),

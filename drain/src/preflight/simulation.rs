@@ -134,7 +134,14 @@ impl<'a> Simulation<'a> {
         // The advice for applications does not fit own pods, which have their finding.
         if !facts.is_own(pod) {
             findings.extend(replacement);
-            findings.extend(losses::check(found, self.rules, self.placement.volumes, self.now));
+            let awaited = self.hooks.awaited(found);
+            findings.extend(losses::check(
+                found,
+                self.rules,
+                awaited,
+                self.placement.volumes,
+                self.now,
+            ));
             findings.extend(handover.findings(facts, pod));
             findings.extend(invalid_annotations(facts, pod));
             let is_ignored = facts

@@ -43,6 +43,41 @@ fn a_busy_pod_is_waited_for_or_the_flag_is_named() {
 }
 
 #[test]
+fn a_job_that_a_hook_waits_for_loses_work_only_past_the_limit() {
+    let awaited = hooked("a")
+        .owned_by("Job")
+        .with("pods.0.spec.restartPolicy", "Never")
+        .with("hooks.0.spec.job", Value::Null)
+        .with("hooks.0.spec.wait", json!({}));
+    awaited
+        .finds("?Hook ?Job")
+        .says("The drain waits up to 10m for these pods to finish");
+    let blocking = awaited.with("hooks.0.spec.onFailure", "Block");
+    blocking.finds("?Hook");
+    blocking
+        .with("pods.0.metadata.annotations", json!({DO_NOT_DISRUPT: "true"}))
+        .finds("?Hook");
+    for scene in [&awaited, &blocking] {
+        scene
+            .with("spec.escalation.skipInterceptorsAfterSeconds", 300)
+            .says("The drain waits up to 5m for these pods to finish");
+        scene
+            .with("spec.escalation.ignoreBudgetsAfterSeconds", 300)
+            .says("The drain waits up to 10m for these pods to finish");
+    }
+    for (path, value) in [
+        ("hooks.0.spec.when", json!("false")),
+        ("hooks.0.spec.wait.until", json!("false")),
+        ("hooks.0.spec.podSelector.matchLabels.app", json!("other")),
+        ("spec.escalation.skipInterceptorsAfterSeconds", json!(0)),
+    ] {
+        blocking
+            .with(path, value)
+            .says("loses the unsaved work of these pods");
+    }
+}
+
+#[test]
 fn a_hook_is_described_with_its_slots_and_needs_a_pdb() {
     hooked("ab")
         .finds("?HookWithoutBudget FewerReplicas Hook")
