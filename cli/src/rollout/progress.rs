@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-use super::settings::{Setting, settings};
+use super::settings::{Setting, TRIGGER, settings};
 use crate::controller::{CONTROLLER_DOWN, Liveness};
 use crate::restored::is_restored;
 
@@ -99,6 +99,21 @@ impl Progress {
             });
         }
         self
+    }
+
+    pub(super) fn trigger(&self) -> Option<&str> {
+        let setting = self.settings.iter().find(|one| one.name == TRIGGER)?;
+        Some(&setting.text)
+    }
+
+    /// What an idle rollout waits for, unless it is blocked.
+    pub(super) fn awaited(&self) -> Option<String> {
+        (self.state == State::Idle && self.blocked.is_none()).then(|| {
+            self.trigger().map_or_else(
+                || "a new node".to_owned(),
+                |trigger| format!("the trigger {trigger}"),
+            )
+        })
     }
 
     pub(crate) fn in_phase(&self, phase: Phase) -> impl Iterator<Item = &RolloutNode> {

@@ -12,6 +12,9 @@ use crate::trigger::short_form;
 /// The annotation of a rollout that `rollout start --exec` has followed. The command itself is not stored.
 pub(crate) const USES_EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/uses-exec";
 
+/// The name of the trigger's setting.
+pub(super) const TRIGGER: &str = "Trigger";
+
 pub(crate) fn uses_exec(rollout: &NodeRollout) -> bool {
     let mut annotations = rollout.metadata.annotations.iter();
     annotations.any(|all| all.contains_key(USES_EXEC_ANNOTATION))
@@ -29,7 +32,7 @@ pub(crate) fn settings(spec: &NodeRolloutSpec) -> Vec<Setting> {
     let gates = spec.gates.iter().filter(|one| !one.is_guard());
     spec.trigger
         .iter()
-        .map(|one| ("Trigger", trigger(one)))
+        .map(|one| (TRIGGER, trigger(one)))
         .chain(spec.breaker.iter().map(|one| ("Breaker", breaker(one))))
         .chain(gates.map(|one| ("Gate", gate(one))))
         .chain(excluded.map(|one| ("Traffic", load_balancers(one))))

@@ -163,6 +163,31 @@ fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
 }
 
 #[test]
+fn an_idle_rollout_says_what_it_waits_for() {
+    let notice = json!({"expression": trigger::expression("taint=notice").unwrap()});
+    for (trigger, what) in [(notice, "the trigger taint=notice"), (Value::Null, "a new node")] {
+        let with_pending = |pending: i32| {
+            explained(&rollout(&json!({
+                "spec": {"continuous": true, "trigger": trigger}, "status": {"counts": {"pending": pending}},
+            })))
+        };
+        let (idle, working) = (with_pending(0), with_pending(1));
+        assert_eq!(idle.progress.display_state, "Running");
+        for (one, is_said) in [(&idle, true), (&working, false)] {
+            for shown in [
+                text::explanation(one, now(), 120, Colour::Off),
+                text::screen(&one.progress, now(), (120, 24), Colour::Off).join("\n"),
+                text::changes(None, &one.progress, now()).join("\n"),
+                text::overview(std::slice::from_ref(&one.progress), now(), false),
+            ] {
+                assert_eq!(shown.contains(what), is_said, "{shown}");
+            }
+        }
+        assert!(text::changes(Some(&idle.progress), &idle.progress, now()).is_empty());
+    }
+}
+
+#[test]
 fn a_skip_is_said_to_last_in_a_continuous_rollout() {
     for reason in ["NodeFailed", "Gate"] {
         let mut rollout = waiting(reason);

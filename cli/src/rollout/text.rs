@@ -14,6 +14,8 @@ use crate::table::table;
 use crate::terminal::{Colour, Meaning, cut, cut_middle, printable};
 
 const BAR: usize = 20;
+/// The most columns of the table that a trigger takes. Its expression can be long.
+const WIDEST_TRIGGER: usize = 40;
 
 /// The lines of a screen, each at most `columns` wide, at most `rows` of them.
 pub(crate) fn screen(
@@ -40,8 +42,9 @@ pub(crate) fn screen(
             columns,
         ),
     ];
-    let trigger = progress.settings.iter().filter(|one| one.name == "Trigger");
-    lines.extend(trigger.map(|one| cut(&format!("{}: {}", one.name, one.text), columns)));
+    let waits = progress.awaited().map(|what| format!("Waits: for {what}"));
+    let trigger = waits.or_else(|| progress.trigger().map(|text| format!("Trigger: {text}")));
+    lines.extend(trigger.map(|text| cut(&text, columns)));
     let mut below = Vec::new();
     if let Some(blocked) = &progress.blocked {
         below.push(line(
@@ -123,6 +126,11 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
     {
         lines.push(joined(&["waits", &blocked.reason, &blocked.message]));
     }
+    if let Some(what) = after.awaited()
+        && before.and_then(Progress::awaited).as_ref() != Some(&what)
+    {
+        lines.push(format!("waits for {what}"));
+    }
     if let Some(at) = after.next_window
         && before.and_then(|one| one.next_window) != Some(at)
     {
@@ -168,6 +176,9 @@ pub(crate) fn explanation(
         text.wrapped("Waits", &blocked_for(blocked, now));
         text.quote(&blocked.message);
     }
+    if let Some(what) = progress.awaited() {
+        text.wrapped("Waits", &format!("for {what}"));
+    }
     if let Some(at) = progress.next_window {
         text.wrapped("Window", &format!("opens {}", opening(at, now)));
     }
@@ -204,16 +215,15 @@ pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> Strin
     ];
     let columns = header.len() - if is_wide { 0 } else { 2 };
     let row = |one: &Progress| {
+        let reason = one.blocked.as_ref().map(|blocked| blocked.reason.clone());
+        let waits = reason.or_else(|| one.awaited().map(|what| cut(&what, WIDEST_TRIGGER)));
         let cells = [
             one.name.clone(),
             one.display_state.clone(),
             format!("{}/{}", one.counts.done, one.counts.total),
             one.counts.active.to_string(),
             one.counts.failed.to_string(),
-            one.blocked
-                .as_ref()
-                .map_or("-", |blocked| &blocked.reason)
-                .to_owned(),
+            waits.unwrap_or_else(|| "-".to_owned()),
             ago(one.since, now),
             one.action.clone(),
             one.reason.clone(),
