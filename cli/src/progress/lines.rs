@@ -86,7 +86,7 @@ fn nodes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             (0, true) if after.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
             (0, true) if after.stage == Stage::Drain => "no pods left",
             (_, true) => "cordoned",
-            (_, false) => "not cordoned",
+            (_, false) => after.returned(node).unwrap_or("not cordoned"),
         };
         lines.push(match (node.left, node.terminating) {
             (0, _) => format!("{}: {state}", node.name),

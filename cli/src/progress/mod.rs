@@ -318,10 +318,19 @@ impl Snapshot {
             || (released >= MAX_BLOCKERS && is_rest_empty)
     }
 
+    fn has_ended(&self) -> bool {
+        self.stage == Stage::Complete || self.is_ending
+    }
+
+    /// The words for a node that is uncordoned after the maintenance.
+    fn returned(&self, node: &NodeProgress) -> Option<&'static str> {
+        (self.has_ended() && !node.is_cordoned).then_some("back in service")
+    }
+
     /// Once the nodes return to service, no pod has to leave, and none stays as an exception.
     #[must_use]
     pub fn without_ended_drain(mut self) -> Self {
-        if self.stage == Stage::Complete || self.is_ending {
+        if self.has_ended() {
             self.staying.clear();
             for node in &mut self.nodes {
                 node.left_alone += std::mem::take(&mut node.left);

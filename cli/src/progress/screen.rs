@@ -144,7 +144,7 @@ fn nodes(snapshot: &Snapshot, history: &History, room: usize, columns: usize, co
         .nodes
         .iter()
         .take(shown)
-        .map(|node| node_line(node, history, (widest_name, bar_width), columns, colour))
+        .map(|node| node_line(snapshot, node, history, (widest_name, bar_width), columns, colour))
         .collect();
     let hidden = snapshot.nodes.len() - shown;
     if hidden > 0 {
@@ -162,6 +162,7 @@ fn nodes(snapshot: &Snapshot, history: &History, room: usize, columns: usize, co
 }
 
 fn node_line(
+    snapshot: &Snapshot,
     node: &NodeProgress,
     history: &History,
     (widest_name, bar_width): (usize, usize),
@@ -169,7 +170,9 @@ fn node_line(
     colour: Colour,
 ) -> String {
     let name = cut_middle(&node.name, widest_name);
-    let mut state = node.message.clone();
+    let mut state = snapshot
+        .returned(node)
+        .map_or_else(|| node.message.clone(), str::to_owned);
     if state.is_empty() {
         (if node.is_cordoned { "cordoned" } else { "" }).clone_into(&mut state);
     }

@@ -377,8 +377,29 @@ fn a_returning_node_has_no_pods_left_and_no_own_pod_hints() {
     snapshot.stage = Stage::Complete;
     assert_eq!(
         lines::changes(None, &snapshot.without_ended_drain())[1..],
-        ["a: not cordoned"]
+        ["a: back in service"]
     );
+}
+
+#[test]
+fn only_an_uncordoned_node_of_an_ended_maintenance_is_back_in_service() {
+    for (stage, is_ending, is_cordoned, is_back) in [
+        (Stage::Complete, false, false, true),
+        (Stage::Drain, true, false, true),
+        (Stage::Complete, false, true, false),
+        (Stage::Drain, false, false, false),
+    ] {
+        let mut one = snapshot(&[0]);
+        one.stage = stage;
+        one.is_ending = is_ending;
+        one.nodes[0].is_cordoned = is_cordoned;
+        for shown in [
+            lines::changes(None, &one),
+            screen::render(&one, &History::default(), at(0), (120, 24), Colour::Off),
+        ] {
+            assert_eq!(shown.concat().contains("back in service"), is_back, "{shown:?}");
+        }
+    }
 }
 
 #[test]
