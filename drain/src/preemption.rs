@@ -2,12 +2,22 @@
 
 use drydock_client::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
+
+use crate::pod_fields;
 
 /// The annotation of a request that holds a [`Preemption`] as JSON.
 pub const PREEMPTION_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption";
 /// The annotation of a `PriorityClass` that says how long its pods wait for the interceptors of their victims.
 pub const WAIT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption-wait";
+
+/// The node that the scheduler has nominated for a pod that is not bound yet.
+#[must_use]
+pub fn nominated_node(pod: &Pod) -> Option<&str> {
+    let node = pod.status.as_ref()?.nominated_node_name.as_deref()?;
+    (!node.is_empty() && pod_fields::node(pod).is_empty()).then_some(node)
+}
 
 /// A pending pod that waits for the target of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::explain::{Blocked, Explanation, Facts, State, Surroundings, explain, explain_blocker};
 use drydock_drain::pod_fields;
+use drydock_drain::preemption::nominated_node;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::node_release::{Mark, release};
 use jiff::Timestamp;
@@ -449,7 +450,22 @@ async fn surroundings(
             read.all("nodes").await?
         },
         workloads: read.workloads(&namespaces).await?,
+        requests: Box::pin(possible_victims(session, shown)).await?,
     })
+}
+
+/// The requests of all namespaces if a pod is nominated to a node. Who may not list them gets those of its namespace.
+async fn possible_victims(session: &Session, shown: &[Facts<'_>]) -> Result<Vec<EvictionRequest>, Error> {
+    let pods = shown.iter().filter_map(|facts| facts.pod);
+    let nominated = pods.filter(|pod| nominated_node(pod).is_some());
+    let namespaces: BTreeSet<&str> = nominated.map(pod_fields::namespace).collect();
+    if namespaces.is_empty() {
+        return Ok(Vec::new());
+    }
+    match session.all::<EvictionRequest>(None).await {
+        Err(error) if error.is_forbidden() => Partial::new(session).within("requests", &namespaces).await,
+        all => all,
+    }
 }
 
 /// The nodes of pods. Who may not read nodes is told nothing about them.

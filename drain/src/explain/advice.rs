@@ -10,7 +10,7 @@ use drydock_client::reason::Reason;
 use serde_json::{Value, json};
 
 use super::steps::{Advice, does, patch, says};
-use super::{Explanation, Facts, State, TurnState, blocker, budget, hooks, order};
+use super::{Explanation, Facts, State, TurnState, blocker, budget, hooks, order, victims};
 use crate::hints::hint;
 use crate::pods::{self, ComesBack};
 use crate::surge::Release;
@@ -20,6 +20,11 @@ use crate::{budgets, pod_fields, shell};
 
 /// What a person can do about the pod.
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {
+    if matches!(explanation.state, State::NotRequested | State::LeftAlone)
+        && let Some(steps) = victims::advice(facts)
+    {
+        return steps;
+    }
     let case = Case { facts, explanation };
     let Some(blocked) = &explanation.blocked else {
         return case.unblocked();

@@ -7,6 +7,7 @@ mod hooks;
 mod order;
 mod steps;
 mod turns;
+mod victims;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::{
@@ -79,6 +80,8 @@ pub struct Surroundings {
     pub workloads: Workloads,
     /// The hooks of its namespace.
     pub hooks: Vec<EvictionHook>,
+    /// For a pod that is nominated to a node: the requests among which those of its victims are.
+    pub requests: Vec<EvictionRequest>,
 }
 
 /// Where a pod is on its way out.

@@ -1,5 +1,7 @@
 //! Hooks, busy pods, and requesters with a deadline.
 
+use drydock_drain::preemption::PREEMPTION_ANNOTATION;
+
 use super::*;
 
 /// The hook `db` is the active interceptor, and has this slot.
@@ -69,4 +71,42 @@ fn a_taint_is_named_as_the_requester_with_its_deadline() {
         &format!("taint.drydock (the node's taint example.com/spot; the pod is deleted by {deadline})"),
         "k8s.io (the node's",
     );
+}
+
+#[test]
+fn a_preemptor_names_its_node_and_its_victims() {
+    let pending = |node: &str| {
+        let pod = json!({
+            "metadata": {"name": "urgent", "namespace": "shop", "uid": "u-9"},
+            "spec": {"nodeName": node, "containers": []}, "status": {"nominatedNodeName": "n2"},
+        });
+        let mut scene = Scene::new(Some(typed(pod)), None);
+        scene.maintenances.clear();
+        scene
+    };
+    let victim = |name: &str, preemptor: &str, is_withdrawn: bool| -> EvictionRequest {
+        let record = json!({
+            "namespace": "shop", "name": "urgent", "uid": preemptor, "withdrawn": is_withdrawn,
+            "since": "2026-01-01T00:09:00Z", "deadline": "2026-01-01T00:11:00Z",
+        });
+        typed(json!({
+            "metadata": {"namespace": "batch", "annotations": {PREEMPTION_ANNOTATION: record.to_string()}},
+            "spec": {"target": {"pod": {"name": name, "uid": name}}},
+        }))
+    };
+    let mut scene = pending("");
+    scene.says("It is nominated to node n2", "drydock explain");
+    scene.surroundings.requests = vec![
+        victim("low", "u-9", false),
+        victim("spared", "u-9", true),
+        victim("foreign", "u-8", false),
+    ];
+    scene.says(
+        "on node n2 for its victim batch/low, which is deleted by 2026-01-01T00:11:00Z",
+        "spared",
+    );
+    scene.says("kubectl drydock explain pod/low -n batch", "foreign");
+    scene.surroundings.requests = vec![victim("low", "u-9", false); 6];
+    scene.says("6 victims in all", "nominated");
+    pending("n2").says("on node n2", "nominated");
 }

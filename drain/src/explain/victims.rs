@@ -1,0 +1,48 @@
+//! What a pending pod that preempts others waits for.
+
+use drydock_client::evictionrequest::EvictionRequest;
+
+use super::Facts;
+use super::steps::{Advice, does, says};
+use crate::preemption::{Preemption, nominated_node};
+use crate::{pod_fields, shell};
+
+/// How many victims are named.
+const MAX_VICTIMS: usize = 5;
+
+/// A step for each victim; `None` unless the pod is nominated to a node.
+pub(super) fn advice(facts: &Facts<'_>) -> Option<Vec<Advice>> {
+    let pod = facts.pod?;
+    let node = shell::quoted(nominated_node(pod)?);
+    let victim = |request: &EvictionRequest| {
+        let preemption =
+            Preemption::of(request).filter(|one| one.uid == pod_fields::uid(pod) && !one.is_withdrawn)?;
+        let namespace = shell::quoted(request.metadata.namespace.as_deref()?);
+        let name = shell::quoted(&request.spec.target.pod.as_ref()?.name);
+        Some(does(
+            format!(
+                "It waits on node {node} for its victim {namespace}/{name}, which is deleted by {:.0}. See what that waits for:",
+                preemption.deadline
+            ),
+            format!("kubectl drydock explain pod/{name} -n {namespace}"),
+        ))
+    };
+    let open = facts
+        .surroundings
+        .requests
+        .iter()
+        .filter(|one| !one.is_finished());
+    let mut steps: Vec<Advice> = open.filter_map(victim).collect();
+    let count = steps.len();
+    if count == 0 {
+        let object = shell::object("pod", pod_fields::name(pod), pod_fields::namespace(pod));
+        steps.push(does(
+            format!("It is nominated to node {node}, and no eviction request that you may read is for a victim of it. See its events:"),
+            format!("kubectl describe {object}"),
+        ));
+    } else if count > MAX_VICTIMS {
+        steps.truncate(MAX_VICTIMS);
+        steps.push(says(format!("It waits for {count} victims in all.")));
+    }
+    Some(steps)
+}
