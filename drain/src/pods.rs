@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use drydock_client::evictionhook;
 use drydock_client::evictionrequest::{
@@ -21,6 +22,15 @@ use crate::gate::has_opted_in;
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 /// The taint of nodes with `spec.unschedulable`.
 pub const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
+/// How long a ready node may take to end a pod after its grace period.
+pub const STUCK_TERMINATING_AFTER: Duration = Duration::from_secs(30);
+
+/// Whether a deleted pod should be gone by now.
+pub(crate) fn is_stuck_terminating(pod: &Pod, now: Timestamp) -> bool {
+    let end = pod.metadata.deletion_timestamp.as_ref();
+    let overdue = end.and_then(|end| Duration::try_from(now.duration_since(end.0)).ok());
+    overdue.is_some_and(|overdue| overdue > STUCK_TERMINATING_AFTER)
+}
 
 static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 

@@ -14,6 +14,7 @@ use crate::golden;
 use crate::terminal::Colour;
 
 mod hooks;
+mod lag;
 
 fn now() -> Timestamp {
     "2026-01-01T00:10:00Z".parse().unwrap()

@@ -218,15 +218,23 @@ impl Case<'_> {
             State::Pending | State::Evicting => {
                 vec![says("Wait: the controller is about to act on the request.")]
             }
+            State::Terminating
+                if self
+                    .facts
+                    .pod
+                    .is_some_and(|pod| pods::is_stuck_terminating(pod, self.facts.now)) =>
+            {
+                self.for_reason(Reason::StuckTerminating)
+            }
             State::Terminating => {
                 let end = self
                     .facts
                     .pod
                     .and_then(|pod| until(pod.metadata.deletion_timestamp.as_ref()?.0, self.facts.now));
-                end.map_or_else(
-                    || self.for_reason(Reason::StuckTerminating),
-                    |end| vec![says(format!("Wait: its grace period ends in {end}."))],
-                )
+                vec![end.map_or_else(
+                    || says("Wait: its grace period has just ended, and the kubelet is removing it."),
+                    |end| says(format!("Wait: its grace period ends in {end}.")),
+                )]
             }
             State::NotRequested | State::Evicted | State::LeftAlone => Vec::new(),
         }

@@ -69,11 +69,18 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
     // Only this form needs no scale subresource.
     let all_but_one =
         |healthy: usize| json!({"maxUnavailable": null, "minAvailable": healthy.saturating_sub(1)});
-    let healthy = budget
+    let counted = budget
         .status
         .as_ref()
         .and_then(|status| usize::try_from(status.current_healthy?).ok())
         .unwrap_or_default();
+    // Just after an eviction the status still counts the evicted pod. Without permission to list pods, it is all there is.
+    let is_listed = ready.iter().any(|one| one.metadata.name == pod.metadata.name);
+    let healthy = if is_listed {
+        counted.min(ready.len())
+    } else {
+        counted
+    };
     let mut advice = vec![does("See the PDB:", format!("kubectl get {}", object(budget)))];
     if let Some(waiting) = interrupted(facts, budget).or_else(|| for_own_pod(pod, budget, &unready)) {
         advice.extend(waiting);

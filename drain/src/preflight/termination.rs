@@ -2,16 +2,14 @@
 
 use drydock_client::reason::Reason;
 use drydock_machinery::placement::is_node_ready;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::facts::Facts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
-use crate::{pod_fields, times};
+use crate::{pod_fields, pods, times};
 
-/// How long after its grace period a pod counts as stuck.
-const OVERDUE: SignedDuration = SignedDuration::from_secs(30);
 /// A grace period above this many seconds is worth a warning.
 const LONG_GRACE: u64 = 600;
 /// The Job controller removes this finalizer as soon as the pod has ended.
@@ -60,7 +58,7 @@ pub(super) fn check(facts: &Facts, pod: &Pod, node: Option<&Node>, now: Timestam
         .filter(|one| *one != JOB_TRACKING)
         .collect::<Vec<_>>()
         .join(", ");
-    let is_overdue = deleted.is_some_and(|deleted| now.duration_since(deleted) > OVERDUE);
+    let is_overdue = pods::is_stuck_terminating(pod, now);
     Some(match (is_overdue, finalizers.is_empty()) {
         (true, true) => severity.finding(
             Reason::StuckTerminating.as_str(),

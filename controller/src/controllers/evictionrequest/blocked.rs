@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_client::reason::Reason;
+use drydock_drain::pods::STUCK_TERMINATING_AFTER;
 use jiff::Timestamp;
 
 use super::refusal::cut;
@@ -19,8 +20,6 @@ pub const UNRESPONSIVE_AFTER: Duration = Duration::from_mins(2);
 pub const NOT_DELETING_AFTER: Duration = Duration::from_secs(30);
 /// How long finalizers may hold a pod after its grace period.
 const FINALIZERS_AFTER: Duration = Duration::from_secs(10);
-/// How long a ready node may take to end a pod after its grace period.
-const STUCK_TERMINATING_AFTER: Duration = Duration::from_secs(30);
 /// How long a maintenance may take to act on a DaemonSet pod.
 pub const DAEMON_SET_POD_AFTER: Duration = Duration::from_secs(30);
 
