@@ -318,7 +318,7 @@ impl<'a> Drydock<'a> {
         self.processes.kill(&part);
     }
 
-    /// Waits until every `APIService` is Available.
+    /// Waits until every `APIService` is Available, and kube-apiserver forwards its requests.
     ///
     /// # Errors
     /// One is not in time; the error has the condition's message.
@@ -330,7 +330,9 @@ impl<'a> Drydock<'a> {
     }
 
     async fn version_available(&self, name: &str) -> Result<()> {
-        let services: Api<APIService> = Api::all(self.control_plane().client().await?);
+        let client = self.control_plane().client().await?;
+        let services: Api<APIService> = Api::all(client.clone());
+        let (version, group) = name.split_once('.').context("a version and a group")?;
         eventually(&format!("{name} to be Available"), START_DEADLINE, async || {
             let status = services.get(name).await?.status;
             let conditions = status
@@ -344,6 +346,10 @@ impl<'a> Drydock<'a> {
                 condition.reason.unwrap_or_default(),
                 condition.message.unwrap_or_default()
             );
+            // The proxy learns of the condition through a watch, and answers 503 until then.
+            client
+                .list_api_group_resources(&format!("{group}/{version}"))
+                .await?;
             Ok(Some(()))
         })
         .await

@@ -220,6 +220,7 @@ async fn the_cluster_works_while_the_server_is_down() -> Result<()> {
 
     cluster.drydock.start_part(Part::ApiServer).await?;
     cluster.drydock.available().await?;
-    scope.get(&planned).await?;
+    // A probe that failed just before the start can still make the `APIService` unavailable for a moment.
+    scope.until(&planned, |_| true).await?;
     scope.delete_and_wait(&scope.path("Namespace", &scope.name)).await
 }
