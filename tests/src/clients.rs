@@ -24,8 +24,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// The time between two checks of [`eventually`].
+/// The time between the first checks of [`eventually`].
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Later checks back off up to this. Frequent checks would take the CPU from the programs that they wait for.
+const LONGEST_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout of a call, enough for a busy machine.
 const CALL_DEADLINE: Duration = Duration::from_mins(1);
@@ -53,7 +55,7 @@ pub async fn eventually<T>(
                 Ok(_) => Err(anyhow::Error::msg(context)),
             };
         }
-        sleep(POLL_INTERVAL).await;
+        sleep((started.elapsed() / 10).clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL)).await;
     }
 }
 
