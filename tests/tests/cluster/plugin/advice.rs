@@ -133,7 +133,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
         }
     }
     if case == "single" {
-        let pods = settled_pods(&scope).await?;
+        let pods = scope.ready_pods(2).await?;
         let pod = pods[0]["metadata"]["name"].as_str().context("a pod")?;
         run(
             plugin,
@@ -158,7 +158,7 @@ async fn the_advice_of_explain_works_as_printed() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let plugin = Plugin::new(&cluster).await?;
     stream::iter(CASES)
-        .map(|case| check(&cluster, &plugin, case))
+        .map(async |case| check(&cluster, &plugin, case).await.context(case.0))
         .buffer_unordered(4)
         .try_collect()
         .await

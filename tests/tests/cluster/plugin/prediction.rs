@@ -69,6 +69,11 @@ fn apps<'a>(pods: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         .collect()
 }
 
+/// The DaemonSet controller recreates a pod if it sees the deletion before the node's taint. The taint keeps that pod pending.
+fn awaits_its_node(pod: &Value) -> bool {
+    pod["spec"]["nodeName"].is_null() && pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet"
+}
+
 async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
     let (name, (objects, options)) = (&format!("predict-{seed}"), generate(seed));
     let scope = start(cluster, name, &objects).await?;
@@ -106,7 +111,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
             let on = |node: Value| {
                 apps(
                     pods.iter()
-                        .filter(|pod| pod["spec"]["nodeName"] == node)
+                        .filter(|pod| pod["spec"]["nodeName"] == node && !awaits_its_node(pod))
                         .filter_map(|pod| pod["metadata"]["name"].as_str()),
                 )
             };
@@ -142,7 +147,11 @@ async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
 async fn check_all(seeds: Range<u64>) -> Result<()> {
     let cluster = Cluster::shared().await?;
     let plugin = Plugin::new(&cluster).await?;
-    let checks = stream::iter(seeds).map(|seed| check(&cluster, &plugin, seed));
+    let checks = stream::iter(seeds).map(async |seed| {
+        check(&cluster, &plugin, seed)
+            .await
+            .context(format!("seed {seed}"))
+    });
     let outcomes: BTreeSet<bool> = checks.buffer_unordered(4).try_collect().await?;
     ensure!(outcomes.len() == 2, "some drains finish, and some block");
     Ok(())
