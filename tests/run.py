@@ -22,6 +22,7 @@ CLUSTER_SUITES = ("tests/cluster", "tests/nodes")
 # a preemption's review, that of the browser, and the delay that the generated scenes allow a drain.
 ALONE = ("scheduling::preemption::", "plugin::ui::the_web_page_", "surge::differential::drydock_is_never_worse_in_generated_")
 TEST_LINE = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. (ok|FAILED) <([\d.]+)s>", re.MULTILINE)
+FAILURE = re.compile(r"^---- (\S+) stdout ----\n(.*?)(?=^---- |^failures:)", re.MULTILINE | re.DOTALL)
 RESULT_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
 
 
@@ -101,6 +102,12 @@ def run(one: Pass, is_live: bool) -> Result:
     return result
 
 
+def summary(failure: str) -> str:
+    """The end of a failed test's output, where its error is, without the backtrace."""
+    lines = [line.strip() for line in re.split("stack backtrace:", failure, flags=re.IGNORECASE)[0].splitlines() if line.strip()]
+    return "\n".join(f"    {line[:300]}" for line in lines[-8:])
+
+
 def report(results: list[Result], seconds: float) -> None:
     print(f"Suites, {seconds:.0f} s in all:")
     for result in sorted(results, key=lambda result: -result.seconds):
@@ -112,9 +119,13 @@ def report(results: list[Result], seconds: float) -> None:
     print("Slowest tests:")
     for took, _, name in sorted(tests, reverse=True)[:10]:
         print(f"{took:7.1f} s  {name}")
-    for _, outcome, name in tests:
-        if outcome == "FAILED":
-            print(f"FAILED: {name}")
+    # Viewers of long logs may show only the end, so the causes are repeated there.
+    for result in results:
+        causes = dict(FAILURE.findall(result.output))
+        for name, outcome, _ in TEST_LINE.findall(result.output):
+            if outcome == "FAILED":
+                print(f"FAILED: {result.suite.name} {name}")
+                print(summary(causes.get(name, "")))
 
 
 def main() -> None:
