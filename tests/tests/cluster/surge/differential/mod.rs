@@ -24,7 +24,7 @@ const ABORT_AFTER: Duration = Duration::from_secs(30);
 /// A drain counts as blocked when no pod has changed for this long. kubectl retries every 5 s.
 const KUBECTL_QUIET: Duration = Duration::from_secs(20);
 const DRYDOCK_QUIET: Duration = Duration::from_secs(45);
-const CONCURRENT_SCENES: usize = 12;
+const CONCURRENT_SCENES: usize = 8;
 /// Scenes are set up a few at a time. Otherwise all drains begin at once, and measure how busy the machine is.
 static SETUP: Semaphore = Semaphore::const_new(2);
 

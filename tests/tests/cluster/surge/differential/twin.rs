@@ -13,7 +13,7 @@ use kube::runtime::watcher::{Config, Event, watcher};
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::scene::{Rollout, Rule, Scene, ZONES};
 use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, is_true, name, node, object, path_of};
@@ -55,6 +55,14 @@ fn count(value: &Value) -> usize {
         .as_u64()
         .and_then(|count| count.try_into().ok())
         .unwrap_or_default()
+}
+
+/// The scheduler rewrites the message of a pending pod whenever another scene changes a node. That is no progress.
+fn is_same(before: &Value, after: &Value) -> bool {
+    before["spec"] == after["spec"]
+        && before["metadata"]["ownerReferences"] == after["metadata"]["ownerReferences"]
+        && before["status"]["conditions"].is_null() == after["status"]["conditions"].is_null()
+        && is_true(before, "Ready") == is_true(after, "Ready")
 }
 
 impl<'a> Twin<'a> {
@@ -201,6 +209,7 @@ impl<'a> Twin<'a> {
         let (mut last_progress, mut history) = (Duration::ZERO, Vec::new());
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let (began, mut is_running, mut has_begun) = (Instant::now(), true, false);
+        let mut changed = began;
         loop {
             let now = self.outcome(&pods);
             let is_whole = now.ready >= self.scene.placement.len() && now.ready_on_drained == 0;
@@ -215,7 +224,10 @@ impl<'a> Twin<'a> {
                 biased;
                 event = events.try_next() => match event? {
                     Some(Event::Apply(pod)) if pod.metadata.deletion_timestamp.is_none() => {
-                        pods.insert(pod.name_any(), json!(pod));
+                        let after = json!(pod);
+                        if pods.insert(pod.name_any(), after.clone()).is_some_and(|before| is_same(&before, &after)) {
+                            continue;
+                        }
                     }
                     Some(Event::Apply(pod) | Event::Delete(pod)) => drop(pods.remove(&pod.name_any())),
                     _ => bail!("the watch has a gap"),
@@ -224,9 +236,9 @@ impl<'a> Twin<'a> {
                     is_running = false;
                     duration = status?.success().then(|| began.elapsed());
                 }
-                () = sleep(wait) => break,
+                () = sleep_until(changed + wait) => break,
             }
-            has_begun = true;
+            (has_begun, changed) = (true, Instant::now());
             let ready = self.outcome(&pods).ready;
             if is_running && ready > now.ready {
                 last_progress = began.elapsed();
