@@ -32,20 +32,22 @@ async fn restart(cluster: &Cluster, flags: &[&str]) -> Result<()> {
 
 /// Waits until the controller's metrics have a sample with this label.
 async fn counted(cluster: &Cluster, label: &str) -> Result<()> {
-    let controller = Caller::new(cluster.drydock.controller_client(None, Protocol::Http1)?);
     eventually(label, TIMEOUT, async || {
-        let page = controller.get("/metrics").await?;
-        ensure!(page.text().contains(label), "status {}", page.status);
-        Ok(Some(()))
+        Ok(metrics(cluster).await?.contains(label).then_some(()))
     })
     .await
 }
 
-/// The counts of preemption reviews by outcome, which say why a wait ended early.
-async fn reviews(cluster: &Cluster) -> Result<String> {
+async fn metrics(cluster: &Cluster) -> Result<String> {
     let controller = Caller::new(cluster.drydock.controller_client(None, Protocol::Http1)?);
     let page = controller.get("/metrics").await?;
-    let text = page.text();
+    ensure!(page.status == 200, "status {}", page.status);
+    Ok(page.text())
+}
+
+/// The counts of preemption reviews by outcome, which say why a wait ended early.
+async fn reviews(cluster: &Cluster) -> Result<String> {
+    let text = metrics(cluster).await?;
     let samples: Vec<&str> = text
         .lines()
         .filter(|line| line.starts_with("drydock_controller_preemption_reviews"))
