@@ -198,14 +198,7 @@ impl<'a> Twin<'a> {
         }
         let before = self.outcome(&pods);
         let (existing, mut duration) = (pods.len(), None);
-        let budgets = self
-            .scope
-            .list(&self.scope.path("PodDisruptionBudget", ""))
-            .await?;
-        let protected = budgets
-            .iter()
-            .map(|budget| count(&budget["status"]["desiredHealthy"]))
-            .max();
+        let protected = self.protected().await?;
         let (mut last_progress, mut history) = (Duration::ZERO, Vec::new());
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let (began, mut is_running, mut has_begun) = (Instant::now(), true, false);
@@ -262,10 +255,18 @@ impl<'a> Twin<'a> {
                 .fold(before.ready, usize::min),
             highest: history.iter().map(|change| change.2).fold(existing, usize::max),
             history,
-            guaranteed: (before.ready - before.ready_on_drained).max(protected.unwrap_or_default()),
+            guaranteed: (before.ready - before.ready_on_drained).max(protected),
             was_aborted: events.iter().any(|event| event["reason"] == "SurgeAborted"),
             ..after
         })
+    }
+
+    /// How many pods the PDBs keep.
+    async fn protected(&self) -> Result<usize> {
+        let path = self.scope.path("PodDisruptionBudget", "");
+        let budgets = self.scope.list(&path).await?;
+        let counts = budgets.iter().map(|one| count(&one["status"]["desiredHealthy"]));
+        Ok(counts.max().unwrap_or_default())
     }
 
     /// What these pods show.
