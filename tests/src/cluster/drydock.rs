@@ -503,10 +503,12 @@ impl<'a> Drydock<'a> {
         command
     }
 
-    /// Whether the process was started and neither stopped nor killed.
-    #[must_use]
-    pub fn has_started(&self, part: Part) -> bool {
-        self.processes.contains(&part)
+    /// Whether the process runs.
+    ///
+    /// # Errors
+    /// The system does not tell.
+    pub fn is_running(&self, part: Part) -> Result<bool> {
+        self.processes.is_running(&part)
     }
 
     fn file(&self, name: &str) -> PathBuf {

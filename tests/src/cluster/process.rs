@@ -226,10 +226,16 @@ impl<K: Ord> Processes<K> {
         lock(&self.0).remove(key)
     }
 
-    /// Whether a process was started and neither stopped nor killed.
-    #[must_use]
-    pub fn contains(&self, key: &K) -> bool {
-        lock(&self.0).contains_key(key)
+    /// Whether a process runs. One that has ended by itself is forgotten.
+    ///
+    /// # Errors
+    /// The system does not tell.
+    pub fn is_running(&self, key: &K) -> Result<bool> {
+        let mut processes = lock(&self.0);
+        if processes.get_mut(key).map_or(Ok(false), Process::has_ended)? {
+            processes.remove(key);
+        }
+        Ok(processes.contains_key(key))
     }
 
     /// The ID of a process, if it was started.

@@ -7,3 +7,4 @@ mod leases;
 mod metrics;
 pub(crate) mod monitoring;
 mod pdb_outage;
+mod server_outage;

@@ -18,18 +18,20 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::{Kubectl, eventually};
 use drydock_tests::cluster::{Part, own_binaries};
 use drydock_tests::pseudo_terminal::{PseudoTerminal, frames};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::fixture::{
-    Build as _, Cluster, POOL, ROOT, TIMEOUT, deployment, node, path_of, pdb, requests_of, text, workload,
+    Build as _, Cluster, POOL, ROOT, TIMEOUT, deployment, node, path_of, pdb, requests_of, signal, text,
+    workload,
 };
 
 /// One command may wait for the controller several times.
@@ -132,11 +134,18 @@ impl Plugin {
     }
 
     async fn output(&self, line: &str) -> Result<Output> {
-        let output = self.kubectl_command(line).output();
-        timeout(COMMAND_DEADLINE, output)
-            .await
-            .with_context(|| format!("{line} did not end"))?
-            .context("run the plugin")
+        let mut command = self.kubectl_command(line);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let child = command.process_group(0).spawn().context("run the plugin")?;
+        let id = child.id();
+        let mut output = std::pin::pin!(child.wait_with_output());
+        if let Ok(ended) = timeout(COMMAND_DEADLINE, &mut output).await {
+            return ended.context("read its output");
+        }
+        // What it has printed says what it waits for.
+        signal(id, Signal::KILL)?;
+        let Output { stdout, stderr, .. } = output.await?;
+        bail!("{line} did not end:\n{}{}", string(stdout)?, string(stderr)?)
     }
 
     /// Runs a command that must end with this code; returns both outputs.
