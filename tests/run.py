@@ -18,9 +18,18 @@ from pathlib import Path
 
 # These take longest, so they come last and print each result as it arrives.
 CLUSTER_SUITES = ("tests/cluster", "tests/nodes")
-# These tests of the cluster suite run last and alone, since a busy machine misses their time limits: the 2 s that kube-apiserver gives
-# a preemption's review, that of the browser, and the delay that the generated scenes allow a drain.
-ALONE = ("scheduling::preemption::", "plugin::ui::the_web_page_", "surge::differential::drydock_is_never_worse_in_generated_")
+# The tests of the cluster suite that run last, one at a time.
+ALONE = (
+    # A busy machine misses their time limits, such as the 2 s that kube-apiserver gives a preemption's review.
+    "scheduling::preemption::",
+    "plugin::ui::the_web_page_",
+    # Each runs many drains at once. Together they load two cores so much that the aggregator's probe of the server times out.
+    "plugin::advice::",
+    "plugin::drain::",
+    "plugin::kubectl::",
+    "plugin::prediction::",
+    "surge::differential::",
+)
 TEST_LINE = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. (ok|FAILED) <([\d.]+)s>", re.MULTILINE)
 FAILURE = re.compile(r"^---- (\S+) stdout ----\n(.*?)(?=^---- |^failures:)", re.MULTILINE | re.DOTALL)
 RESULT_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
@@ -75,8 +84,7 @@ def passes(suite: Suite) -> list[Pass]:
     names = re.findall(r"^(\S+): test$", listed.stdout, re.MULTILINE)
     alone = [name for name in names if name.startswith(ALONE)]
     others = [name for name in names if not name.startswith(ALONE)]
-    # A test that waits for an exclusive control plane occupies a thread.
-    together = Pass(suite, alone, threads and str(2 * int(threads) - 1))
+    together = Pass(suite, alone, threads)
     return [together, Pass(suite, others, "1")] if alone else [together]
 
 
