@@ -97,6 +97,23 @@ pub(crate) async fn evict(scope: &Scope, pod: &str) -> Result<Response> {
     scope.caller.post(&path, &json!({}).named(pod)).await
 }
 
+/// Evicts a pod that has an interceptor, and returns the refusal. The bridge also answers 429 when it could not write the request
+/// in time, so this repeats the call, as clients do.
+pub(crate) async fn evict_until_requested(scope: &Scope, pod: &str) -> Result<Response> {
+    eventually("the eviction to be requested", TIMEOUT, async || {
+        let answer = evict(scope, pod).await?;
+        let is_requested = answer.text().contains("Eviction triggered evacuation: pod ");
+        ensure!(
+            answer.status == 429 && is_requested,
+            "{} {}",
+            answer.status,
+            answer.text()
+        );
+        Ok(Some(answer))
+    })
+    .await
+}
+
 /// Waits until exactly the objects of these names exist.
 async fn only(scope: &Scope, kind: &str, names: &[&str]) -> Result<()> {
     let are_left = |list: &Value| texts(&list["items"], "/metadata/name") == names;
@@ -206,15 +223,10 @@ async fn requests_end_when_nobody_asks_again_and_begin_anew_when_somebody_does()
     let web = scope.create(guarded("web")).await?;
     let path = request_of(&web);
     let evict = async || {
-        let answer = evict(&scope, "web").await?;
+        let answer = evict_until_requested(&scope, "web").await?;
         ensure!(
             answer.header("retry-after").is_empty(),
             "Retry-After stalls client-go"
-        );
-        let message = text(&answer.expect(429)?["message"])?;
-        ensure!(
-            message.contains("Eviction triggered evacuation: pod "),
-            "{message}"
         );
         Ok(())
     };
@@ -248,7 +260,7 @@ async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let scope = bridged_scope(&cluster, "billing").await?;
     let ledger = scope.create(guarded("ledger-0")).await?;
-    evict(&scope, "ledger-0").await?.expect(429)?;
+    evict_until_requested(&scope, "ledger-0").await?;
     let plugin = Plugin::new(&cluster).await?;
     for (line, _) in commands("docs/integrations/eviction-bridge.md")? {
         let words = line.strip_prefix("kubectl ").context("a kubectl command")?;
@@ -355,16 +367,7 @@ async fn a_replica_that_does_not_lead_answers_as_the_leader_does() -> Result<()>
     review(&scope, STANDBY).await?;
 
     evict(&scope, "plain").await?.expect(201)?;
-    // The bridge also answers 429 when the API is slow, and clients repeat the call.
-    eventually("the eviction to be requested", TIMEOUT, async || {
-        let refused = evict(&scope, "guarded").await?.expect(429)?;
-        ensure!(
-            refused.to_string().contains("Eviction triggered evacuation"),
-            "{refused}"
-        );
-        Ok(Some(()))
-    })
-    .await?;
+    evict_until_requested(&scope, "guarded").await?;
     let request = scope.get(&path).await?;
     assert_eq!(request["spec"]["requesters"], json!([{ "name": REQUESTER }]));
     // It has the labels of its pod from the beginning.
@@ -420,7 +423,7 @@ async fn evictions_are_refused_and_not_let_through_while_the_server_is_away() ->
 pub(crate) async fn evict_annotated_pod(scope: &Scope) -> Result<String> {
     let web = guarded("web").annotation("descheduler.alpha.kubernetes.io/request-evict-only", "true");
     let web = scope.create(web).await?;
-    evict(scope, "web").await?.expect(429)?;
+    evict_until_requested(scope, "web").await?;
     Ok(path_of(&web))
 }
 

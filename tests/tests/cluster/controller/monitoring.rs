@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::bridge::{bridged_scope, evict, guarded, nominate};
+use crate::bridge::{bridged_scope, evict_until_requested, guarded, nominate};
 use crate::fixture::{Cluster, TIMEOUT, node, path_of, pdb, pod, rollout, text};
 
 const NODE: &str = "monitored";
@@ -197,7 +197,7 @@ async fn drain(cluster: &Cluster, prometheus: &Prometheus) -> Result<()> {
 async fn evict_and_nominate(cluster: &Cluster) -> Result<()> {
     let scope = bridged_scope(cluster, "monitored-bridge").await?;
     let web = scope.create(guarded("web")).await?;
-    evict(&scope, "web").await?.expect(429)?;
+    evict_until_requested(&scope, "web").await?;
     let nomination = json!({ "namespace": scope.name, "name": "web", "uid": web["metadata"]["uid"] });
     nominate(cluster, &scope.name, &json!({ "nominations": [nomination] })).await?;
     Ok(())
