@@ -15,7 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use kube::api::{Api, ListParams};
+use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::binaries::{own, repository};
@@ -333,6 +333,12 @@ impl<'a> Drydock<'a> {
         let client = self.control_plane().client().await?;
         let services: Api<APIService> = Api::all(client.clone());
         let (version, group) = name.split_once('.').context("a version and a group")?;
+        // A write starts a new probe, and keeps one that failed just before the server's start from storing its result.
+        let before = services.get_metadata(name).await?.metadata.resource_version;
+        let touched = json!({"metadata": {"annotations": {"example.com/probed-after": before}}});
+        services
+            .patch(name, &PatchParams::default(), &Patch::Merge(touched))
+            .await?;
         eventually(&format!("{name} to be Available"), START_DEADLINE, async || {
             let status = services.get(name).await?.status;
             let conditions = status

@@ -220,7 +220,6 @@ async fn the_cluster_works_while_the_server_is_down() -> Result<()> {
 
     cluster.drydock.start_part(Part::ApiServer).await?;
     cluster.drydock.available().await?;
-    // A probe that failed just before the start can still make the `APIService` unavailable for a moment.
-    scope.until(&planned, |_| true).await?;
+    scope.get(&planned).await?;
     scope.delete_and_wait(&scope.path("Namespace", &scope.name)).await
 }
