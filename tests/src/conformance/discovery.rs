@@ -164,12 +164,23 @@ pub async fn groups_are_listed_in_both_forms(api: &Endpoint) -> Result<()> {
         "APIGroupDiscoveryList"
     );
 
-    let tag = response.header("etag").to_owned();
+    let mut tag = response.header("etag").to_owned();
     ensure!(tag.len() > 2 && tag.starts_with('"'), "{tag}");
     assert!(response.header("vary").to_lowercase().contains("accept"));
-    let again = caller.with_header("if-none-match", &tag)?.get("/apis").await?;
-    assert_eq!((again.status, again.body.len()), (304, 0));
-    Ok(())
+    loop {
+        let again = caller
+            .clone()
+            .with_header("if-none-match", &tag)?
+            .get("/apis")
+            .await?;
+        // The tag of kube-apiserver also covers the groups that other tests add.
+        if api.through_host && again.status == 200 && again.header("etag") != tag {
+            again.header("etag").clone_into(&mut tag);
+            continue;
+        }
+        assert_eq!((again.status, again.body.len()), (304, 0));
+        return Ok(());
+    }
 }
 
 /// OpenAPI v2 and v3 describe every kind, and every reference resolves.

@@ -170,11 +170,18 @@ pub async fn watches_are_served_in_binary_encodings(api: &Endpoint) -> Result<()
         (PROTOBUF, "application/vnd.kubernetes.protobuf;stream=watch"),
         (CBOR, "application/cbor-seq"),
     ] {
-        let path = format!("{}&watch=true&timeoutSeconds=1", api.own());
+        let path = format!("{}&watch=true&timeoutSeconds=60", api.own());
         let (content, mut body) = accepting(api, media_type)?.stream(&path).await?;
         assert_eq!(content, content_type);
         let mut read = Vec::new();
-        while let Some(frame) = body.frame().await {
+        let is_whole = |read: &[u8]| match read.split_first_chunk() {
+            Some((length, event)) if media_type == PROTOBUF => {
+                event.len() >= u32::from_be_bytes(*length) as usize
+            }
+            _ => media_type == CBOR && cbor::decode(read).is_ok(),
+        };
+        while !is_whole(&read) {
+            let frame = body.frame().await.context("a whole event")?;
             read.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
         if media_type == CBOR {

@@ -232,13 +232,11 @@ pub async fn invalid_watches_are_rejected(api: &Endpoint) -> Result<()> {
 
 /// A watch ends after `timeoutSeconds`, without an event.
 pub async fn timeouts_end_a_watch_cleanly(api: &Endpoint) -> Result<()> {
-    api.create("a").await?;
     let started = tokio::time::Instant::now();
-    let mut watch = api.watch("&timeoutSeconds=1").await?;
-    assert_eq!(watch.type_and_name().await?, added(api.name("a")));
-    assert_eq!(watch.next().await?, None);
+    assert_eq!(api.watch("&timeoutSeconds=1").await?.next().await?, None);
     let lasted = started.elapsed();
     ensure!(lasted.as_millis() >= 900 && lasted.as_secs() < 10, "{lasted:?}");
+    api.create("a").await?;
     // Nothing happens at a future resourceVersion before the end.
     let future = format!("&timeoutSeconds=1&resourceVersion={}", u64::MAX);
     assert_eq!(api.watch(&future).await?.next().await?, None);

@@ -315,6 +315,15 @@ async fn events_are_those_of_kube_apiserver_for_the_same_requests() -> Result<()
     let (server, log) = audited(&cluster, "audited").await?;
     oracle::install_interceptors(&cluster).await?;
     let user = auditor(&cluster).await?;
+    let probe = cluster.host_as(Some(&user))?;
+    eventually("the auditor's role to be in force", TIMEOUT, async || {
+        probe
+            .get(&format!("/apis/{GROUP}/v1alpha3/{PLURAL}"))
+            .await?
+            .expect(200)
+            .map(Some)
+    })
+    .await?;
     let ours = Side {
         group: OURS,
         name: "ours.audit.example.com",

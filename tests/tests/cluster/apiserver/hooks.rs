@@ -15,7 +15,7 @@ fn hook(name: &str, action: &str, fields: &Value) -> Value {
 #[tokio::test]
 async fn edit_manages_hooks_in_its_namespace_and_view_reads_them() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let namespace = cluster.namespace("hook-roles").await?;
+    let namespace = cluster.namespace("hook-editors").await?;
     let hooks = format!("{ROOT}/namespaces/{namespace}/evictionhooks");
     for (user, role) in [("hook-editor", "edit"), ("hook-viewer", "view")] {
         let line = format!("create rolebinding {role} -n {namespace} --clusterrole={role} --user={user}");
@@ -43,7 +43,10 @@ async fn edit_manages_hooks_in_its_namespace_and_view_reads_them() -> Result<()>
         .await?
         .expect(403)?;
     viewer.post(&hooks, &wait).await?.expect(403)?;
-    let stored = viewer.get(&format!("{hooks}/http")).await?.expect(200)?;
+    let stored = eventually("the viewer's role to be in force", TIMEOUT, async || {
+        viewer.get(&format!("{hooks}/http")).await?.expect(200).map(Some)
+    })
+    .await?;
     assert_eq!(stored["spec"]["http"], json!({"port": "admin", "path": "/"}));
     let table = cluster.kubectl().ok(&["get", "eh", "-n", &namespace]).await?;
     ensure!(

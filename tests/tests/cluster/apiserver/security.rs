@@ -152,7 +152,13 @@ async fn metrics_and_backups_are_for_operators() -> Result<()> {
         if !token.is_empty() {
             caller = caller.with_header("authorization", &format!("Bearer {token}"))?;
         }
-        let response = caller.get("/metrics").await?;
+        // The reader's binding is new.
+        let response = eventually(&format!("the status {code}"), TIMEOUT, async || {
+            let response = caller.get("/metrics").await?;
+            let is_pending = code == 200 && response.status == 403;
+            Ok((!is_pending).then_some(response))
+        })
+        .await?;
         ensure!(response.status == code, "{code}: {}", response.text());
     }
     let health = anonymous.get("/readyz").await?;

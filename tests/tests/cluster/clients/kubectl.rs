@@ -301,7 +301,14 @@ impl Live<'_> {
         edit(&self.kubectl, self.subject, &self.name, &script).await?;
         assert_eq!(&self.read(&pointer).await?, first);
 
-        let mut live = self.read("").await?;
+        // The controller answers the edit of a rule with a status, which would conflict with the replacement.
+        let mut live = eventually("the status of the edit", TIMEOUT, async || {
+            let live = self.read("").await?;
+            let observed = &live["status"]["conditions"][0]["observedGeneration"];
+            let is_due = live["kind"] == "EvictionInterceptor" && *observed != live["metadata"]["generation"];
+            Ok((!is_due).then_some(live))
+        })
+        .await?;
         live["spec"][*field] = second.clone();
         let arguments = ["replace", "-f", "-"];
         let output = self.kubectl.run_with_input(&arguments, &live.to_string()).await?;

@@ -27,7 +27,8 @@ async fn a_leader_that_was_stopped_writes_nothing_when_it_goes_on() -> Result<()
     cluster.drydock.stop_part(Part::Controller).await?;
     let first = start(&cluster, "lease-first")?;
     cluster.leads("lease-first").await?;
-    let second = start(&cluster, "lease-second")?;
+    // A follower waits for the duration that is stored in the Lease, so this one needs no short deadlines of its own.
+    let second = cluster.controller("lease-second", &["--secure-port=0"])?;
 
     // The first one is stopped while it has an eviction request to carry out, for longer than the Lease lasts.
     first.signal(Signal::STOP)?;

@@ -21,8 +21,8 @@ async fn a_leader_exits_in_a_long_outage_of_the_server_and_its_successor_evicts(
     drop(cluster);
 
     let cluster = Cluster::exclusive().await?;
-    let scope = cluster.scope("server-outage").await?;
-    scope.add_node(node("server-outage")).await?;
+    let scope = cluster.scope("long-outage").await?;
+    scope.add_node(node("long-outage")).await?;
     let pod = scope.run(pod("web")).await?;
     scope.request_eviction(&pod).await?;
     scope.becomes(&request_of(&pod), "Evicted").await?;

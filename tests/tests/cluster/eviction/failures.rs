@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::fixture::{
     Answer, Cluster, TIMEOUT, Webhook, condition, eviction_request, is_true, path_of, requests_of, signal,
+    text,
 };
 
 /// Creates a pod that stays pending and a request for it. Returns the path of the request.
@@ -144,6 +145,27 @@ async fn an_eviction_takes_three_writes() -> Result<()> {
     Ok(())
 }
 
+/// Stops the controller while no eviction is in flight, and withdraws the request. Returns the time of its next attempt.
+async fn stop_and_withdraw_between_attempts(cluster: &Cluster, path: &str) -> Result<String> {
+    let controller = cluster.drydock.process_id(Part::Controller);
+    eventually("a pause between two attempts", TIMEOUT, async || {
+        let request = cluster.get(path).await?;
+        ensure!(is_refused(&request, "not today", 0), "{request}");
+        let due = text(&request["status"]["podEvictionStatus"]["nextAttemptTime"])?;
+        signal(controller, Signal::STOP)?;
+        // An attempt begins with a write, so this conflicts if one has begun.
+        let withdrawn = json!({
+            "metadata": {"resourceVersion": request["metadata"]["resourceVersion"]}, "spec": {"requesters": []},
+        });
+        let written = cluster.patch(path, withdrawn).await;
+        if written.is_err() {
+            signal(controller, Signal::CONT)?;
+        }
+        written.map(|_| Some(due))
+    })
+    .await
+}
+
 #[tokio::test]
 async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controller_was_away() -> Result<()> {
     let cluster = Cluster::exclusive().await?;
@@ -158,24 +180,22 @@ async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controlle
         .until(&path, |request| is_refused(request, "not today", 0))
         .await?;
     drydock.kill_part(Part::ApiServer);
+    let is_failure =
+        |line: &&str| line.contains("reconciling an eviction request failed") && line.contains(&namespace);
+    let failures = || std::fs::read_to_string(&log).map(|log| log.lines().filter(is_failure).count());
+    let one_more_failure = async || {
+        let before = failures()?;
+        eventually("an attempt to fail without the server", TIMEOUT, async || {
+            Ok((failures()? > before).then_some(()))
+        })
+        .await
+    };
+    // After this no eviction is in flight.
+    one_more_failure().await?;
     webhook.answer(Answer::Allow);
     let calls = webhook.calls();
-    let failed = |log: &str| {
-        log.lines()
-            .filter(|line| {
-                line.contains("reconciling an eviction request failed") && line.contains(&namespace)
-            })
-            .count()
-    };
-    eventually("attempts to fail without the server", TIMEOUT, async || {
-        Ok((failed(&std::fs::read_to_string(&log)?) >= 2).then_some(()))
-    })
-    .await?;
-    ensure!(
-        webhook.calls() <= calls + 1,
-        "evictions without the server: {} calls after {calls}",
-        webhook.calls()
-    );
+    one_more_failure().await?;
+    assert_eq!(webhook.calls(), calls, "evicted without the server");
     cluster
         .get(&format!("/api/v1/namespaces/{namespace}/pods/away"))
         .await?;
@@ -188,23 +208,14 @@ async fn a_canceled_request_is_not_carried_out_after_the_server_or_the_controlle
     host.patch(&path, MERGE_PATCH, &withdrawn).await?.expect(200)?;
     cluster.becomes(&path, "Canceled").await?;
     let path = request(&cluster, &namespace, "unseen").await?;
-    let refused = cluster
-        .until(&path, |request| is_refused(request, "not today", 0))
-        .await?;
-    signal(drydock.process_id(Part::Controller), Signal::STOP)?;
-    let canceled = host.patch(&path, MERGE_PATCH, &withdrawn).await;
+    let due = stop_and_withdraw_between_attempts(&cluster, &path).await?;
     webhook.answer(Answer::Allow);
     let calls = webhook.calls();
-    let due = refused["status"]["podEvictionStatus"]["nextAttemptTime"]
-        .as_str()
-        .context("a next attempt")?
-        .to_owned();
     let waited = eventually("the next attempt to be due", TIMEOUT, async || {
         Ok((host.get(&path).await?.time()? > due).then_some(()))
     })
     .await;
     signal(drydock.process_id(Part::Controller), Signal::CONT)?;
-    canceled?.expect(200)?;
     waited?;
     cluster.becomes(&path, "Canceled").await?;
     assert_eq!(webhook.calls(), calls, "evicted after its cancellation");

@@ -31,7 +31,7 @@ async fn the_leader_goes_last_after_a_job_whose_failure_blocks_it() -> Result<()
     let pods = app.deploy(members(2)).await?;
     let leader = &pods[1];
     set_role(&app, leader, Some("master")).await?;
-    app.protect(pdb(DB, "maxUnavailable", 1), 2).await?;
+    let budget = app.protect(pdb(DB, "maxUnavailable", 1), 2).await?;
     let last =
         json!({"matchExpressions": [{"key": "role", "operator": "In", "values": ["primary", "master"]}]});
     let hook = app
@@ -50,20 +50,24 @@ async fn the_leader_goes_last_after_a_job_whose_failure_blocks_it() -> Result<()
         .patch(&request_of(leader), MERGE_PATCH, &withdrawal)
         .await?
         .expect(422)?;
+    // A closed PDB holds the second attempt, so the failure stays visible.
+    app.patch(&budget, json!({"spec": {"maxUnavailable": 0}})).await?;
+    let is_closed =
+        |it: &Value| it["status"]["observedGeneration"] == 2 && it["status"]["disruptionsAllowed"] == 0;
+    app.until(&budget, is_closed).await?;
     app.end(&first, "Failed").await?;
     let log = format!(
         "kubectl logs job/{} -n hook-leader",
         text(&first["metadata"]["labels"]["job-name"])?
     );
-    let request = app.blocked(leader, "HookFailed", &log).await?;
-    ensure!(
-        request["status"]["evictionRequestCancellationPolicy"] == "Allow",
-        "{request}"
-    );
+    app.blocked(leader, "HookFailed", &log).await?;
+    let is_cancelable = |it: &Value| it["status"]["evictionRequestCancellationPolicy"] == "Allow";
+    app.until(&request_of(leader), is_cancelable).await?;
     app.event(DB, "HookFailed").await?;
 
     // The failed attempt has moved the role, and is finished nevertheless.
     set_role(&app, leader, None).await?;
+    app.patch(&budget, json!({"spec": {"maxUnavailable": 1}})).await?;
     let second = app.runner().await?;
     app.stays(leader).await?;
     app.end(&second, "Succeeded").await?;

@@ -1,12 +1,12 @@
 //! The pages for people: their commands are run, their manifests and files are used. `plugin::page` and `bridge` follow two more.
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::clients::Kubectl;
+use drydock_tests::clients::{Kubectl, eventually};
 use drydock_tests::cluster::{ControlPlane, Drydock, Part, Server};
 use drydock_tests::manual;
 use serde_json::{Value, json};
 
-use crate::fixture::{BarePlane, Build as _, Cluster, Shell, is_true, node, page, pod, requests_of};
+use crate::fixture::{BarePlane, Build as _, Cluster, Shell, TIMEOUT, is_true, node, page, pod, requests_of};
 
 #[tokio::test]
 async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
@@ -23,7 +23,15 @@ async fn an_interceptor_can_be_written_as_the_page_says() -> Result<()> {
     let shell = Shell::new(cluster.control_plane()).await?;
     let mut printed = String::new();
     for script in shell.interceptor_guide()? {
-        printed.push_str(&shell.run(&script).await?);
+        printed.push_str(&if script.contains("auth can-i") {
+            // The bindings that it checks are new.
+            eventually("the permission", TIMEOUT, async || {
+                shell.run(&script).await.map(Some)
+            })
+            .await?
+        } else {
+            shell.run(&script).await?
+        });
     }
     for expected in ["backup.example.com", "copying 12 GiB", "condition met"] {
         ensure!(printed.contains(expected), "{expected}: {printed}");

@@ -37,7 +37,6 @@ async fn a_drain_never_takes_the_last_ready_server() -> Result<()> {
         requests.filter(|it| is_blocked_by(it, "Budget")).count() == 2
     };
     scope.until(&scope.path("EvictionRequest", ""), holds_two).await?;
-    let servers = scope.get(&scope.path("Deployment", "drydock-apiserver")).await?;
-    assert_eq!(servers["status"]["readyReplicas"], 2);
+    scope.ready_pods(2).await?;
     scope.remove().await
 }

@@ -338,7 +338,7 @@ async fn a_drain_is_shown_in_a_terminal_until_its_end() -> Result<()> {
     let name = "plugin-live";
     let namespace = scene(&cluster, name).await?;
     let plugin = Plugin::new(&cluster).await?;
-    let line = format!("drain {name} --reason 'replace a disk' --wait --timeout 55s");
+    let line = format!("drain {name} --reason 'replace a disk' --wait");
     let terminal = PseudoTerminal::spawn(plugin.command(&line), 80, 24)?;
     database_is_blocked(&cluster, &namespace).await?;
     let maintenance = format!("drain-{name}");

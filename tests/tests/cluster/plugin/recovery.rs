@@ -166,8 +166,13 @@ async fn a_dead_controller_shows_everywhere_and_its_last_status_is_not_trusted()
     cluster.drydock.stop_part(Part::Controller).await?;
     plugin.shell(r#"kubectl run late -n plugin-dead --image=main --overrides='{"spec":{"nodeName":"plugin-dead"}}'"#).await?;
     plugin.fix_for("No controller is active").await?;
+    // The timeout may pass before the command has read the Lease.
+    eventually("a wait that names the controller", TIMEOUT, async || {
+        let line = "drain plugin-dead --wait --timeout 5s";
+        plugin.prints(line, 6, "kubectl drydock doctor").await.map(Some)
+    })
+    .await?;
     for (line, code) in [
-        ("drain plugin-dead --wait --timeout 5s", 6),
         ("drain plugin-dead", 0),
         ("preflight plugin-dead", 8),
         ("status", 0),

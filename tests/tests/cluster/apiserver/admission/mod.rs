@@ -433,18 +433,23 @@ async fn parallel_writes_call_a_webhook_in_parallel() -> Result<()> {
     let reviewer = Reviewer::start().await?;
     install(&cluster, &reviewer, &namespace).await?;
     in_force(&cluster, &namespace).await?;
-    reviewer.taken("label");
     let path = collection(&namespace).replace("{group}", OURS);
     let host = cluster.host()?;
-    let writes = (0..WRITES).map(async |number| -> Result<Value> {
+    let write = async |number: usize| -> Result<Value> {
         let mut body = object(&namespace, Some("label"), 1000 + number);
         body["apiVersion"] = format!("{OURS}/v1alpha3").into();
         let (host, path) = (&host, format!("{path}?dryRun=All"));
         tokio::time::timeout(Duration::from_mins(1), host.post(&path, &body))
             .await??
             .expect(201)
-    });
-    for created in try_join_all(writes).await? {
+    };
+    // The registered server has its own watch of the webhook's configuration.
+    eventually("the registered server to call the webhook", TIMEOUT, async || {
+        Ok((write(0).await?["metadata"]["labels"]["by"] == "webhook").then_some(()))
+    })
+    .await?;
+    reviewer.taken("label");
+    for created in try_join_all((0..WRITES).map(&write)).await? {
         ensure!(created["metadata"]["labels"]["by"] == "webhook", "{created}");
     }
     ensure!(
