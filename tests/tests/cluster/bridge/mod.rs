@@ -100,18 +100,15 @@ pub(crate) async fn evict(scope: &Scope, pod: &str) -> Result<Response> {
 /// Evicts a pod that has an interceptor, and returns the refusal. The bridge also answers 429 when it could not write the request
 /// in time, so this repeats the call, as clients do.
 pub(crate) async fn evict_until_requested(scope: &Scope, pod: &str) -> Result<Response> {
-    eventually("the eviction to be requested", TIMEOUT, async || {
+    let answer = eventually("the eviction to be requested", TIMEOUT, async || {
         let answer = evict(scope, pod).await?;
         let is_requested = answer.text().contains("Eviction triggered evacuation: pod ");
-        ensure!(
-            answer.status == 429 && is_requested,
-            "{} {}",
-            answer.status,
-            answer.text()
-        );
+        ensure!(answer.status != 429 || is_requested, "{}", answer.text());
         Ok(Some(answer))
     })
-    .await
+    .await?;
+    answer.expect(429)?;
+    Ok(answer)
 }
 
 /// Waits until exactly the objects of these names exist.
