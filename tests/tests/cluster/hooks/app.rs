@@ -216,6 +216,7 @@ impl App {
     pub(super) async fn evictions(&self, pods: &[Value], least: usize) -> Result<Vec<String>> {
         let uid = |pod: &Value| pod["metadata"]["uid"].to_string();
         let mut ready: BTreeMap<_, _> = pods.iter().map(|pod| (uid(pod), name(pod).to_owned())).collect();
+        let is_original = |pod: &Value| pods.iter().any(|original| uid(original) == uid(pod));
         let (mut deleted, mut order) = (BTreeSet::new(), Vec::new());
         for event in self.history("Pod").await? {
             let pod = &event["object"];
@@ -223,7 +224,10 @@ impl App {
                 continue;
             }
             let is_deleted = is_terminating(pod) || event["type"] == "DELETED";
-            if is_deleted && deleted.insert(uid(pod)) {
+            // kwok may delete a pod twice, by name, and so remove a StatefulSet's successor before it starts.
+            let has_served = ready.contains_key(&uid(pod));
+            let is_stray = !has_served && !is_true(pod, "DisruptionTarget") && !is_original(pod);
+            if is_deleted && !is_stray && deleted.insert(uid(pod)) {
                 order.push(name(pod).to_owned());
             }
             if is_true(pod, "Ready") && !is_deleted {
