@@ -12,6 +12,7 @@
 #   build.sh descheduler            only the descheduler
 #   build.sh krew                   only krew
 #   build.sh prometheus             only Prometheus and promtool
+#   build.sh argo-rollouts          only the controller of Argo Rollouts, and its CRDs (crds/)
 #
 #   DRYDOCK_CACHE   where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
@@ -27,11 +28,13 @@ only=
 case $version in
   sample-apiserver | etcd | helm | coredns | descheduler | krew | prometheus) only=$version ;;
   kubectl) only=kubectl version=${2:?the Kubernetes release} ;;
+  argo-rollouts) only=$version ;;
 esac
 version=${version#v}
 sample_version=0.37.2
 descheduler_version=0.36.0
 prometheus_version=3.16.0
+argo_rollouts_version=1.10.1
 say() { printf 'cluster: %s\n' "$*" >&2; }
 fail() { say "$*"; exit 1; }
 
@@ -101,6 +104,10 @@ build() {
     || { tail -n 20 "$work/.build.log" >&2; fail "$name: go build failed (see above)"; }
 
   case $name in
+    argo-rollouts-*)
+      mkdir "$work/crds"
+      cp "$(cd "$module" && go list -mod=readonly -m -f '{{.Dir}}' github.com/argoproj/argo-rollouts)"/manifests/crds/*-crd.yaml "$work/crds/"
+      ;;
     etcd-*) mv "$work/server" "$work/etcd" ;;
     kwok-*) copy_stages "$module" "$work/stages" ;;
   esac
@@ -169,6 +176,11 @@ if [ "$only" = prometheus ]; then
   build_flags+=(-tags=remove_all_sd)
   only "$cache/prometheus-$prometheus_version-$(key "$here/prometheus" "")" "$here/prometheus" "" "3 minutes" \
     github.com/prometheus/prometheus/cmd/prometheus github.com/prometheus/prometheus/cmd/promtool
+fi
+
+if [ "$only" = argo-rollouts ]; then
+  only "$cache/argo-rollouts-$argo_rollouts_version-$(key "$here/argo-rollouts" "")" \
+    "$here/argo-rollouts" "" "5 minutes" github.com/argoproj/argo-rollouts/cmd/rollouts-controller
 fi
 
 etcd="$cache/etcd-3.7.3-$(key "$here/etcd" "")"
