@@ -81,6 +81,10 @@ impl<'a> Preview<'a> {
                     .contains(member.name)
                     .then(|| "runs Drydock's server".to_owned()),
                 postponed
+                    .blocked
+                    .contains(member.name)
+                    .then(|| "has a pod whose PDB allows no disruption".to_owned()),
+                postponed
                     .busy
                     .contains(member.name)
                     .then(|| "has a busy pod".to_owned()),

@@ -15,7 +15,7 @@ mod trigger;
 pub use activity::{Activity, Unavailable};
 pub use marks::{Marks, is_protection_annotation};
 pub use own_nodes::OwnNodes;
-pub use pool::{Member, Pool, is_control_plane};
+pub use pool::{Member, MemberRank, Pool, is_control_plane};
 pub use postponed::{LastPods, Postponed, waits_for_busy_pods};
 pub use state::{
     Selection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,

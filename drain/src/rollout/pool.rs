@@ -61,13 +61,29 @@ struct ZoneRank {
 /// Orders the waiting members of a zone in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(clippy::struct_excessive_bools, reason = "the fields of a sort key")]
-struct MemberRank<'a> {
+pub struct MemberRank {
     is_first_attempt: bool,
     is_server: bool,
     is_worker: bool,
     has_last_pod: bool,
     has_busy_pod: bool,
-    name: &'a str,
+    has_blocked_pod: bool,
+}
+
+impl MemberRank {
+    /// The rank of a waiting member.
+    #[must_use]
+    pub fn of(member: &Member<'_>, own: &OwnNodes, postponed: &Postponed) -> Self {
+        let is_first_attempt = member.entry.is_none();
+        Self {
+            is_first_attempt,
+            is_server: is_first_attempt && own.servers.contains(member.name),
+            is_worker: !member.node.is_some_and(is_control_plane),
+            has_last_pod: postponed.last.contains(member.name),
+            has_busy_pod: postponed.busy.contains(member.name),
+            has_blocked_pod: postponed.blocked.contains(member.name),
+        }
+    }
 }
 
 /// Whether the node has a role of the control plane, which includes etcd.
@@ -163,8 +179,8 @@ impl<'a> Pool<'a> {
     /// The waiting members in the order of their start.
     ///
     /// A zone that has begun comes first, and one with a server of Drydock last. Within a zone, retries come first, then the
-    /// control plane, which may not be older than its nodes, and Drydock's servers last. Postponed nodes, and their zones,
-    /// follow the others of the same rank.
+    /// control plane, which may not be older than its nodes, and Drydock's servers last. Postponed nodes follow the others of
+    /// the same rank, and so do their zones, unless only a PDB postpones them.
     #[must_use]
     pub fn order(&self, own: &OwnNodes, postponed: &Postponed) -> Vec<&Member<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
@@ -175,23 +191,13 @@ impl<'a> Pool<'a> {
             has_last_pod: false,
             has_busy_pod: false,
         };
-        for member in &self.members {
-            let Some(node) = member.node else { continue };
+        for member in self.members.iter().filter(|member| member.node.is_some()) {
             let (zone, waiting) = zones.entry(self.zone(member)).or_insert((untouched, Vec::new()));
             zone.has_no_active_node &= !member.is_active();
             zone.has_not_begun &= matches!(member.phase, Phase::Pending | Phase::Skipped);
             if self.is_waiting(member) {
-                let (is_first_attempt, is_server) =
-                    (member.entry.is_none(), own.servers.contains(member.name));
-                zone.has_waiting_server |= is_server;
-                let rank = MemberRank {
-                    is_first_attempt,
-                    is_server: is_first_attempt && is_server,
-                    is_worker: !is_control_plane(node),
-                    has_last_pod: postponed.last.contains(member.name),
-                    has_busy_pod: postponed.busy.contains(member.name),
-                    name: member.name,
-                };
+                zone.has_waiting_server |= own.servers.contains(member.name);
+                let rank = MemberRank::of(member, own, postponed);
                 zone.has_last_pod |= rank.has_last_pod;
                 zone.has_busy_pod |= rank.has_busy_pod;
                 waiting.push((rank, member));
@@ -201,7 +207,7 @@ impl<'a> Pool<'a> {
         zones.sort_by_key(|(rank, _)| *rank);
         let mut order = Vec::new();
         for (_, mut waiting) in zones {
-            waiting.sort_unstable_by_key(|(key, _)| *key);
+            waiting.sort_unstable_by_key(|(rank, member)| (*rank, member.name));
             order.extend(waiting.into_iter().map(|(_, member)| member));
         }
         order

@@ -10,7 +10,9 @@ use drydock_machinery::interceptors::hook::Selection;
 /// The names of the nodes that come after the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Postponed {
-    /// Those with a busy pod, which may finish meanwhile.
+    /// Those with a pod whose PDB allows no disruption, and that no surge frees. They would stop the rollout, or keep a slot.
+    pub blocked: BTreeSet<String>,
+    /// Those with a busy pod, which may finish meanwhile. They come after the blocked ones.
     pub busy: BTreeSet<String>,
     /// Those with a pod that the group of a hook takes last. They come after the busy ones.
     pub last: BTreeSet<String>,

@@ -132,6 +132,7 @@ fn nodes_with_busy_pods_follow_the_others_and_those_with_last_pods_follow_them()
     let postponed = Postponed {
         busy: BTreeSet::from(["b1".to_owned()]),
         last: BTreeSet::from(["a1".to_owned()]),
+        ..Postponed::default()
     };
     for (key, expected) in [("", "a2 b2 c1 b1 a1"), ("zone", "c1 b2 b1 a2 a1")] {
         let rollout = rollout(&[("/spec/topologyKey", json!(key))]);
@@ -141,6 +142,31 @@ fn nodes_with_busy_pods_follow_the_others_and_those_with_last_pods_follow_them()
             order.iter().map(|one| one.name).collect::<Vec<_>>().join(" "),
             expected
         );
+    }
+}
+
+#[test]
+fn a_blocked_node_is_last_in_its_zone_unless_a_stronger_rule_applies() {
+    let zoned = |name: &str| node(name, &[("/metadata/labels/zone", json!(name[..1]))]);
+    let mut nodes = ["a1", "a2", "a3", "b1", "b2", "b3"].map(zoned);
+    let labels = nodes[5].metadata.labels.as_mut().unwrap();
+    labels.insert(CONTROL_PLANE.to_owned(), String::new());
+    let rollout = rollout(&[("/spec/topologyKey", json!("zone"))]);
+    let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
+    let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+    for (blocked, busy, expected) in [
+        ("a1", "", "a2 a3 a1 b3 b1 b2"),
+        ("b1 b3", "", "a1 a2 a3 b3 b2 b1"),
+        ("a2", "a1 b1", "a3 a2 a1 b3 b2 b1"),
+    ] {
+        let postponed = Postponed {
+            blocked: names(blocked),
+            busy: names(busy),
+            ..Postponed::default()
+        };
+        let order = pool.order(&OwnNodes::default(), &postponed);
+        let order: Vec<_> = order.iter().map(|one| one.name).collect();
+        assert_eq!(order.join(" "), expected);
     }
 }
 

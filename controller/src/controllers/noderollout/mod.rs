@@ -12,6 +12,7 @@ mod node_watch;
 pub mod plan;
 mod read;
 pub mod register;
+pub mod surges;
 mod triggers;
 pub mod workloads;
 
@@ -36,6 +37,7 @@ use self::model::{Cluster, CompiledGates, Details, Live};
 use self::node_watch::DoneWrites;
 use self::plan::Planner;
 use self::read::Reader;
+use self::surges::Surges;
 use self::workloads::Tally;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::ClusterIndex;
@@ -62,6 +64,7 @@ pub struct Controller {
     context: Arc<Context>,
     pods: Arc<ClusterIndex>,
     workloads: Arc<Tally>,
+    surges: Arc<Surges>,
     own_pods: Lookup,
     cluster_gates: ClusterGates,
     changes: Arc<Mutex<Changes>>,
@@ -122,6 +125,8 @@ impl Controller {
             maintenances: maintenances.iter().map(Arc::as_ref).collect(),
             pods: &self.pods,
             pod_store: &stores.pods,
+            budgets: &stores.budgets,
+            surges: &self.surges,
             selectors: &stores.selectors,
             hooks: &stores.hooks,
             workloads: &self.workloads,

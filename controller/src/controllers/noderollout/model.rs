@@ -12,10 +12,12 @@ use drydock_machinery::rollout::Gates;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::evaluator::{Evaluation, Evaluator};
+use super::surges::Surges;
 use super::workloads::{Tally, WorkloadKey};
 use crate::cache::pod::Pod;
 use crate::cache::request_labels::RequestLabels;
@@ -38,7 +40,11 @@ pub struct Cluster<'a> {
     pub pods: &'a ClusterIndex,
     /// The cached pods, by namespace.
     pub pod_store: &'a Store<Pod>,
-    /// The compiled selectors of hooks.
+    /// The cached PDBs.
+    pub budgets: &'a Store<PodDisruptionBudget>,
+    /// Which pods are surged.
+    pub surges: &'a Surges,
+    /// The compiled selectors of hooks and PDBs.
     pub selectors: &'a Selectors,
     /// The cached hooks.
     pub hooks: &'a Store<EvictionHook>,

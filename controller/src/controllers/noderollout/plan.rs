@@ -14,6 +14,7 @@ mod admit;
 mod advance;
 mod attempt;
 mod breaker;
+mod budgets;
 mod confirm;
 mod effects;
 mod health;
@@ -21,6 +22,7 @@ mod index;
 mod limits;
 mod marks;
 mod pass;
+mod queue;
 mod quorum;
 mod report;
 #[cfg(test)]

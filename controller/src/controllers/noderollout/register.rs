@@ -68,6 +68,7 @@ impl Register for Flags {
             ),
             // The nodemaintenance controller keeps it up to date.
             pods: registry.shared(),
+            surges: registry.shared(),
             memory: std::sync::Mutex::default(),
             cluster_gates: ClusterGates::new(Sources {
                 kubeconfigs: self.prometheus_sources.into_iter().collect(),

@@ -14,6 +14,7 @@ use super::source::Source;
 use super::{deployment, hpa, replicaset, statefulset};
 use crate::cache::index::Key;
 use crate::controllers::evictionrequest::interceptors::Orders;
+use crate::controllers::noderollout::surges::Surges;
 use crate::interceptors::turns::Turns;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 use crate::runtime::work_queue::WorkQueue;
@@ -74,6 +75,7 @@ impl Register for Flags {
             return;
         }
         registry.shared::<Replicas>().read_from(&cluster);
+        registry.shared::<Surges>().ask(cluster.clone());
         add(registry, &cluster, &statefulset::INTERCEPTOR);
         let queue = add(registry, &cluster, &hpa::INTERCEPTOR);
         registry.watch::<Slim<Autoscaler>>().add_handler(move |change| {

@@ -1,4 +1,4 @@
-//! What the workload interceptors know about the owners of pods, for hooks.
+//! What the workload interceptors know about the owners of pods, for hooks and rollouts.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -10,6 +10,7 @@ use super::objects::{Facts, Slim};
 use super::{deployment, hpa};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
+use crate::controllers::noderollout::surges::Surging;
 
 /// Knows nothing while the workload interceptors are off.
 #[derive(Debug, Default)]
@@ -60,6 +61,13 @@ impl Replicas {
             HPA_INTERCEPTOR => hpa::would_surge(cluster, pod),
             _ => deployment::would_surge(cluster, pod),
         })
+    }
+}
+
+impl Surging for Cluster {
+    fn would_surge(&self, pod: &Arc<Pod>) -> bool {
+        deployment::would_surge(self, pod)
+            || ((hpa::INTERCEPTOR.applies)(self, pod) && hpa::would_surge(self, pod))
     }
 }
 

@@ -8,7 +8,7 @@ use drydock_client::noderollout::{
 use drydock_drain::agent::Agent;
 use drydock_drain::plan::after;
 use drydock_drain::reboots;
-use drydock_drain::rollout::{Marks, Member, Pool, Unavailable, until};
+use drydock_drain::rollout::{Marks, Member, Pool, Postponed, Unavailable, until};
 use drydock_machinery::rollout::Windows;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -16,6 +16,7 @@ use kube::ResourceExt;
 
 use super::limits::{Limits, Obstacle};
 use super::pass::{NeedsRead, Pass, Unmet};
+use super::queue::Queue;
 use super::quorum::Quorum;
 use super::{confirm, health, trigger};
 use crate::cache::node_state;
@@ -107,7 +108,8 @@ pub(super) fn admit<'a>(
         pass.poll(POLL);
         return Err(NeedsRead);
     }
-    let mut waiting = pool.order(&pass.index.own, &pass.index.postponed(rollout));
+    let postponed = pass.index.postponed(rollout);
+    let mut waiting = pool.order(&pass.index.own, &postponed);
     waiting.retain(|member| may_start(member));
     // The zone of a deleted node is not known.
     let known = active.iter().find(|member| member.node.is_some());
@@ -117,7 +119,7 @@ pub(super) fn admit<'a>(
     let zone = known.or(waiting.first()).map(|member| pool.zone(member));
     waiting.retain(|member| Some(pool.zone(member)) == zone);
     let limits = limits.get_or_insert_with(|| Limits::of(pass));
-    let mut admission = choose(pass, limits, pool, entries, &waiting, active.len())?;
+    let mut admission = choose(pass, limits, pool, entries, &waiting, &postponed, active.len())?;
     if !active.is_empty() {
         admission.obstacle = None;
     }
@@ -148,6 +150,7 @@ fn choose<'a>(
     pool: &'a Pool<'a>,
     entries: &[RolloutNode],
     waiting: &[&Member<'a>],
+    postponed: &Postponed,
     mut active: usize,
 ) -> Result<Admission, NeedsRead> {
     let is_server =
@@ -156,7 +159,8 @@ fn choose<'a>(
     let mut bytes: usize = entries.iter().map(recorded_bytes).sum();
     let mut admission = Admission::default();
     let (mut is_known, mut unread) = (true, 0);
-    for member in waiting {
+    let mut queue = Queue::new(pass.index, pool, waiting, postponed);
+    while let Some(member) = queue.pop(active > 0) {
         let Some(node) = member.node else { continue };
         if active >= pool.limit() || unread >= GATE_BATCH {
             break;
@@ -194,6 +198,7 @@ fn choose<'a>(
                 // The slot is taken also while the reads are missing, so that those of all starts are asked for at once.
                 let start = start(pass, limits, pool, member, node);
                 limits.take(pool, node);
+                queue.start(member);
                 active += 1;
                 is_known &= start.is_ok();
                 bytes += start.as_ref().map_or(0, recorded_bytes);

@@ -12,6 +12,7 @@ use drydock_drain::rollout::{
 use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
 use kube::ResourceExt;
 
+use super::budgets::Budgets;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
 use crate::controllers::noderollout::children::{name_of, node_of, rollout_of, uid_of};
@@ -45,6 +46,7 @@ pub(super) struct Index<'a> {
     /// too many nodes. [`Self::pinned`] gives the exact answer.
     pub(super) own: OwnNodes,
     exact_own: OnceLock<OwnNodes>,
+    budgets: OnceLock<Budgets>,
     /// Drydock's own StatefulSets that have several pods: its etcd.
     pub(super) stores: Vec<WorkloadKey>,
     nodes: HashMap<NodeName<'a>, &'a Node>,
@@ -76,6 +78,7 @@ impl<'a> Index<'a> {
             activity: Activity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
             own: own_nodes(cluster.own, &[]),
             exact_own: OnceLock::new(),
+            budgets: OnceLock::new(),
             stores: replicated_stores(cluster.own),
             nodes: nodes.map(|node| (NodeName(name_of(node)), node)).collect(),
             children,
@@ -119,9 +122,18 @@ impl<'a> Index<'a> {
         self.cluster.pods.contents_of(node).pods
     }
 
-    /// The nodes that the rollout takes later. This reads only busy pods, and the namespaces of hooks with `group.last`.
+    /// The PDBs. Only a round with a free slot asks for them, since this reads the pods of their namespaces.
+    pub(super) fn budgets(&self) -> &Budgets {
+        self.budgets
+            .get_or_init(|| Budgets::of(self.cluster, &self.pools))
+    }
+
+    /// The nodes that the rollout takes later. This reads only busy pods, and the namespaces of PDBs and of hooks with `group.last`.
     pub(super) fn postponed(&self, rollout: &NodeRollout) -> Postponed {
-        let mut postponed = Postponed::default();
+        let mut postponed = Postponed {
+            blocked: self.budgets().blocked.clone(),
+            ..Postponed::default()
+        };
         if waits_for_busy_pods(rollout) {
             postponed.busy = self.cluster.pods.nodes_with_busy_pods(self.cluster.now);
         }

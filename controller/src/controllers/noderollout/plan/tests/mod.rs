@@ -1,4 +1,5 @@
 mod actions;
+mod budgets;
 mod failures;
 mod integrations;
 mod lagging;

@@ -12,6 +12,7 @@ use drydock_machinery::rollout::{Gates, selector_of};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,6 +30,7 @@ use crate::controllers::noderollout::children::{
 use crate::controllers::noderollout::evaluator::{Evaluator, sources};
 use crate::controllers::noderollout::model::{Cluster, Details, Explanation, Live, Plan, Read, Write};
 use crate::controllers::noderollout::plan::Planner;
+use crate::controllers::noderollout::surges::Surges;
 use crate::controllers::noderollout::workloads::Tally;
 use crate::fixtures::{merge, typed};
 use crate::runtime::informer::{Change, Store};
@@ -49,6 +51,8 @@ pub(super) struct World {
     pub(super) cached_maintenances: Option<Objects<NodeMaintenance>>,
     pub(super) pods: Objects<Pod>,
     pub(super) hooks: Vec<EvictionHook>,
+    pub(super) budgets: Vec<PodDisruptionBudget>,
+    pub(super) surges: Surges,
     /// The changes that the watch of pods has not delivered, while it is held back.
     pub(super) held_pod_changes: Option<Vec<Change<Pod>>>,
     pub(super) index: ClusterIndex,
@@ -274,8 +278,10 @@ impl World {
         }
         let nodes = self.cached_nodes.as_ref().unwrap_or(&self.nodes);
         let maintenances = self.cached_maintenances.as_ref().unwrap_or(&self.maintenances);
-        let hooked = self.pods.values().filter(|_| !self.hooks.is_empty());
-        let pod_store = Store::synced_with(hooked.map(|pod| Pod::clone(pod)).collect());
+        let reads_pods = !self.hooks.is_empty() || !self.budgets.is_empty();
+        let read = self.pods.values().filter(|_| reads_pods);
+        let budgets = Store::synced_with(self.budgets.clone());
+        let pod_store = Store::synced_with(read.map(|pod| Pod::clone(pod)).collect());
         let hooks = Store::synced_with(self.hooks.clone());
         let cluster = Cluster {
             rollouts: self.rollouts.values().map(Arc::as_ref).collect(),
@@ -283,6 +289,8 @@ impl World {
             maintenances: maintenances.values().map(Arc::as_ref).collect(),
             pods: &self.index,
             pod_store: &pod_store,
+            budgets: &budgets,
+            surges: &self.surges,
             selectors: &Selectors::default(),
             hooks: &hooks,
             workloads: &self.tally,

@@ -1,0 +1,138 @@
+//! How PDBs order the nodes.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::world::World;
+use crate::cache::pod::Pod;
+use crate::controllers::noderollout::surges::Surging;
+use crate::fixtures::typed;
+
+/// Surges the pods of `web`.
+#[derive(Debug)]
+struct Web;
+
+impl Surging for Web {
+    fn would_surge(&self, pod: &Arc<Pod>) -> bool {
+        pod.name().starts_with("web")
+    }
+}
+
+fn member(app: &str, kind: &str, node: usize) -> Value {
+    let name = format!("{app}-{node}");
+    let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": app, "uid": app, "controller": true});
+    json!({
+        "metadata": {"name": name, "uid": name, "labels": {"app": app}, "ownerReferences": [owner]},
+        "spec": {"nodeName": format!("n{node}")},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    })
+}
+
+impl World {
+    fn put_budget(&mut self, name: &str, app: &str, [healthy, desired, expected]: [usize; 3]) {
+        self.budgets
+            .retain(|one| one.metadata.name.as_deref() != Some(name));
+        self.budgets.push(typed(json!({
+            "metadata": {"name": name},
+            "spec": {"selector": {"matchLabels": {"app": app}}},
+            "status": {
+                "currentHealthy": healthy, "desiredHealthy": desired, "expectedPods": expected,
+                "disruptionsAllowed": healthy.saturating_sub(desired),
+            },
+        })));
+    }
+
+    /// A StatefulSet with a pod on each of these nodes, of which one may be disrupted.
+    fn put_quorum(&mut self, app: &str, nodes: &[usize]) {
+        for node in nodes {
+            self.put_object(&member(app, "StatefulSet", *node));
+        }
+        self.put_budget(app, app, [nodes.len(), nodes.len() - 1, nodes.len()]);
+    }
+
+    /// The nodes in the status, sorted.
+    fn active(&self) -> Vec<String> {
+        let state = self.state();
+        let names = state.split_whitespace().filter_map(|one| one.split('=').next());
+        let mut names: Vec<String> = names.map(str::to_owned).collect();
+        names.sort();
+        names
+    }
+}
+
+#[test]
+fn a_node_goes_last_if_a_pdb_blocks_its_pod_and_no_surge_frees_it() {
+    for (app, kind, counts, first) in [
+        ("db", "StatefulSet", [1, 1, 1], "n2"),
+        ("db", "StatefulSet", [2, 2, 3], "n2"),
+        ("db", "StatefulSet", [3, 2, 3], "n1"),
+        ("web", "ReplicaSet", [1, 1, 1], "n1"),
+        ("web", "ReplicaSet", [1, 2, 3], "n2"),
+        ("agent", "DaemonSet", [1, 1, 1], "n1"),
+    ] {
+        let mut world = World::new(2, &json!({}));
+        world.surges.ask(Arc::new(Web));
+        world.put_object(&member(app, kind, 1));
+        world.put_budget(app, app, counts);
+        assert_eq!(world.settle().active(), [first], "{app} {counts:?}");
+    }
+}
+
+#[test]
+fn a_node_with_a_pod_of_two_pdbs_goes_last_and_is_not_skipped() {
+    let mut world = World::new(2, &json!({}));
+    world.put_object(&member("db", "StatefulSet", 1));
+    world.put_budget("one", "db", [3, 2, 3]);
+    world.put_budget("other", "db", [3, 2, 3]);
+    assert_eq!(world.settle().active(), ["n2"]);
+    assert_eq!(world.complete("n2").active(), ["n1"]);
+}
+
+#[test]
+fn nodes_that_share_a_pdb_start_apart_and_the_largest_quorum_first() {
+    for (slots, expected) in [
+        (1, vec!["n1"]),
+        (2, vec!["n2", "n4"]),
+        (3, vec!["n1", "n2", "n4"]),
+        (4, vec!["n1", "n2", "n4", "n5"]),
+    ] {
+        let mut world = World::new(6, &json!({"maxUnavailable": slots}));
+        world.put_quorum("small", &[2, 3]);
+        world.put_quorum("large", &[4, 5, 6]);
+        assert_eq!(world.settle().active(), expected);
+    }
+}
+
+#[test]
+fn a_pod_that_a_draining_node_has_yet_to_evict_uses_its_pdb() {
+    let mut world = World::new(4, &json!({"maxUnavailable": 2}));
+    world.put_quorum("db", &[1, 2]);
+    world.stuck.push("n1".to_owned());
+    assert_eq!(world.settle().active(), ["n1", "n3"]);
+    assert_eq!(world.complete("n3").active(), ["n1", "n4"]);
+    assert_eq!(world.complete("n4").active(), ["n1", "n2"]);
+}
+
+#[test]
+fn a_pdb_that_the_rollout_uses_up_does_not_let_a_blocked_node_go_earlier() {
+    let mut world = World::new(4, &json!({"maxUnavailable": 2}));
+    world.put_object(&member("single", "StatefulSet", 1));
+    world.put_budget("single", "single", [1, 1, 1]);
+    world.put_quorum("db", &[2, 3]);
+    assert_eq!(world.settle().active(), ["n2", "n4"]);
+    world.delete_pod("db-2");
+    world.put_budget("db", "db", [1, 1, 2]);
+    assert_eq!(world.complete("n4").active(), ["n2", "n3"]);
+}
+
+#[test]
+fn nodes_that_share_two_quorums_do_not_drain_together() {
+    let mut world = World::new(2, &json!({"maxUnavailable": 2}));
+    world.put_quorum("brokers", &[1, 2]);
+    world.put_quorum("keepers", &[1, 2]);
+    world.stuck.push("n1".to_owned());
+    assert_eq!(world.settle().active(), ["n1"]);
+    world.stuck.clear();
+    assert_eq!(world.pass(1).active(), ["n1", "n2"]);
+}
