@@ -42,6 +42,13 @@ impl Endpoint {
         *pool = Some(Arc::clone(&opened));
         Ok(opened)
     }
+
+    /// Posts each object to the path of its collection.
+    pub(crate) async fn create_all(&self, objects: &[(String, Value)]) -> Result<()> {
+        let posts = stream::iter(objects)
+            .map(|(path, object)| send(self, Call::post(path.clone(), object.to_string().into())));
+        posts.buffer_unordered(IN_FLIGHT).map_ok(drop).try_collect().await
+    }
 }
 
 /// Sends one request, which must succeed.

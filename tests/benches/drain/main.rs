@@ -17,10 +17,12 @@
 //! | `preemption` | the time to preempt a pod without interceptors, with and without the webhook |
 //! | `moves` | pod moves and time of a rollout, compared with a loop of `kubectl drain` |
 //! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
+//! | `quorums` | a rollout of 100 nodes with quorums on local volumes, compared with its lower bound |
+//! | `check` | time and memory of `kubectl drydock check`, compared with `kubectl get pods` and with a tenth of the cluster |
 //!
 //! ```text
 //! DRYDOCK_DRAIN=drain,rest,herd    only these scenarios
-//! DRYDOCK_DRAIN_PODS=1000          the pods of a drain (the goals are for 5000)
+//! DRYDOCK_DRAIN_PODS=1000          the pods of a drain or a check (the goals are for 5000)
 //! DRYDOCK_DRAIN_NODES=50           its nodes (250)
 //! DRYDOCK_DRAIN_ROADS=direct,aggregator
 //! DRYDOCK_DRAIN_REPEAT=1           how often each road, and the tenant, is measured, each time beside a floor of its own; medians are reported
@@ -44,10 +46,12 @@
 
 mod balance;
 mod calls;
+mod check;
 mod drains;
 mod herd;
 mod hooks;
 mod preemption;
+mod quorums;
 mod rest;
 mod rollout;
 mod settings;
@@ -119,6 +123,9 @@ impl Bench<'_> {
             load.trim(),
             self.settings
         ));
+        if self.settings.wants("check") {
+            Box::pin(check::measure(self.settings, report)).await?;
+        }
         if ["small", "drain", "surge", "hooks", "tenant", "balance", "herd"]
             .iter()
             .any(|scenario| self.settings.wants(scenario))
@@ -154,6 +161,9 @@ impl Bench<'_> {
         }
         if self.settings.wants("rollout") {
             self.measure_rollouts(report).await?;
+        }
+        if self.settings.wants("quorums") {
+            self.measure_quorums(report).await?;
         }
         if self.settings.wants("rest") {
             self.measure_rest(report).await?;

@@ -42,7 +42,7 @@ fn deployment(number: u64) -> Value {
 }
 
 /// The spec of a rollout of the pool. With a trigger, it takes every node that lacks the label `repaired`.
-fn spec(pool: &str, limit: u64, has_trigger: bool) -> Value {
+pub(crate) fn spec(pool: &str, limit: u64, has_trigger: bool) -> Value {
     let term = json!({ "matchExpressions": [{ "key": "pool", "operator": "In", "values": [pool] }] });
     let selector = json!({ "nodeSelectorTerms": [term] });
     if !has_trigger {
@@ -82,7 +82,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    async fn delete_pool(&self, pool: &str) -> Result<()> {
+    pub(crate) async fn delete_pool(&self, pool: &str) -> Result<()> {
         let nodes = format!("/api/v1/nodes?labelSelector=pool%3D{pool}");
         send(&self.host, Call::delete(nodes)).await.map(drop)
     }

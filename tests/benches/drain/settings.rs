@@ -8,7 +8,7 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 11] = [
+const SCENARIOS: [&str; 13] = [
     "small",
     "drain",
     "surge",
@@ -20,6 +20,8 @@ const SCENARIOS: [&str; 11] = [
     "herd",
     "moves",
     "rollout",
+    "quorums",
+    "check",
 ];
 /// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
 const ROLLOUTS: &str = "100/10,1000/100,1000/10";

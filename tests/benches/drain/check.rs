@@ -1,0 +1,178 @@
+//! What `kubectl drydock check` costs, on a control plane of its own that has no Drydock.
+
+use std::ops::Range;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::{Kubectl, Protocol, eventually};
+use drydock_tests::cluster::{ControlPlane, Options, node, own_binaries};
+use drydock_tests::load::{Call, Goal, Report, Unit, peak_bytes};
+use serde_json::{Value, json};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep};
+
+use super::calls::{Endpoint, PATIENCE, count};
+use super::drains::workload;
+use super::settings::Settings;
+use super::usage::FLAT;
+use super::workload::node_name;
+
+/// Each namespace has Deployments of these sizes.
+const REPLICAS: [u64; 10] = [1, 1, 1, 1, 2, 3, 3, 5, 8, 25];
+const PODS_PER_NAMESPACE: u64 = 50;
+const RUNS: usize = 3;
+/// The time between two readings of a command's peak memory.
+const POLL: Duration = Duration::from_millis(5);
+
+/// The median time of a command in seconds, and its peak memory in bytes.
+#[derive(Clone, Copy)]
+struct Cost {
+    time: f64,
+    memory: f64,
+}
+
+/// Every other Deployment has a PDB. Those of three replicas have anti-affinity, and those of five a spread over zones.
+fn objects(namespace: &str) -> Vec<(String, Value)> {
+    let mut all = Vec::new();
+    for (number, replicas) in (0..).zip(REPLICAS) {
+        let (name, pod) = (
+            format!("app-{number}"),
+            workload("check", 1).pod_object(number, 1),
+        );
+        let labels = json!({ "app": name });
+        let selector = json!({ "matchLabels": labels });
+        let apart = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [
+            { "topologyKey": "kubernetes.io/hostname", "labelSelector": selector },
+        ] } });
+        let spread = json!([
+            { "maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": selector },
+        ]);
+        let spec = json!({
+            "containers": pod.pointer("/spec/containers"), "volumes": pod.pointer("/spec/volumes"),
+            "affinity": (replicas == 3).then_some(apart), "topologySpreadConstraints": (replicas == 5).then_some(spread),
+        });
+        let template = json!({ "metadata": { "labels": labels }, "spec": spec });
+        let spec = json!({ "replicas": replicas, "selector": selector, "template": template });
+        let deployment = json!({ "metadata": { "name": name }, "spec": spec });
+        all.push((
+            format!("/apis/apps/v1/namespaces/{namespace}/deployments"),
+            deployment,
+        ));
+        if number % 2 == 0 {
+            let budget =
+                json!({ "metadata": { "name": name }, "spec": { "minAvailable": 1, "selector": selector } });
+            all.push((
+                format!("/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"),
+                budget,
+            ));
+        }
+    }
+    all
+}
+
+/// Adds these nodes and namespaces, and waits until all pods run.
+async fn grow(host: &Endpoint, nodes: Range<u64>, namespaces: Range<u64>) -> Result<()> {
+    let nodes = nodes.map(|number| {
+        let node = node(&node_name(number), &[("zone", &format!("zone-{}", number % 3))]);
+        ("/api/v1/nodes".to_owned(), json!(node))
+    });
+    let wanted = namespaces.end * PODS_PER_NAMESPACE;
+    let names: Vec<String> = namespaces.map(|number| format!("check-{number}")).collect();
+    let namespace = |name| {
+        (
+            "/api/v1/namespaces".to_owned(),
+            json!({ "metadata": { "name": name } }),
+        )
+    };
+    host.create_all(&Vec::from_iter(nodes.chain(names.iter().map(namespace))))
+        .await?;
+    host.create_all(&Vec::from_iter(names.iter().flat_map(|name| objects(name))))
+        .await?;
+    eventually("all pods to run", PATIENCE, async || {
+        let exist = count(host, "/api/v1/pods").await? == wanted;
+        let run = exist && count(host, "/api/v1/pods?fieldSelector=status.phase%3DPending").await? == 0;
+        Ok(run.then_some(()))
+    })
+    .await
+}
+
+async fn cost(kubectl: &Kubectl, program: &Path, arguments: &[&str], code: i32) -> Result<Cost> {
+    let (mut times, mut memory) = (Vec::new(), 0);
+    for _ in 0..RUNS {
+        let mut command = Command::new(program);
+        command
+            .args(arguments)
+            .env("KUBECONFIG", &kubectl.kubeconfig)
+            .env("HOME", &kubectl.home);
+        let started = Instant::now();
+        let mut child = command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()?;
+        let process = child.id().context("the command runs")?;
+        let status = loop {
+            tokio::select! {
+                status = child.wait() => break status?,
+                () = sleep(POLL) => memory = memory.max(peak_bytes(process).unwrap_or_default()),
+            }
+        };
+        times.push(started.elapsed());
+        ensure!(status.code() == Some(code), "{arguments:?} ended with {status}");
+    }
+    times.sort();
+    Ok(Cost {
+        time: times.get(RUNS / 2).context("a run")?.as_secs_f64(),
+        memory: memory as f64,
+    })
+}
+
+pub(crate) async fn measure(settings: &Settings, report: &mut Report) -> Result<()> {
+    let plane = ControlPlane::start(Options::default()).await?;
+    let host = Endpoint::new(plane.client_of(plane.apiserver_address(), Protocol::Http2)?);
+    let (kubectl, plugin) = (plane.admin(), own_binaries().await?.join("kubectl-drydock"));
+    let tenth = (
+        (settings.nodes / 10).max(3),
+        (settings.pods / PODS_PER_NAMESPACE / 10).max(1),
+    );
+    let (mut before, mut costs) = ((0, 0), Vec::new());
+    for (nodes, namespaces) in [tenth, (tenth.0 * 10, tenth.1 * 10)] {
+        grow(&host, before.0..nodes, before.1..namespaces).await?;
+        before = (nodes, namespaces);
+        let theirs = cost(&kubectl, &kubectl.binary, &["get", "pods", "-A", "-o", "json"], 0).await?;
+        // The PDBs of single replicas block a plain drain.
+        let ours = cost(&kubectl, &plugin, &["check"], 8).await?;
+        let describe = |name: &str, cost: Cost| {
+            format!(
+                "{name} {}, {}",
+                Unit::Seconds.show(cost.time),
+                Unit::Bytes.show(cost.memory)
+            )
+        };
+        report.row(
+            &format!(
+                "check of {} pods on {nodes} nodes, to kubectl get pods",
+                namespaces * PODS_PER_NAMESPACE
+            ),
+            Goal::AtMost(3.0, Unit::Ratio),
+            ours.time / theirs.time,
+            &[describe("check", ours), describe("kubectl", theirs)],
+        );
+        costs.push(ours);
+    }
+    let (few, many) = costs.first().zip(costs.last()).context("two sizes")?;
+    for (what, growth) in [
+        ("time", many.time / few.time),
+        ("memory", many.memory / few.memory),
+    ] {
+        report.row(
+            &format!("check: {what} per pod, to a tenth of the cluster"),
+            FLAT,
+            growth / 10.0,
+            &[],
+        );
+    }
+    Ok(())
+}
