@@ -11,6 +11,7 @@
 mod apiserver;
 mod balance;
 mod bridge;
+mod check;
 mod clients;
 mod controller;
 mod eviction;

@@ -7,6 +7,7 @@ mod health;
 mod history;
 mod jobs;
 mod operator;
+mod order;
 mod plain;
 mod rbac;
 mod triggers;
