@@ -88,6 +88,8 @@ surge:
   unreadyDelaySeconds: 2
   # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. Empty: the Deployment's maxSurge.
   maxSurge: ""
+  # Surge Argo Rollouts like Deployments: docs/integrations/argo-rollouts.md.
+  argoRollouts: false
 
 balance:
   # Keep the topology spread of annotated Deployments and ReplicaSets in a scale-down: docs/concepts/disruptions.md.

@@ -100,6 +100,10 @@ rules:
 - apiGroups: [apps]
   resources: [deployments, statefulsets]
   verbs: [list, watch]
+# For --surge-argo-rollouts.
+- apiGroups: [argoproj.io]
+  resources: [rollouts]
+  verbs: [list, watch]
 - apiGroups: [apps]
   resources: [replicasets]
   verbs: [get, list, watch]

@@ -12,6 +12,7 @@ pub mod interceptors;
 pub mod karpenter;
 pub mod node_record;
 pub mod nodes;
+mod owner;
 pub mod plan;
 pub mod pod_fields;
 pub mod pods;

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, Taint, To
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::busy::{Busy, can_finish};
+use crate::owner::Owner;
 use crate::scheduling_gate::has_opted_in;
 use crate::work::Work;
 
@@ -163,23 +164,19 @@ pub fn controller(pod: &ObjectMeta) -> Option<&OwnerReference> {
     owners.find(|owner| owner.controller == Some(true))
 }
 
-/// Kind and name of what a person would edit. A `ReplicaSet` with the hash of a Deployment in its name stands for the
-/// Deployment.
+/// Kind and name of what a person would edit. A `ReplicaSet` with the hash of a Deployment or an Argo Rollout in its name stands
+/// for that.
 #[must_use]
 pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
     let owner = controller(pod).filter(|owner| owner.kind != "Node")?;
-    let hash = pod
-        .labels
-        .as_ref()
-        .and_then(|labels| labels.get("pod-template-hash"));
-    let deployment = hash
-        .filter(|_| owner.kind == "ReplicaSet")
-        .and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-'));
-    Some(
-        deployment.map_or((owner.kind.as_str(), owner.name.as_str()), |name| {
-            ("Deployment", name)
-        }),
-    )
+    let own = (owner.kind.as_str(), owner.name.as_str());
+    if owner.kind != "ReplicaSet" {
+        return Some(own);
+    }
+    let mut hashes = Owner::by_hash(|key| Some(pod.labels.as_ref()?.get(key)?.as_str()));
+    let above =
+        hashes.find_map(|(kind, hash)| Some((kind.kind(), own.1.strip_suffix(hash)?.strip_suffix('-')?)));
+    Some(above.unwrap_or(own))
 }
 
 /// Whether it is a mirror pod. Only the node's kubelet can end the static pod behind it.

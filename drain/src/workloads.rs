@@ -7,6 +7,7 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::surge::ArgoRollout;
 use crate::{pod_fields, pods, surge};
 
 /// Labels and annotations by which tools mark their objects. Those that drive Helm come before it.
@@ -44,7 +45,7 @@ pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
         .map(|(_, tool)| (*tool).to_owned())
 }
 
-/// A Deployment or a `StatefulSet`.
+/// A Deployment, an Argo Rollout or a `StatefulSet`.
 #[derive(Debug, Clone)]
 pub(crate) struct Workload {
     /// As kubectl names it: `deployment/web`.
@@ -52,13 +53,30 @@ pub(crate) struct Workload {
     pub(crate) metadata: ObjectMeta,
     pub(crate) replicas: i32,
     pub(crate) deployment: Option<surge::Deployment>,
-    autoscaler: Option<String>,
+    autoscaler: Option<Autoscaler>,
+}
+
+/// The HPA of a workload.
+#[derive(Debug, Clone)]
+struct Autoscaler {
+    name: String,
+    has_opted_in: bool,
+    max_replicas: i32,
 }
 
 impl Workload {
     /// Who would revert a change of its replicas.
     pub(crate) fn scaled_by(&self) -> Option<String> {
-        self.autoscaler.clone().or_else(|| owner(&self.metadata))
+        let autoscaler = self.autoscaler.as_ref();
+        autoscaler
+            .map(|one| format!("HorizontalPodAutoscaler {}", one.name))
+            .or_else(|| owner(&self.metadata))
+    }
+
+    /// Whether the interceptor of HPAs applies to a pod of it, and can add one. `is_named` says whether the pod names that.
+    pub(crate) fn is_raised(&self, is_named: bool) -> bool {
+        let autoscaler = self.autoscaler.as_ref();
+        autoscaler.is_some_and(|one| (is_named || one.has_opted_in) && self.replicas < one.max_replicas)
     }
 
     /// The command that scales it, if that lasts. A second server with an embedded store would serve other objects, and
@@ -81,6 +99,7 @@ impl Workloads {
     #[must_use]
     pub fn new(
         deployments: &[Deployment],
+        rollouts: &[ArgoRollout],
         sets: &[StatefulSet],
         autoscalers: &[HorizontalPodAutoscaler],
     ) -> Self {
@@ -102,6 +121,22 @@ impl Workloads {
         for one in deployments {
             add("deployment", &one.metadata, one.spec.replicas, Some(one.into()));
         }
+        let templates: BTreeMap<_, _> = deployments
+            .iter()
+            .map(|one| {
+                (
+                    (&one.metadata.namespace, one.metadata.name.as_deref()),
+                    &one.spec.template,
+                )
+            })
+            .collect();
+        for one in rollouts {
+            let mut facts = surge::Deployment::from(one);
+            if let Some(template) = templates.get(&(&one.metadata.namespace, one.referenced_deployment())) {
+                facts.template = (*template).into();
+            }
+            add("rollout", &one.metadata, one.spec("/replicas"), Some(facts));
+        }
         for one in sets {
             add("statefulset", &one.metadata, one.spec.replicas, None);
         }
@@ -109,11 +144,11 @@ impl Workloads {
             let target = &one.spec.scale_target_ref;
             let name = format!("{}/{}", target.kind.to_lowercase(), target.name);
             if let Some(workload) = all.get_mut(&(one.metadata.namespace.clone().unwrap_or_default(), name)) {
-                workload.autoscaler = one
-                    .metadata
-                    .name
-                    .as_ref()
-                    .map(|name| format!("HorizontalPodAutoscaler {name}"));
+                workload.autoscaler = Some(Autoscaler {
+                    name: one.metadata.name.clone().unwrap_or_default(),
+                    has_opted_in: surge::opt_in(&one.metadata) == Ok(Some(true)),
+                    max_replicas: one.spec.max_replicas,
+                });
             }
         }
         Self(all)

@@ -87,7 +87,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
     };
     if pod_fields::workload(&pod).is_some() {
         facts.workloads = read.workloads(&[namespace].into()).await?;
-        facts.surge = read.surge_mode().await;
+        (facts.surge, _, facts.surges_rollouts) = read.controller_settings().await;
     }
     // Whether an interceptor has been heard of is known from all requests that one may read.
     let requests: Vec<EvictionRequest> = match session.all(None).await {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
-use drydock_drain::surge::Mode;
+use drydock_drain::surge::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, Mode};
 use drydock_drain::workloads::Workloads;
+use k8s_openapi::Resource as _;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use super::installation;
@@ -77,17 +78,26 @@ impl<'a> Partial<'a> {
     pub(super) async fn workloads(&mut self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
         Ok(Workloads::new(
             &self.within("deployments", namespaces).await?,
+            &self.argo_rollouts(namespaces).await?,
             &self.within("statefulsets", namespaces).await?,
             &self.within("autoscalers", namespaces).await?,
         ))
     }
 
-    pub(super) async fn surge_mode(&mut self) -> Mode {
-        self.controller_settings().await.0
+    /// Without the CRD a list would be forbidden to some users, and reported as missing.
+    async fn argo_rollouts(&mut self, namespaces: &BTreeSet<&str>) -> Result<Vec<ArgoRollout>, Error> {
+        let path = format!("/apis/{}", ArgoRollout::API_VERSION);
+        match self.session.get_path(&path).await {
+            Ok(discovery) if is_served::<ArgoRollout>(&discovery) => {
+                self.within("Argo Rollouts", namespaces).await
+            }
+            // A report says of each Rollout that it meets that it could not be read.
+            Ok(_) | Err(_) => Ok(Vec::new()),
+        }
     }
 
-    /// The leader's `--surge` and `--daemonset-gate`.
-    pub(super) async fn controller_settings(&mut self) -> (Mode, bool) {
+    /// The leader's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`.
+    pub(super) async fn controller_settings(&mut self) -> (Mode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // Standalone mode has its Lease in `default`.
         let guesses = service
@@ -100,16 +110,14 @@ impl<'a> Partial<'a> {
             if let Ok(lease) = lease
                 && let Some(mode) = Mode::published(&lease.metadata)
             {
-                let mut annotations = lease.metadata.annotations.iter();
-                return (
-                    mode,
-                    annotations.any(|all| all.get(LEASE_ANNOTATION).is_some_and(|on| on == "true")),
-                );
+                let annotations = lease.metadata.annotations.unwrap_or_default();
+                let is_on = |key: &str| annotations.get(key).is_some_and(|on| on == "true");
+                return (mode, is_on(LEASE_ANNOTATION), is_on(ARGO_ROLLOUTS_ANNOTATION));
             }
         }
         self.unread
             .insert(format!("the controller's --surge (assuming {})", Mode::default()));
-        (Mode::default(), false)
+        (Mode::default(), false, false)
     }
 }
 

@@ -181,7 +181,7 @@ async fn check(
     for maintenance in &mut facts.maintenances {
         restored::mark(maintenance, &facts.all_nodes);
     }
-    (facts.surge, facts.has_gate) = read.controller_settings().await;
+    (facts.surge, facts.has_gate, facts.surges_rollouts) = read.controller_settings().await;
     if !facts.all_nodes.is_empty() {
         facts.own = read.or_default("Drydock's own pods", installation::own_pods(session).await)?;
     }

@@ -120,7 +120,7 @@ fn typed<T: serde::de::DeserializeOwned>(value: Value) -> T {
 
 fn database(annotations: &Value, autoscalers: Value) -> Workloads {
     let set = json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations}});
-    Workloads::new(&[], &[typed(set)], &typed::<Vec<_>>(autoscalers))
+    Workloads::new(&[], &[], &[typed(set)], &typed::<Vec<_>>(autoscalers))
 }
 
 struct Scene {

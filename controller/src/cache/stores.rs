@@ -52,6 +52,8 @@ const NODE_ANNOTATIONS: [&str; 7] = [
 pub trait Cached: Object {
     /// Whether drydock-apiserver serves it, and not the host.
     const IS_OURS: bool = false;
+    /// Whether its CRD may be missing. Then it is not watched.
+    const IS_CUSTOM: bool = false;
 
     /// Drops what no controller reads, before the object is stored.
     fn trim(&mut self) {}

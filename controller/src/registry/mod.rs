@@ -91,6 +91,9 @@ impl<K: Cached> AnyInformer for Informer<K> {
         } else {
             &clients.host
         };
+        if K::IS_CUSTOM {
+            return self.run_while_served(client.clone(), cancel).boxed();
+        }
         self.run(client.clone(), cancel).boxed()
     }
 }

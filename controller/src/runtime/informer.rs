@@ -16,11 +16,15 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::runtime::api::{Error, call};
 use crate::runtime::watch_health::{READY_GRACE, WatchFailure, WatchHealth, observed_client};
 
 /// The longest pause between two events of a streamed list. A server without streaming lists may respond with a plain
 /// watch, which never marks the end of the list.
 const STREAMED_LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often discovery is asked for a custom resource that is not watched.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A type that can be watched.
 pub trait Object:
@@ -306,15 +310,49 @@ where
     where
         W: Object,
     {
+        self.follow(convert, client, &cancel).await;
+    }
+
+    /// As [`run`](Self::run), for a custom resource. While its CRD is missing nothing is watched, and the store is empty.
+    pub async fn run_while_served(mut self, client: Client, cancel: CancellationToken) {
+        let health = Arc::clone(&self.health);
+        loop {
+            match cancel.run_until_cancelled(is_served::<K>(&client)).await {
+                None => return,
+                Some(Ok(true)) => {
+                    self.synced.send_replace(false);
+                    tokio::select! {
+                        () = Box::pin(self.follow::<K>(std::convert::identity, client.clone(), &cancel)) => {}
+                        () = until_removed::<K>(&client, &health) => {}
+                    }
+                    continue;
+                }
+                Some(Ok(false)) => {
+                    self.apply(Event::Init);
+                    self.apply(Event::InitDone);
+                    health.delivered();
+                }
+                Some(Err(error)) => health.failed(error.to_string()),
+            }
+            cancel
+                .run_until_cancelled(tokio::time::sleep(DISCOVERY_INTERVAL))
+                .await;
+        }
+    }
+
+    async fn follow<W>(&mut self, convert: fn(W) -> K, client: Client, cancel: &CancellationToken)
+    where
+        W: Object,
+    {
         let api = Api::all(observed_client(client, Arc::clone(&self.health)));
         let streaming = watcher::Config::default().streaming_lists();
-        match self.watch(&api, convert, streaming, &cancel, true).await {
+        match self.watch(&api, convert, streaming, cancel, true).await {
             WatchEnd::Cancelled => return,
             WatchEnd::StreamingFailed => {
                 tracing::info!(kind = %K::kind(&()), "the streaming list failed; listing in pages");
             }
         }
-        self.watch(&api, convert, watcher::Config::default(), &cancel, false)
+        self.watch(&api, convert, watcher::Config::default(), cancel, false)
             .await;
     }
 
@@ -449,6 +487,23 @@ where
 
     fn write<T>(&self, write: impl FnOnce(&mut Objects<K>) -> T) -> T {
         write(&mut self.objects.write().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Whether discovery lists the kind. Its group may be served for other kinds.
+async fn is_served<K: Object>(client: &Client) -> Result<bool, Error> {
+    let version = K::api_version(&());
+    match call(client.list_api_group_resources(&version)).await {
+        Ok(list) => Ok(list.resources.iter().any(|one| one.name == K::plural(&()))),
+        Err(error) if error.status().is_some_and(|status| status.code == 404) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Waits until the watch of a kind fails because the kind is no longer served.
+async fn until_removed<K: Object>(client: &Client, health: &WatchHealth) {
+    while health.failure().is_none() || !matches!(is_served::<K>(client).await, Ok(false)) {
+        tokio::time::sleep(DISCOVERY_INTERVAL).await;
     }
 }
 
@@ -634,6 +689,51 @@ mod tests {
         // The double ends each watch with an error, so it fails again: since now.
         let lasting = store.failure().map_or(Duration::ZERO, |failure| failure.lasting);
         assert!(lasting < Duration::from_secs(1), "{lasting:?}");
+        cancel.cancel();
+        running.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_custom_resource_is_watched_only_while_it_is_served() {
+        use drydock_drain::surge::ArgoRollout;
+
+        let is_served = Arc::new(AtomicBool::new(false));
+        let (clients, received) = api_double({
+            let is_served = Arc::clone(&is_served);
+            move |request: &ReceivedRequest| {
+                let is_served = is_served.load(Ordering::SeqCst);
+                if request.path.ends_with("v1alpha1") {
+                    let name = if is_served { "rollouts" } else { "applications" };
+                    let resource = json!({"name": name, "kind": "", "singularName": "", "namespaced": true, "verbs": []});
+                    (
+                        200,
+                        json!({"groupVersion": "argoproj.io/v1alpha1", "resources": [resource]}),
+                    )
+                } else if !is_served || request.query.contains("watch=true") {
+                    failure(404, "NotFound", "no", json!({}))
+                } else {
+                    let items = json!([{"metadata": {"name": "web", "namespace": "shop"}}]);
+                    (200, json!({"metadata": {"resourceVersion": "5"}, "items": items}))
+                }
+            }
+        });
+        let (informer, store) = Informer::<ArgoRollout>::new(|_| {});
+        let cancel = CancellationToken::new();
+        let running = tokio::spawn(informer.run_while_served(clients.host, cancel.clone()));
+        for expected in [false, true, false] {
+            is_served.store(expected, Ordering::SeqCst);
+            tokio::time::sleep(Duration::from_mins(1)).await;
+            assert_eq!(store.get("shop", "web").is_some(), expected);
+            received.lock().unwrap().clear();
+            tokio::time::sleep(Duration::from_mins(2)).await;
+            let is_watched = received
+                .lock()
+                .unwrap()
+                .iter()
+                .any(|one| one.path.ends_with("rollouts"));
+            assert_eq!(is_watched, expected);
+            assert!(store.is_synced() && (expected || store.failure().is_none()));
+        }
         cancel.cancel();
         running.await.unwrap();
     }

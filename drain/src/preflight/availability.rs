@@ -50,10 +50,12 @@ pub(super) fn report<'a>(
 fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Finding {
     let exposed: Vec<_> = moves.iter().filter(|one| !one.handover.is_surged()).collect();
     let Some(last) = exposed.last() else {
-        return Notes.finding(
-            "Surged",
-            format!("{name} is surged: each pod is evicted once its replacement is available."),
-        );
+        let message = if moves.iter().all(|one| one.handover == Handover::Raised) {
+            format!("{name} is surged by its HPA: each pod is evicted once an extra pod is ready.")
+        } else {
+            format!("{name} is surged: each pod is evicted once its replacement is available.")
+        };
+        return Notes.finding("Surged", message);
     };
     // A pod that waits for a replacement has a finding of its own, which says why none starts.
     let waits = exposed

@@ -16,7 +16,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::Value;
 
 use crate::interceptors::{self, Declared, RuleSource};
-use crate::surge::{self, Consent, Mode, Skip};
+use crate::surge::{self, Consent, Mode, Owner, Skip};
 use crate::workloads::Workloads;
 use crate::{agent, pod_fields, pods};
 
@@ -70,6 +70,8 @@ pub struct Facts {
     pub own: Vec<Pod>,
     /// The controller's `--surge`.
     pub surge: Mode,
+    /// The controller's `--surge-argo-rollouts`.
+    pub surges_rollouts: bool,
     /// The controller's `--daemonset-gate`.
     pub has_gate: bool,
     /// Why no controller acts.
@@ -105,21 +107,27 @@ impl Facts {
         )
     }
 
-    /// Whether the pod's Deployment takes part in surge; `None` if none is known.
+    /// Whether the pod's Deployment or Rollout takes part in surge; `None` if none is known.
     pub(super) fn consent(&self, found: &FoundPod) -> Option<Result<Consent, Skip>> {
-        let workload = self
-            .workloads
-            .of(&found.pod)
-            .filter(|one| one.deployment.is_some())?;
+        let workload = self.workloads.of(&found.pod)?;
+        let kind = workload.deployment.as_ref()?.kind;
+        if self.leaves_out(kind) {
+            return Some(Err(Skip::RolloutsOff));
+        }
         let is_named = Declarations::of_pod(&found.object).names(DEPLOYMENT_INTERCEPTOR);
         let namespace = self.namespace(&found.pod).map(|one| &one.metadata);
         Some(surge::select(
             self.surge,
             is_named,
             false,
-            &workload.metadata,
+            (kind, &workload.metadata),
             namespace,
         ))
+    }
+
+    /// Whether the controller surges, but not the pods of this kind.
+    pub(super) fn leaves_out(&self, kind: Owner) -> bool {
+        self.surge != Mode::Off && kind == Owner::Rollout && !self.surges_rollouts
     }
 
     /// Whether it is a static pod that the agent of its node stops.

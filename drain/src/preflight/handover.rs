@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
+use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
 use drydock_client::reason::Reason;
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::admission::Admission;
 use super::disruptions::Disruptions;
@@ -15,18 +16,20 @@ use super::report::Severity::{Notes, Warns};
 use super::room::Room;
 use crate::interceptors::Declared;
 use crate::surge::{
-    self, ABORT_AFTER, Consent, Deployment, FullWait, InvalidAnnotation, Method, Mode, Obstacle, PodFacts,
-    Skip,
+    self, ABORT_AFTER, Consent, Deployment, DoubleCount, FullWait, InvalidAnnotation, Method, Mode, Obstacle,
+    Owner, PodFacts, Skip,
 };
 use crate::{budgets, karpenter, pod_fields, pods};
 
-const ONLY_DEPLOYMENTS: &str = "only Deployments get a replacement first";
+const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replacement first";
 
 /// What a workload interceptor does for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Handover {
     /// It waits for a replacement, perhaps in spite of an obstacle.
     Surged(Option<Obstacle>),
+    /// It raises `minReplicas` of the HPA, and waits for the extra pod.
+    Raised,
     /// It lets a few pods go at a time.
     Paced(Option<Obstacle>),
     /// It aborts the surge, since the replacement cannot start for this reason.
@@ -39,7 +42,7 @@ pub(super) enum Handover {
 
 impl Handover {
     pub(super) const fn is_surged(&self) -> bool {
-        matches!(self, Self::Surged(_))
+        matches!(self, Self::Surged(_) | Self::Raised)
     }
 
     /// What the handover costs.
@@ -60,7 +63,7 @@ impl Handover {
                     (*obstacle == Some(Obstacle::Spread)).then(|| Warns.finding("SpreadAtRisk", message));
                 skew.into_iter().chain(missing_pre_stop(facts, pod)).collect()
             }
-            Self::Paced(_) | Self::None(_) => Vec::new(),
+            Self::Raised | Self::Paced(_) | Self::None(_) => Vec::new(),
         }
     }
 }
@@ -87,7 +90,22 @@ pub(super) fn invalid_annotations(facts: &Facts, pod: &Pod) -> Vec<Finding> {
     };
     let misplaced = surge::misplaced_annotations(&pod.metadata, &workload.metadata)
         .map(|message| Warns.finding("InvalidAnnotation", format!("{}: {message}", workload.name)));
-    faults.into_iter().filter_map(finding).chain(misplaced).collect()
+    let is_left_out = workload
+        .deployment
+        .as_ref()
+        .is_some_and(|one| facts.leaves_out(one.kind));
+    let ignored = (is_left_out && surge::opt_in(&workload.metadata) == Ok(Some(true))).then(|| {
+        Warns.finding(
+            "InvalidAnnotation",
+            format!("{}: {}", workload.name, surge::ignored_opt_in()),
+        )
+    });
+    faults
+        .into_iter()
+        .filter_map(finding)
+        .chain(misplaced)
+        .chain(ignored)
+        .collect()
 }
 
 fn missing_pre_stop(facts: &Facts, pod: &Pod) -> Option<Finding> {
@@ -131,12 +149,63 @@ pub(super) struct Moment<'s, 'a> {
 
 impl Moment<'_, '_> {
     pub(super) fn handover(&self, found: &FoundPod, declared: &Declared) -> Handover {
+        match self.of_controller(found, declared) {
+            Handover::None(_) | Handover::Paced(_) if self.is_raised(&found.pod, declared) => {
+                Handover::Raised
+            }
+            handover => handover,
+        }
+    }
+
+    /// Whether the interceptor of HPAs adds a pod that can start, and that lets this one go.
+    fn is_raised(&self, pod: &Pod, declared: &Declared) -> bool {
+        let facts = self.facts;
+        let Some(workload) = facts.workloads.of(pod) else {
+            return false;
+        };
+        let is_named = declared
+            .interceptors
+            .iter()
+            .any(|one| one.name == HPA_INTERCEPTOR);
+        let is_skipped =
+            facts.surge == Mode::Off || facts.escalation().skip_interceptors_after_seconds == Some(0);
+        let is_tied_to_node =
+            |one: &Deployment| one.template.is_pinned || self.exclusive_claim(pod, one).is_some();
+        workload.is_raised(is_named)
+            && !is_skipped
+            && pod_fields::is_ready(pod)
+            && !workload.deployment.as_ref().is_some_and(is_tied_to_node)
+            && !self.disruptions.of(pod).into_iter().any(surge::never_allows)
+            && self.no_replacement(pod, true).is_none()
+    }
+
+    fn exclusive_claim<'d>(&self, pod: &Pod, deployment: &'d Deployment) -> Option<&'d str> {
+        let mut claims = deployment.template.claims.iter().map(String::as_str);
+        claims.find(|claim| self.exclusive.contains(&(pod_fields::namespace(pod), *claim)))
+    }
+
+    /// Whether the PDB would reject the pod's eviction in a surge of its Rollout.
+    fn is_doubled(&self, budget: &PodDisruptionBudget, pod: &Pod, deployment: &Deployment) -> bool {
+        let status = budget.status.as_ref();
+        let count = |count: Option<i32>| usize::try_from(count.unwrap_or_default()).unwrap_or_default();
+        let counts = DoubleCount {
+            expected: count(status.and_then(|status| status.expected_pods)),
+            extra: deployment.replicas,
+            healthy: count(status.and_then(|status| status.current_healthy))
+                .saturating_sub(self.replicas.lost),
+        };
+        // The status counts twice already if the pod is detached.
+        deployment.kind == Owner::Rollout && !surge::is_marked(&pod.metadata) && counts.would_close(budget)
+    }
+
+    /// What the interceptor of the pod's controller does.
+    fn of_controller(&self, found: &FoundPod, declared: &Declared) -> Handover {
         let (facts, pod) = (self.facts, &found.pod);
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
         let none = |why: &str| Handover::None(why.to_owned());
         let kind = pods::workload(&pod.metadata).map(|(kind, _)| kind);
         if facts.escalation().skip_interceptors_after_seconds == Some(0) {
-            return none(if kind == Some("Deployment") {
+            return none(if kind.and_then(Owner::named).is_some() {
                 "the drain skips interceptors"
             } else {
                 ONLY_DEPLOYMENTS
@@ -148,7 +217,9 @@ impl Moment<'_, '_> {
             (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != Mode::Off => self
                 .no_replacement(pod, false)
                 .map_or(Handover::Paced(None), |why| Handover::TimesOut(why, None)),
-            (None, Some("Deployment")) => none("its Deployment could not be read, so this is an assumption"),
+            (None, Some(kind)) if Owner::named(kind).is_some() => {
+                Handover::None(format!("its {kind} could not be read, so this is an assumption"))
+            }
             (None, _) => none(ONLY_DEPLOYMENTS),
             (Some((_, Err(skip))), _) => skipped(skip),
             _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(Skip::OtherController),
@@ -164,15 +235,19 @@ impl Moment<'_, '_> {
 
     fn of_deployment(&self, pod: &Pod, deployment: &Deployment, consent: Consent) -> Result<Handover, Skip> {
         let (selecting, replicas) = (self.disruptions.of(pod), &self.replicas);
-        let mut claims = deployment.claims.iter().map(String::as_str);
         let facts = PodFacts {
             is_ready: pod_fields::is_ready(pod),
             is_terminating: false,
             is_node_ready: self.node.is_none_or(is_node_ready),
             has_schedulable_node: self.room.has_schedulable_node(pod),
             is_in_pool: self.node.and_then(karpenter::node_pool).is_some(),
-            exclusive_claim: claims
-                .find(|claim| self.exclusive.contains(&(pod_fields::namespace(pod), *claim))),
+            template: &deployment.template,
+            is_routed_canary: deployment.is_routed_canary(&pod.metadata),
+            doubled_budget: selecting
+                .iter()
+                .find(|one| self.is_doubled(one, pod, deployment))
+                .map(|one| budgets::name(one)),
+            exclusive_claim: self.exclusive_claim(pod, deployment),
             closed_budget: selecting
                 .iter()
                 .find(|one| surge::never_allows(one))

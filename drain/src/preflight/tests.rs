@@ -6,6 +6,7 @@ use super::*;
 use crate::surge::{Mode, SURGE_ANNOTATION};
 use crate::workloads::Workloads;
 
+mod argo;
 mod hooks;
 mod surges;
 
@@ -114,7 +115,13 @@ impl Scene {
             quotas: typed(part("quotas")),
             limit_ranges: typed(part("ranges")),
             services: typed(part("services")),
-            workloads: Workloads::new(&[typed(part("deployment"))], &[], &[]),
+            workloads: Workloads::new(
+                &[typed(part("deployment"))],
+                typed::<Option<_>>(part("rollout")).as_slice(),
+                &[],
+                typed::<Option<_>>(part("hpa")).as_slice(),
+            ),
+            surges_rollouts: part("argo") == true,
             volumes: typed(part("volumes")),
             namespaces: [("shop".to_owned(), typed(part("namespace")))].into(),
             rules: typed(part("rules")),
@@ -547,7 +554,9 @@ fn an_escalation_counts_from_the_start_of_the_drain() {
     }
     let single = scene("a").with(skip, 0);
     single.says("skips interceptors");
-    single.owned_by("StatefulSet").says("only Deployments get");
+    single
+        .owned_by("StatefulSet")
+        .says("only Deployments and Argo Rollouts get");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Which pods of a Deployment are surged, and why not.
+//! Which pods of a Deployment or an Argo Rollout are surged, and why not.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::argo::ArgoRollout;
 use super::settings::{self, MaxSurge, Mode, SURGE_ANNOTATION, opt_in};
 use super::topology::Obstacle;
+use crate::owner::Owner;
 
 /// What a surge costs, for whoever is about to start one.
 pub const COSTS: &str = "A surged pod and its replacement run at the same time, as in a rolling update. Meanwhile a small \
@@ -18,10 +20,12 @@ pub const COSTS: &str = "A surged pod and its replacement run at the same time, 
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
-/// What the rules read of a Deployment.
+/// What the rules read of a Deployment, or of a Rollout, which stands in for one.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Deployment {
+    /// Which of the two it is.
+    pub kind: Owner,
     /// `spec.replicas`.
     pub replicas: usize,
     /// `maxSurge`, in pods.
@@ -32,51 +36,37 @@ pub struct Deployment {
     pub min_ready_seconds: i32,
     /// Whether the strategy is `Recreate`.
     pub is_recreated: bool,
-    /// Whether the template can only run on one node.
-    pub is_pinned: bool,
     /// Whether the Deployment controller has seen the current spec.
     pub is_observed: bool,
-    /// The claims that all its pods share.
-    pub claims: Vec<String>,
+    /// Its pod template.
+    pub template: Template,
     /// `spec.paused`.
     pub is_paused: bool,
     /// Whether it sets its own surge timeout.
     pub has_own_timeout: bool,
     /// Whether its own annotation sets `max_surge`.
     pub has_own_max_surge: bool,
+    /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
+    pub splits_traffic: bool,
+    /// The template hash of a canary behind a traffic router.
+    pub routed_canary: Option<String>,
 }
 
-impl From<&apps::Deployment> for Deployment {
-    fn from(deployment: &apps::Deployment) -> Self {
-        let spec = &deployment.spec;
-        let replicas = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or_default();
-        let strategy = spec.strategy.clone().unwrap_or_default();
-        let limits = strategy.rolling_update.unwrap_or_default();
-        let or_default = |limit: Option<_>| limit.unwrap_or_else(|| IntOrString::String("25%".to_owned()));
-        let own_max_surge = settings::max_surge(&deployment.metadata).ok().flatten();
-        let max_surge = own_max_surge.map_or_else(
-            || hundredths(&or_default(limits.max_surge), replicas).div_ceil(100),
-            |own| own.of(replicas),
-        );
-        let pod = spec.template.spec.as_ref();
+/// What the rules read of a pod template.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Template {
+    /// Whether its pods can only run on one node.
+    pub is_pinned: bool,
+    /// The claims that all its pods share.
+    pub claims: Vec<String>,
+}
+
+impl From<&PodTemplateSpec> for Template {
+    fn from(template: &PodTemplateSpec) -> Self {
+        let pod = template.spec.as_ref();
         let volumes = pod.iter().flat_map(|pod| pod.volumes.iter().flatten());
-        let observed = deployment
-            .status
-            .as_ref()
-            .and_then(|status| status.observed_generation);
         Self {
-            replicas,
-            max_surge,
-            // As in a rollout, the two are never both 0.
-            max_unavailable: scaled(&or_default(limits.max_unavailable), replicas)
-                .max(usize::from(max_surge == 0)),
-            min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
-            is_recreated: strategy.type_.as_deref() == Some("Recreate"),
-            is_pinned: pod.is_some_and(is_pinned) || is_colocated(&spec.template),
-            is_observed: observed >= deployment.metadata.generation,
-            is_paused: spec.paused == Some(true),
-            has_own_timeout: matches!(settings::timeout(&deployment.metadata), Ok(Some(_))),
-            has_own_max_surge: own_max_surge.is_some(),
+            is_pinned: pod.is_some_and(is_pinned) || is_colocated(template),
             claims: volumes
                 .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
                 .collect(),
@@ -84,7 +74,87 @@ impl From<&apps::Deployment> for Deployment {
     }
 }
 
+impl From<&apps::Deployment> for Deployment {
+    fn from(deployment: &apps::Deployment) -> Self {
+        let spec = &deployment.spec;
+        let strategy = spec.strategy.clone().unwrap_or_default();
+        let limits = strategy.rolling_update.unwrap_or_default();
+        let observed = deployment
+            .status
+            .as_ref()
+            .and_then(|status| status.observed_generation);
+        Self {
+            min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
+            is_recreated: strategy.type_.as_deref() == Some("Recreate"),
+            is_observed: observed >= deployment.metadata.generation,
+            template: Template::from(&spec.template),
+            is_paused: spec.paused == Some(true),
+            ..Self::sized(
+                &deployment.metadata,
+                spec.replicas,
+                limits.max_surge,
+                limits.max_unavailable,
+            )
+        }
+    }
+}
+
+impl From<&ArgoRollout> for Deployment {
+    fn from(rollout: &ArgoRollout) -> Self {
+        let template: PodTemplateSpec = rollout.spec("/template").unwrap_or_default();
+        Self {
+            kind: Owner::Rollout,
+            min_ready_seconds: rollout.spec("/minReadySeconds").unwrap_or_default(),
+            // A surge follows the ReplicaSets, whatever Argo is about to do to them.
+            is_observed: true,
+            template: Template::from(&template),
+            splits_traffic: rollout.splits_traffic(),
+            routed_canary: rollout.routed_canary().map(str::to_owned),
+            ..Self::sized(
+                &rollout.metadata,
+                rollout.spec("/replicas"),
+                rollout.spec("/strategy/canary/maxSurge"),
+                rollout
+                    .spec("/strategy/canary/maxUnavailable")
+                    .or_else(|| rollout.spec("/strategy/blueGreen/maxUnavailable")),
+            )
+        }
+    }
+}
+
 impl Deployment {
+    /// The fields that both kinds derive in the same way.
+    fn sized(
+        metadata: &ObjectMeta,
+        replicas: Option<i32>,
+        max_surge: Option<IntOrString>,
+        max_unavailable: Option<IntOrString>,
+    ) -> Self {
+        let replicas = usize::try_from(replicas.unwrap_or(1)).unwrap_or_default();
+        let or_default = |limit: Option<_>| limit.unwrap_or_else(|| IntOrString::String("25%".to_owned()));
+        let of_strategy = scaled_up(&or_default(max_surge), replicas);
+        let own_max_surge = settings::max_surge(metadata).ok().flatten();
+        let max_surge = own_max_surge.map_or(of_strategy, |own| own.of(replicas));
+        Self {
+            replicas,
+            max_surge,
+            // As in a rollout, the two are never both 0.
+            max_unavailable: scaled(&or_default(max_unavailable), replicas).max(usize::from(max_surge == 0)),
+            has_own_timeout: matches!(settings::timeout(metadata), Ok(Some(_))),
+            has_own_max_surge: own_max_surge.is_some(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the pod is a canary behind a traffic router. Argo lowers the canary's weight while its ReplicaSet lacks an
+    /// available pod, and a detached one does not count.
+    #[must_use]
+    pub fn is_routed_canary(&self, pod: &ObjectMeta) -> bool {
+        let labels = pod.labels.as_ref();
+        let hash = labels.and_then(|labels| labels.get(self.kind.hash_label()));
+        hash.is_some() && hash == self.routed_canary.as_ref()
+    }
+
     /// Applies the `max-surge` of the Namespace, or else the controller's. Neither overrides the Deployment's own
     /// annotation, or a `maxSurge` of 0, which can mean that an extra pod does harm.
     #[must_use]
@@ -106,6 +176,11 @@ impl Deployment {
 #[must_use]
 pub fn scaled(value: &IntOrString, total: usize) -> usize {
     hundredths(value, total) / 100
+}
+
+/// A number, or a percentage of `total` rounded up.
+pub(super) fn scaled_up(value: &IntOrString, total: usize) -> usize {
+    hundredths(value, total).div_ceil(100)
 }
 
 fn hundredths(value: &IntOrString, total: usize) -> usize {
@@ -205,8 +280,10 @@ pub enum Consent {
 pub enum Skip {
     #[error("the controller runs with --surge=off")]
     Off,
-    #[error("neither the Deployment nor its Namespace has the annotation {SURGE_ANNOTATION}=true")]
-    NotAnnotated,
+    #[error("the controller runs without --surge-argo-rollouts (Helm: surge.argoRollouts)")]
+    RolloutsOff,
+    #[error("neither the {0} nor its Namespace has the annotation {SURGE_ANNOTATION}=true")]
+    NotAnnotated(Owner),
     #[error("the {0} has the annotation {SURGE_ANNOTATION}=false")]
     OptedOut(&'static str),
     #[error("the pod has another interceptor with the role controller")]
@@ -217,23 +294,39 @@ pub enum Skip {
     NodeUnreachable,
     #[error("the pod is not ready")]
     NotReady,
-    #[error("the Deployment is scaled to 0")]
-    NoReplicas,
+    #[error("the {0} is scaled to 0")]
+    NoReplicas(Owner),
     #[error("the Deployment's strategy is Recreate")]
     Recreate,
-    #[error("the Deployment's maxSurge is 0")]
-    NoSurge,
+    #[error("the {0}'s maxSurge is 0")]
+    NoSurge(Owner),
     #[error("a replacement cannot share the claim {0} (ReadWriteOnce or ReadWriteOncePod)")]
     ExclusiveClaim(String),
     #[error("the pod template can only run on one node")]
     Pinned,
     #[error("the PDB {0} never allows a disruption")]
     ClosedBudget(String),
+    #[error(
+        "during a surge Kubernetes counts the Rollout's replicas twice, so the PDB {0} would reject the eviction \
+         (a PDB with a number as minAvailable would not)"
+    )]
+    DoubleCount(String),
+    #[error("the pod is a canary, and a surge would shift the weights of the Rollout's traffic router")]
+    RoutedCanary,
     #[error("every node is cordoned, not ready, or ruled out by taints, the node selector or node affinity")]
     NoNode,
 }
 
-/// Whether the interceptor is among those of a Deployment's pod.
+/// The message for a Rollout that opts in while the controller leaves Rollouts out.
+#[must_use]
+pub fn ignored_opt_in() -> String {
+    format!(
+        "The annotation {SURGE_ANNOTATION} is ignored: {}.",
+        Skip::RolloutsOff
+    )
+}
+
+/// Whether the interceptor is among those of a pod of this Deployment or Rollout.
 ///
 /// # Errors
 ///
@@ -242,10 +335,10 @@ pub fn select(
     mode: Mode,
     is_named_on_pod: bool,
     has_other_controller: bool,
-    deployment: &ObjectMeta,
+    (kind, owner): (Owner, &ObjectMeta),
     namespace: Option<&ObjectMeta>,
 ) -> Result<Consent, Skip> {
-    let annotated = [("Deployment", Some(deployment)), ("Namespace", namespace)]
+    let annotated = [(kind.kind(), Some(owner)), ("Namespace", namespace)]
         .into_iter()
         .find_map(|(kind, object)| Some((kind, opt_in(object?).ok()??)));
     match (mode, annotated) {
@@ -254,7 +347,7 @@ pub fn select(
         _ if has_other_controller => Err(Skip::OtherController),
         (_, Some((_, true))) => Ok(Consent::Explicit),
         (_, Some((kind, false))) => Err(Skip::OptedOut(kind)),
-        (Mode::Annotated, None) => Err(Skip::NotAnnotated),
+        (Mode::Annotated, None) => Err(Skip::NotAnnotated(kind)),
         (Mode::All, None) => Ok(Consent::Implied),
     }
 }
@@ -273,7 +366,13 @@ pub struct PodFacts<'a> {
     pub has_schedulable_node: bool,
     /// Whether its node belongs to a [pool](crate::karpenter::node_pool) that can grow.
     pub is_in_pool: bool,
-    /// One of the Deployment's claims that [`is_exclusive`].
+    /// Its ReplicaSet's template.
+    pub template: &'a Template,
+    /// Whether it [is a canary behind a traffic router](Deployment::is_routed_canary).
+    pub is_routed_canary: bool,
+    /// One of the pod's PDBs that the [`DoubleCount`](super::DoubleCount) would close.
+    pub doubled_budget: Option<&'a str>,
+    /// One of the template's claims that [`is_exclusive`].
     pub exclusive_claim: Option<&'a str>,
     /// One of the pod's PDBs that [`never_allows`] a disruption.
     pub closed_budget: Option<&'a str>,
@@ -310,17 +409,19 @@ pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> 
         // Another node autoscaler may add a node, which is worth waiting for if the owner or the PDB asks for it.
         Obstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
     });
-    match (pod.exclusive_claim, pod.closed_budget) {
+    match (pod.exclusive_claim, pod.closed_budget, pod.doubled_budget) {
         _ if pod.is_terminating => Err(Skip::Terminating),
         _ if !pod.is_node_ready => Err(Skip::NodeUnreachable),
         _ if !pod.is_ready => Err(Skip::NotReady),
-        _ if deployment.replicas == 0 => Err(Skip::NoReplicas),
+        _ if deployment.replicas == 0 => Err(Skip::NoReplicas(deployment.kind)),
         _ if deployment.is_recreated => Err(Skip::Recreate),
-        _ if deployment.is_pinned => Err(Skip::Pinned),
-        (Some(claim), _) => Err(Skip::ExclusiveClaim(claim.to_owned())),
-        (_, Some(budget)) if is_implied => Err(Skip::ClosedBudget(budget.to_owned())),
-        _ if deployment.max_surge == 0 && is_implied => Err(Skip::NoSurge),
+        _ if pod.template.is_pinned => Err(Skip::Pinned),
+        (Some(claim), ..) => Err(Skip::ExclusiveClaim(claim.to_owned())),
+        (_, Some(budget), _) if is_implied => Err(Skip::ClosedBudget(budget.to_owned())),
+        _ if deployment.max_surge == 0 && is_implied => Err(Skip::NoSurge(deployment.kind)),
         _ if deployment.max_surge == 0 => Ok(Method::Paced),
+        _ if pod.is_routed_canary => Err(Skip::RoutedCanary),
+        (.., Some(budget)) => Err(Skip::DoubleCount(budget.to_owned())),
         // Whoever opted in may count on a node autoscaler.
         _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(Skip::NoNode),
         _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),

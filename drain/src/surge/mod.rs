@@ -1,9 +1,11 @@
 //! Surge: a replacement first, then the eviction. Which pods get one, and the changes that Drydock makes to pods and
 //! autoscalers for it, each with its undo.
 
+mod argo;
 mod constraints;
 pub mod deletion_cost;
 mod deployment;
+mod double_count;
 pub mod lease;
 mod raise;
 mod release;
@@ -19,11 +21,13 @@ pub use drydock_client::evictionrequest::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+pub use self::argo::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout};
 pub use self::constraints::Constraints;
 pub use self::deployment::{
-    COSTS, Consent, Deployment, Method, PodFacts, Skip, is_exclusive, method, needs_every_replica,
-    never_allows, scaled, select,
+    COSTS, Consent, Deployment, Method, PodFacts, Skip, Template, ignored_opt_in, is_exclusive, method,
+    needs_every_replica, never_allows, scaled, select,
 };
+pub use self::double_count::DoubleCount;
 pub use self::raise::{RAISE_ANNOTATION, Raise};
 pub use self::release::{RELEASE_MARK, Release, controller_of, is_marked, undo_release};
 pub use self::serving::{is_backend, lacks_pre_stop};
@@ -35,6 +39,7 @@ pub use self::settings::{
 };
 pub use self::topology::{Layout, Obstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, FullWait, is_start_failure};
+pub use crate::owner::Owner;
 
 pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     object.annotations.as_ref()?.get(key).map(String::as_str)

@@ -1,4 +1,4 @@
-//! A released pod is owned by its Deployment instead of its ReplicaSet, which therefore replaces it while it keeps
+//! A detached pod is owned by its Deployment or Rollout instead of its ReplicaSet, which therefore replaces it while it keeps
 //! serving. All state is on the pod. The patches are strategic merge patches, so other owners stay.
 
 use std::borrow::Cow;
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::annotation;
 use crate::karpenter;
+use crate::owner::Owner;
 use crate::pods::controller;
 
 /// The key of a released pod's label, and of the annotation with its [`Release`]. The annotation also has the pod's
@@ -33,6 +34,9 @@ pub struct Release {
     pub replica_set: String,
     /// Its UID.
     pub replica_set_uid: String,
+    /// Its replicas when the pod was detached. Records of earlier releases lack them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<usize>,
     /// The UID of the EvictionRequest.
     pub request_uid: String,
     /// When the pod was released.
@@ -46,20 +50,20 @@ pub struct Release {
 }
 
 impl Release {
-    /// The record of a pod that a Deployment controls.
+    /// The record of a pod that a Deployment or a Rollout controls.
     #[must_use]
     pub fn of(pod: &ObjectMeta) -> Option<Self> {
-        deployment_of(pod)?;
+        owner_of(pod)?;
         let release: Self = serde_json::from_str(annotation(pod, RELEASE_MARK)?).ok()?;
         // The name becomes part of a URL.
         (dns_subdomain_errors(&release.replica_set).is_empty() && !release.replica_set_uid.is_empty())
             .then_some(release)
     }
 
-    /// Whether the former owner is named as the Deployment names its ReplicaSets.
-    fn is_named_after(&self, deployment: &str) -> bool {
+    /// Whether the former owner is named as this Deployment or Rollout names its ReplicaSets.
+    fn is_named_after(&self, owner: &str) -> bool {
         self.replica_set.rsplit_once('-').is_some_and(|(prefix, _)| {
-            prefix == deployment || (self.replica_set.len() == MAX_NAME && deployment.starts_with(prefix))
+            prefix == owner || (self.replica_set.len() == MAX_NAME && owner.starts_with(prefix))
         })
     }
 
@@ -72,13 +76,13 @@ impl Release {
             && created.is_some_and(|time| time.0.as_second() >= self.time.as_second())
     }
 
-    /// The patch that releases the pod, unless it has changed.
+    /// The patch that detaches the pod, unless it has changed.
     #[must_use]
-    pub fn patch(&self, pod: &ObjectMeta, deployment: &ObjectMeta) -> Value {
+    pub fn patch(&self, pod: &ObjectMeta, (kind, owner): (Owner, &ObjectMeta)) -> Value {
         let owners = [
             json!({"$patch": "delete", "uid": self.replica_set_uid}),
             json!({
-                "apiVersion": "apps/v1", "kind": "Deployment", "name": deployment.name, "uid": deployment.uid,
+                "apiVersion": kind.api_version(), "kind": kind.kind(), "name": owner.name, "uid": owner.uid,
                 "controller": true,
             }),
         ];
@@ -106,7 +110,7 @@ pub fn is_marked(pod: &ObjectMeta) -> bool {
         let record: Value = serde_json::from_str(record?).ok()?;
         Some(record.get(POD_UID)?.as_str()?.to_owned())
     };
-    (deployment_of(pod).is_some() && (label.is_some() || record.is_some()))
+    (owner_of(pod).is_some() && (label.is_some() || record.is_some()))
         // Earlier releases have the UID in the label.
         || (pod.uid.is_some() && (label == pod.uid.as_ref() || recorded_uid() == pod.uid))
 }
@@ -128,12 +132,12 @@ pub fn controller_of(pod: &ObjectMeta) -> Option<Cow<'_, OwnerReference>> {
 #[must_use]
 pub fn undo_release(pod: &ObjectMeta, replica_set: Option<&ObjectMeta>) -> Value {
     let mut owners = Vec::new();
-    if let Some(deployment) = deployment_of(pod) {
-        owners.push(json!({"$patch": "delete", "uid": deployment.uid}));
+    if let Some(current) = owner_of(pod) {
+        owners.push(json!({"$patch": "delete", "uid": current.uid}));
         let trusted = Release::of(pod).filter(|release| {
-            replica_set.map_or(release.is_named_after(&deployment.name), |found| {
+            replica_set.map_or(release.is_named_after(&current.name), |found| {
                 found.uid.as_ref() == Some(&release.replica_set_uid)
-                    && controller(found).is_some_and(|owner| owner.uid == deployment.uid)
+                    && controller(found).is_some_and(|owner| owner.uid == current.uid)
             })
         });
         owners.extend(trusted.map(|release| {
@@ -163,6 +167,6 @@ fn patch(pod: &ObjectMeta, owners: &[Value], release: Option<&Release>) -> Value
     }})
 }
 
-fn deployment_of(pod: &ObjectMeta) -> Option<&OwnerReference> {
-    controller(pod).filter(|owner| owner.kind == "Deployment" && owner.api_version == "apps/v1")
+fn owner_of(pod: &ObjectMeta) -> Option<&OwnerReference> {
+    controller(pod).filter(|owner| Owner::of(owner).is_some())
 }

@@ -3,12 +3,20 @@ use serde_json::{Value, json};
 
 use super::*;
 
+static PLAIN: Template = Template {
+    is_pinned: false,
+    claims: Vec::new(),
+};
+
 const HEALTHY: PodFacts<'static> = PodFacts {
     is_ready: true,
     is_terminating: false,
     is_node_ready: true,
     has_schedulable_node: true,
     is_in_pool: false,
+    template: &PLAIN,
+    is_routed_canary: false,
+    doubled_budget: None,
     exclusive_claim: None,
     closed_budget: None,
     is_needed_by_budget: false,
@@ -31,7 +39,14 @@ fn deployment(spec: &Value) -> Deployment {
 fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
     for (mode, is_named, has_other, on_deployment, on_namespace, expected) in [
         (Mode::Off, true, false, "true", "true", Err(Skip::Off)),
-        (Mode::Annotated, false, false, "", "", Err(Skip::NotAnnotated)),
+        (
+            Mode::Annotated,
+            false,
+            false,
+            "",
+            "",
+            Err(Skip::NotAnnotated(Owner::Deployment)),
+        ),
         (Mode::Annotated, true, false, "false", "", Ok(Consent::Explicit)),
         (
             Mode::Annotated,
@@ -71,7 +86,13 @@ fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
         let [deployment, namespace] =
             [on_deployment, on_namespace].map(|value| annotated(SURGE_ANNOTATION, value));
         assert_eq!(
-            select(mode, is_named, has_other, &deployment, Some(&namespace)),
+            select(
+                mode,
+                is_named,
+                has_other,
+                (Owner::Deployment, &deployment),
+                Some(&namespace)
+            ),
             expected
         );
     }
@@ -119,11 +140,12 @@ fn a_template_is_pinned_if_it_allows_one_node() {
         (affinity(&[term("In", &["a"]), term("In", &["b"])]), false),
         (affinity(&[term("In", &["a"]), term("NotIn", &["a"])]), false),
     ] {
-        let found = method(
-            Consent::Explicit,
-            &deployment(&json!({"template": {"spec": pod}})),
-            &HEALTHY,
-        );
+        let deployment = deployment(&json!({"template": {"spec": pod}}));
+        let facts = PodFacts {
+            template: &deployment.template,
+            ..HEALTHY
+        };
+        let found = method(Consent::Explicit, &deployment, &facts);
         assert_eq!(found.err(), is_pinned.then_some(Skip::Pinned), "{pod}");
     }
 }
@@ -145,7 +167,17 @@ fn opting_in_overrides_only_what_is_a_precaution() {
         Skip::ExclusiveClaim("c".into()),
         None,
     );
-    check(|spec, _| spec.max_surge = 0, Skip::NoSurge, Some(Method::Paced));
+    check(
+        |spec, _| spec.max_surge = 0,
+        Skip::NoSurge(Owner::Deployment),
+        Some(Method::Paced),
+    );
+    check(|_, pod| pod.is_routed_canary = true, Skip::RoutedCanary, None);
+    check(
+        |_, pod| pod.doubled_budget = Some("b"),
+        Skip::DoubleCount("b".into()),
+        None,
+    );
     check(
         |_, pod| pod.closed_budget = Some("b"),
         Skip::ClosedBudget("b".into()),
@@ -186,7 +218,10 @@ fn replicas_that_must_share_a_node_are_pinned() {
         let term = json!({"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}});
         let affinity = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
         let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": {"affinity": affinity}});
-        assert_eq!(deployment(&json!({"template": template})).is_pinned, is_pinned);
+        assert_eq!(
+            deployment(&json!({"template": template})).template.is_pinned,
+            is_pinned
+        );
     }
 }
 
@@ -270,13 +305,84 @@ fn a_pod_that_an_earlier_release_marked_is_recognised_and_cleaned_up() {
 #[test]
 fn the_label_is_constant_and_a_copy_of_the_mark_marks_nothing() {
     let old = released_with_uid_label();
-    let mut patch = Release::of(&old).unwrap().patch(&old, &ObjectMeta::default());
+    let mut patch = Release::of(&old)
+        .unwrap()
+        .patch(&old, (Owner::Deployment, &ObjectMeta::default()));
     assert_eq!(patch["metadata"]["labels"], json!({RELEASE_MARK: "true"}));
     patch["metadata"]["ownerReferences"] = Value::Null;
     let mut pod: ObjectMeta = typed(patch["metadata"].take());
     assert!(is_marked(&pod));
     pod.uid = Some("copy".to_owned());
     assert!(!is_marked(&pod));
+}
+
+#[test]
+fn a_pod_of_a_rollout_is_detached_and_reattached_like_that_of_a_deployment() {
+    let old = released_with_uid_label();
+    let release = Release::of(&old).unwrap();
+    assert_eq!(release.replicas, None);
+    let rollout = typed(json!({"name": "web", "uid": "r"}));
+    let mut patch = release.patch(&old, (Owner::Rollout, &rollout))["metadata"].take();
+    patch["ownerReferences"] = json!([patch["ownerReferences"][1]]);
+    let pod: ObjectMeta = typed(patch.clone());
+    assert_eq!(Release::of(&pod), Some(release));
+    assert_eq!(crate::pods::workload(&pod), Some(("Rollout", "web")));
+    let owners = &undo_release(&pod, None)["metadata"]["ownerReferences"];
+    assert_eq!([&owners[0]["uid"], &owners[1]["uid"]], ["r", "rs"]);
+    patch["ownerReferences"][0]["apiVersion"] = json!("rollouts.kruise.io/v1beta1");
+    assert_eq!(Release::of(&typed(patch)), None);
+}
+
+fn rollout(spec: &Value, status: &Value) -> Deployment {
+    Deployment::from(&typed::<ArgoRollout>(json!({"spec": spec, "status": status})))
+}
+
+#[test]
+fn a_rollout_has_the_limits_of_its_strategy_and_a_faulty_field_counts_as_absent() {
+    for (spec, expected) in [
+        (json!(null), (1, 1, 0)),
+        (
+            json!({"replicas": 8, "strategy": {"blueGreen": {"maxUnavailable": 3}}}),
+            (8, 2, 3),
+        ),
+        (
+            json!({"replicas": 4, "strategy": {"canary": {"maxSurge": "50%", "maxUnavailable": 0}}}),
+            (4, 2, 0),
+        ),
+        (
+            json!({"replicas": 4, "strategy": {"canary": {"maxSurge": 0, "maxUnavailable": 0}}}),
+            (4, 0, 1),
+        ),
+        (
+            json!({"replicas": 4, "template": 7, "strategy": {"canary": {"maxSurge": []}}}),
+            (4, 1, 1),
+        ),
+    ] {
+        let found = rollout(&spec, &Value::Null);
+        assert_eq!(
+            (found.replicas, found.max_surge, found.max_unavailable),
+            expected,
+            "{spec}"
+        );
+    }
+}
+
+#[test]
+fn only_the_canary_of_an_update_behind_a_traffic_router_is_routed() {
+    let routed = json!({"canary": {"trafficRouting": {}}});
+    for (strategy, stable, hash, expected) in [
+        (&routed, "old", "new", true),
+        (&routed, "old", "old", false),
+        (&routed, "new", "new", false),
+        (&routed, "", "new", false),
+        (&json!({"canary": {}}), "old", "new", false),
+        (&json!({"blueGreen": {}}), "old", "new", false),
+    ] {
+        let status = json!({"currentPodHash": "new", "stableRS": stable});
+        let pod = typed(json!({"labels": {"rollouts-pod-template-hash": hash}}));
+        let found = rollout(&json!({"strategy": strategy}), &status).is_routed_canary(&pod);
+        assert_eq!(found, expected, "{strategy} {stable} {hash}");
+    }
 }
 
 #[test]

@@ -51,7 +51,13 @@ pub fn key_of(workload: &Workload) -> WorkloadKey {
 /// The workload that counts the pod as a replica. A Job does not replace each evicted pod.
 #[must_use]
 pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
-    let (kind, name) = pods::workload(&pod.metadata)?;
+    let (kind, name) = match pods::workload(&pod.metadata)? {
+        // Argo runs more pods than its replicas during an update. Only each ReplicaSet says how many must come back.
+        ("Rollout", _) => {
+            pods::controller(&pod.metadata).map(|set| (set.kind.as_str(), set.name.as_str()))?
+        }
+        workload => workload,
+    };
     let is_leaving = pod.is_terminal() || pod.is_terminating() || surge::is_marked(&pod.metadata);
     let can_exist = is_name(kind, MAX_KIND_AND_NAME.0) && is_name(name, MAX_KIND_AND_NAME.1);
     (can_exist && kind != "Job" && !is_leaving && !pod.is_mirror()).then(|| (pod.namespace(), kind, name))

@@ -24,7 +24,7 @@ const DEADLINE: Outcome = ("deadline", "");
 const ABORTED: Outcome = ("surge_aborted", "");
 const NOT_SURGED: &str = "not_surged";
 /// The words of the surge's last message, which is all that a request stores about it. The first match applies.
-const MESSAGES: [(&str, Outcome); 15] = [
+const MESSAGES: [(&str, Outcome); 17] = [
     ("Replaced:", ("surged", "")),
     ("Timed out", (SURGE_TIMED_OUT, "")),
     ("cannot create a pod", ABORTED),
@@ -40,6 +40,8 @@ const MESSAGES: [(&str, Outcome); 15] = [
     ("pod is not ready", (NOT_SURGED, "not_ready")),
     ("is unreachable", (NOT_SURGED, "not_ready")),
     ("never allows", (NOT_SURGED, "budget")),
+    ("replicas twice", (NOT_SURGED, "budget")),
+    ("traffic router", (NOT_SURGED, "strategy")),
 ];
 /// How long after a pass the deletion of the pod is put down to it.
 const WINDOW: SignedDuration = SignedDuration::from_secs(30);
@@ -137,7 +139,7 @@ pub(super) fn register(registry: &mut Registry, passes: Arc<Passes>) {
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::surge::{Obstacle, Skip};
+    use drydock_drain::surge::{Obstacle, Owner, Skip};
     use serde_json::{Value, json};
 
     use super::*;
@@ -179,7 +181,10 @@ mod tests {
             (skipped(Skip::NoNode), (NOT_SURGED, "placement")),
             (skipped(Skip::Pinned), (NOT_SURGED, "placement")),
             (skipped(Skip::Recreate), (NOT_SURGED, "strategy")),
-            (skipped(Skip::NoSurge), (NOT_SURGED, "strategy")),
+            (
+                skipped(Skip::NoSurge(Owner::Deployment)),
+                (NOT_SURGED, "strategy"),
+            ),
             (
                 skipped(Skip::ExclusiveClaim("data".to_owned())),
                 (NOT_SURGED, "volume"),
@@ -190,7 +195,15 @@ mod tests {
                 skipped(Skip::ClosedBudget("web".to_owned())),
                 (NOT_SURGED, "budget"),
             ),
-            (skipped(Skip::NoReplicas), (NOT_SURGED, "other")),
+            (
+                skipped(Skip::DoubleCount("web".to_owned())),
+                (NOT_SURGED, "budget"),
+            ),
+            (skipped(Skip::RoutedCanary), (NOT_SURGED, "strategy")),
+            (
+                skipped(Skip::NoReplicas(Owner::Deployment)),
+                (NOT_SURGED, "other"),
+            ),
         ] {
             // A deadline that passes while the pod terminates has skipped nothing.
             let request = typed(request(DEPLOYMENT_INTERCEPTOR, Some(&message), Some(NOW)));

@@ -81,8 +81,10 @@ impl Bridge {
             return Ok(Some(("refused", later(message))));
         }
         if let Some(sibling) = sibling {
+            let workload = drydock_drain::pods::workload(&pod.metadata);
+            let workload = workload.map_or("a workload".to_owned(), |(kind, name)| format!("{kind} {name}"));
             let message = format!(
-                "pod {name} must wait for the eviction of {sibling}: unless their node is cordoned, the pods of a workload go one at a time"
+                "pod {name} must wait for the eviction of {sibling}: unless their node is cordoned, the pods of {workload} go one at a time"
             );
             return Ok(Some(("throttled", later(message))));
         }

@@ -11,7 +11,7 @@ use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
 use super::model::Timer;
-use super::objects::{Autoscaler, Facts, ReplicaSet, Slim, StatefulSet};
+use super::objects::{Autoscaler, Facts, ReplicaSet, Rollout, Slim, StatefulSet};
 use crate::cache::context::Context;
 use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;
@@ -39,6 +39,10 @@ impl<F: Facts> Watched<F> {
             watched.store = Some(informer.store());
         }
         watched
+    }
+
+    pub(super) const fn is_watched(&self) -> bool {
+        self.store.is_some()
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Arc<Slim<F>>> {
@@ -88,6 +92,8 @@ pub(super) struct Cluster {
     /// `--max-surge`.
     pub(super) max_surge: Option<MaxSurge>,
     pub(super) deployments: Watched<Deployment>,
+    /// Only with `--surge-argo-rollouts`.
+    pub(super) rollouts: Watched<Rollout>,
     pub(super) replica_sets: Watched<ReplicaSet>,
     pub(super) stateful_sets: Watched<StatefulSet>,
     /// Indexed by target; the others by controller.
@@ -103,6 +109,7 @@ impl Cluster {
     pub(super) fn watch(
         registry: &mut Registry,
         mode: Mode,
+        surges_rollouts: bool,
         max_surge: Option<MaxSurge>,
         timeout: Duration,
     ) -> Self {
@@ -111,6 +118,11 @@ impl Cluster {
             mode,
             max_surge,
             deployments: Watched::new(registry, mode, Key::of_controller),
+            rollouts: if surges_rollouts {
+                Watched::new(registry, mode, Key::of_controller)
+            } else {
+                Watched::default()
+            },
             replica_sets: Watched::new(registry, mode, Key::of_controller),
             stateful_sets: Watched::new(registry, mode, Key::of_controller),
             autoscalers: Watched::<Autoscaler>::new(registry, mode, |hpa| hpa.facts.target.clone()),
@@ -137,9 +149,28 @@ impl Cluster {
             self.replica_sets
                 .controller(key)
                 .or_else(|| self.deployments.controller(key))
+                .or_else(|| self.rollouts.controller(key))
                 .or_else(|| self.stateful_sets.controller(key))
         });
         owners.take(MAX_OWNERS)
+    }
+
+    /// The Deployment or the Rollout of this key. Events about it need the object of its own kind.
+    pub(super) fn owner(&self, key: &Key) -> Option<Arc<Slim<Deployment>>> {
+        self.deployments.get(key).or_else(|| {
+            let rollout = self.rollouts.get(key)?;
+            Some(Arc::new(Slim {
+                metadata: rollout.metadata.clone(),
+                facts: rollout.facts.0.clone(),
+            }))
+        })
+    }
+
+    /// The ReplicaSet that replaces the pod, also while that is detached.
+    pub(super) fn replica_set(&self, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
+        let owner = surge::controller_of(&pod.metadata)?;
+        self.replica_sets
+            .get(&Key::new(pod.namespace(), &owner.kind, &owner.name))
     }
 
     /// The pods of a workload or of an autoscaler's target, or the one pod that the key names.
@@ -151,6 +182,7 @@ impl Cluster {
         let mut owners = vec![target.unwrap_or_else(|| key.clone())];
         self.stateful_sets.add_dependents(&mut owners);
         self.deployments.add_dependents(&mut owners);
+        self.rollouts.add_dependents(&mut owners);
         self.replica_sets.add_dependents(&mut owners);
         self.pods.get(&owners)
     }

@@ -5,7 +5,8 @@ use std::fmt::Debug;
 
 use drydock_drain::balance::{self, BALANCE_ANNOTATION};
 use drydock_drain::surge::{
-    self, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION,
+    self, ArgoRollout, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION,
+    TIMEOUT_ANNOTATION, Template,
 };
 use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
@@ -21,6 +22,8 @@ use crate::cache::stores::Cached;
 /// What is read of a kind.
 pub(crate) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
     type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
+    /// See [`Cached::IS_CUSTOM`].
+    const IS_CUSTOM: bool = false;
 
     fn of(full: Self::Full) -> Self;
 }
@@ -96,13 +99,28 @@ impl<F: Facts> Resource for Slim<F> {
     }
 }
 
-impl<F: Facts> Cached for Slim<F> {}
+impl<F: Facts> Cached for Slim<F> {
+    const IS_CUSTOM: bool = F::IS_CUSTOM;
+}
 
 impl Facts for surge::Deployment {
     type Full = apps::Deployment;
 
     fn of(full: Self::Full) -> Self {
         Self::from(&full)
+    }
+}
+
+/// An Argo Rollout.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rollout(pub(super) surge::Deployment);
+
+impl Facts for Rollout {
+    type Full = ArgoRollout;
+    const IS_CUSTOM: bool = true;
+
+    fn of(full: Self::Full) -> Self {
+        Self(surge::Deployment::from(&full))
     }
 }
 
@@ -115,6 +133,8 @@ pub(crate) struct ReplicaSet {
     pub(super) failure: Option<String>,
     /// Where its pods can run. It is not kept for the many old ReplicaSets that have no replicas.
     pub(super) constraints: Option<Box<Constraints>>,
+    /// A Rollout may have no template of its own, and has several in use during an update.
+    pub(super) template: Template,
     /// The node label by which its pods are spread.
     pub(crate) topology_key: Option<Box<str>>,
 }
@@ -131,9 +151,11 @@ impl Facts for ReplicaSet {
             .into_iter()
             .flatten();
         let replicas = count(full.spec.replicas);
+        let facts = full.spec.template.as_ref().map(Template::from);
         let template = full.spec.template.and_then(|template| template.spec);
         Self {
             replicas,
+            template: facts.unwrap_or_default(),
             topology_key: template.as_ref().and_then(balance::topology_key).map(Box::from),
             constraints: template
                 .filter(|_| replicas > 0)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_drain::surge::{MODE_ANNOTATION, MaxSurge, Mode, Raise};
+use drydock_drain::surge::{ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, Mode, Raise};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
@@ -31,6 +31,9 @@ pub struct Flags {
     /// Which Deployments get a replacement pod before an eviction: annotated or all. off turns all workload interceptors off.
     #[arg(long, env = "DRYDOCK_SURGE", value_name = "MODE", default_value_t)]
     surge: Mode,
+    /// Treat Argo Rollouts as --surge treats Deployments. They are watched while their CRD exists.
+    #[arg(long, env = "DRYDOCK_SURGE_ARGO_ROLLOUTS", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    surge_argo_rollouts: bool,
     /// How long a workload interceptor waits for a replacement before the eviction proceeds without one.
     #[arg(
         long,
@@ -60,9 +63,13 @@ impl Register for Flags {
 
     fn register(self, registry: &mut Registry) {
         registry.lease_annotation(MODE_ANNOTATION, self.surge.to_string());
+        if self.surge_argo_rollouts {
+            registry.lease_annotation(ARGO_ROLLOUTS_ANNOTATION, "true");
+        }
         let cluster = Arc::new(Cluster::watch(
             registry,
             self.surge,
+            self.surge_argo_rollouts,
             self.max_surge,
             self.surge_timeout.0,
         ));

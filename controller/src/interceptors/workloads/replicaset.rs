@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drydock_drain::interceptors::RuleSource;
-use drydock_drain::surge::{REPLICA_SET_INTERCEPTOR, deletion_cost};
+use drydock_drain::surge::{Owner, REPLICA_SET_INTERCEPTOR, deletion_cost};
 
 use super::cluster::Cluster;
 use super::model::{Stage, Verdict};
@@ -29,9 +29,13 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     plan,
 };
 
-/// The pod's ReplicaSet, unless it belongs to a Deployment, which copies its own annotations to it.
+/// The pod's ReplicaSet, unless it belongs to a Deployment or a surged Rollout, which copy their own annotations to it.
 fn replica_set(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
-    let is_bare = cluster.owners(pod).all(|owner| owner.kind != "Deployment");
+    let is_bare = cluster.owners(pod).all(|owner| match Owner::named(&owner.kind) {
+        Some(Owner::Deployment) => false,
+        Some(Owner::Rollout) => !cluster.rollouts.is_watched(),
+        None => true,
+    });
     cluster.replica_sets.of(pod).filter(|_| is_bare)
 }
 

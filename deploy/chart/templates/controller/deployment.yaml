@@ -103,6 +103,9 @@ spec:
         {{- with (.Values.surge).unreadyDelaySeconds }}
         - --surge-unready-delay={{ . }}s
         {{- end }}
+        {{- if (.Values.surge).argoRollouts }}
+        - --surge-argo-rollouts
+        {{- end }}
         {{- with (.Values.surge).maxSurge }}
         - --max-surge={{ . }}
         {{- end }}

@@ -1,7 +1,7 @@
-//! Which pods of a Deployment are released, let go, or returned to their ReplicaSet.
+//! Which pods of a Deployment or an Argo Rollout are detached, let go, or reattached.
 
 use drydock_client::reason::Reason;
-use drydock_drain::surge::{ABORT_AFTER, Deployment, FullWait, Method, Release, Skip};
+use drydock_drain::surge::{ABORT_AFTER, Deployment, FullWait, Method, Owner, Release, Skip};
 use jiff::Timestamp;
 
 use super::rollout::{Revision, Rollout};
@@ -58,8 +58,8 @@ pub(super) fn decide<'a>(view: &View<'a>, method: impl Fn(&Member) -> Result<Met
     turns.sort_by_key(|(_, method)| method.is_ok());
     for ((member, since), method) in turns {
         let verdict = match (method, round.release_of(member)) {
-            // The replacement would open a PDB that was closed after the release.
-            (Err(skip @ Skip::ClosedBudget(_)), Some(_)) => {
+            // These came up after the detach, which would now open a closed PDB, close an open one, or shift traffic.
+            (Err(skip @ (Skip::ClosedBudget(_) | Skip::DoubleCount(_) | Skip::RoutedCanary)), Some(_)) => {
                 round.decision.undo.push(member);
                 round.is_steady = false;
                 round.let_go(member, Verdict::skipped(skip))
@@ -94,7 +94,28 @@ impl View<'_> {
 
     /// Whether the pod serves, and can be expected to stay.
     fn serves(&self, member: &Member) -> bool {
-        !member.stage.is_past() && self.is_available(member)
+        let is_of_source = member.release.is_some() || member.owner == self.source.uid;
+        let stands_in = is_of_source || !self.deployment.splits_traffic;
+        stands_in && !member.stage.is_past() && self.is_available(member)
+    }
+
+    /// Whether a detached pod must return to its ReplicaSet. `is_short` says that the source lacks an available pod of its own.
+    /// If a shrunken one lacks none, the detached pod is the one too many, and is evicted.
+    fn must_reattach(&self, member: &Member, is_short: bool) -> bool {
+        let Some(release) = &member.release else {
+            return false;
+        };
+        let is_wanted = self.deployment.replicas > 0 && self.source.replicas > 0;
+        let wanted = is_wanted.then_some(self.source.uid);
+        let has_shrunk = match member.stage {
+            // The pod of an aborted canary must not go on serving for as long as a hook takes.
+            Stage::Later => {
+                self.deployment.kind == Owner::Rollout && wanted != Some(release.replica_set_uid.as_str())
+            }
+            Stage::Evicting => false,
+            _ => is_short && release.replicas > Some(self.source.replicas),
+        };
+        has_shrunk || is_obsolete(member, wanted)
     }
 
     /// Whether it also counts towards the replicas of the source.
@@ -149,8 +170,8 @@ impl View<'_> {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Round<'v, 'a> {
     view: &'v View<'a>,
-    /// The source, unless the Deployment is scaled to 0.
-    wanted: Option<&'a str>,
+    /// Whether the source lacks an available pod, not counting detached ones.
+    is_short: bool,
     /// Whether no pod is about to be deleted by a rollout, by scaling or after an undo.
     is_steady: bool,
     /// The available replicas of the source, released ones included.
@@ -179,8 +200,10 @@ impl<'v, 'a> Round<'v, 'a> {
     fn new(view: &'v View<'a>) -> Self {
         let members = || view.members.iter();
         let owned = || members().filter(|member| member.owner == view.source.uid);
-        let wanted = (view.deployment.replicas > 0).then_some(view.source.uid);
-        let undo: Vec<_> = members().filter(|member| is_obsolete(member, wanted)).collect();
+        let is_short = owned().filter(|member| view.serves(member)).count() < view.source.replicas;
+        let undo: Vec<_> = members()
+            .filter(|member| view.must_reattach(member, is_short))
+            .collect();
         let released = members().filter(|member| member.release.is_some()).count();
         let available = members().filter(|member| view.counts(member)).count();
         let mut pending: Vec<_> = owned()
@@ -195,7 +218,7 @@ impl<'v, 'a> Round<'v, 'a> {
         };
         Self {
             view,
-            wanted,
+            is_short,
             is_steady: view.deployment.is_observed && undo.is_empty() && has_no_surplus,
             available,
             serving: members().filter(|member| view.serves(member)).count(),
@@ -220,7 +243,7 @@ impl<'v, 'a> Round<'v, 'a> {
         member
             .release
             .as_ref()
-            .filter(|_| !is_obsolete(member, self.wanted))
+            .filter(|_| !self.view.must_reattach(member, self.is_short))
     }
 
     fn available_without(&self, member: &Member) -> usize {
@@ -279,7 +302,7 @@ impl<'v, 'a> Round<'v, 'a> {
                 Some(Reason::ReplacementUnschedulable),
                 format!("a replacement to be created: {why}"),
             ),
-            (None, None) if !self.is_steady => rollout(),
+            (None, None) if !self.is_steady => rollout(self.view.deployment.kind),
             (pod, _) => Awaited::replacement(pod),
         }
     }
@@ -342,8 +365,18 @@ impl<'v, 'a> Round<'v, 'a> {
             return self.go_unless_last(member, since);
         }
         let view = self.view;
+        let kind = view.deployment.kind;
+        let others_first = |why: &str| {
+            Awaited(
+                None,
+                format!("other pods of the {kind} to be replaced first ({why})"),
+            )
+        };
+        if self.is_steady && member.owner != view.source.uid && kind == Owner::Rollout {
+            return self.wait(member, since, &others_first("one ReplicaSet at a time"));
+        }
         if !self.is_steady || member.owner != view.source.uid {
-            return self.wait(member, since, &rollout());
+            return self.wait(member, since, &rollout(kind));
         }
         let is_queued = |other: &Member| other.owner == view.source.uid;
         if let Some(wait) = yield_to_others((member, since), view.members, view.timer.now, is_queued) {
@@ -365,12 +398,6 @@ impl<'v, 'a> Round<'v, 'a> {
         let can_go = self.available_without(member) + max_unavailable.max(1) >= view.source.replicas;
         // Whether a surge keeps the spread is judged from pods that stay where they are.
         let is_alone = !view.has_spread || self.released == 0;
-        let others_first = |why: &str| {
-            Awaited(
-                None,
-                format!("other pods of the Deployment to be replaced first ({why})"),
-            )
-        };
         let awaited = match method {
             _ if !is_alone => others_first("it has a topology spread constraint"),
             Method::Surge if self.released >= max_surge => others_first(&format!("maxSurge is {max_surge}")),
@@ -402,6 +429,6 @@ impl<'v, 'a> Round<'v, 'a> {
     }
 }
 
-fn rollout() -> Awaited {
-    Awaited(None, "the Deployment to finish rolling out or scaling".to_owned())
+fn rollout(kind: Owner) -> Awaited {
+    Awaited(None, format!("the {kind} to finish rolling out or scaling"))
 }

@@ -1,6 +1,8 @@
-//! `deployment.apps.k8s.io`: releases a pod from its ReplicaSet, and lets it go when the replacement is available.
+//! `deployment.apps.k8s.io`: detaches a pod from its ReplicaSet, and lets it go when the replacement is available. It also serves
+//! Argo Rollouts, which these modules call Deployments where the two do not differ.
 
 mod decide;
+mod double_count;
 mod hurry;
 mod marks;
 mod rollout;
@@ -15,15 +17,18 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::karpenter::node_pool;
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
-    self, Consent, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, Method, PodFacts, Release, Skip, Topology,
+    self, Consent, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, DoubleCount, Method, Owner, PodFacts,
+    Release, Skip, Topology,
 };
-use kube::ResourceExt;
+use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
 
 use self::decide::{View, decide, is_obsolete};
+use self::double_count::DoubleCounts;
 use self::rollout::Revision;
 use super::cluster::Cluster;
 use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
-use super::objects::Slim;
+use super::objects::{Rollout, Slim};
 use super::reconciler::{Interceptor, Plan, Workload};
 use super::write::{Change, Write};
 use crate::cache::hand_over::is_handed_over;
@@ -60,11 +65,13 @@ fn unavailable(cluster: &Cluster) -> Option<String> {
 }
 
 fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
-    cluster.owners(pod).find(|owner| owner.kind == "Deployment")
+    cluster
+        .owners(pod)
+        .find(|owner| Owner::named(&owner.kind).is_some())
 }
 
 fn deployment_of(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Deployment>>> {
-    cluster.deployments.get(&key(cluster, pod)?)
+    cluster.owner(&key(cluster, pod)?)
 }
 
 fn has_replica_set(pod: &Pod) -> bool {
@@ -74,33 +81,66 @@ fn has_replica_set(pod: &Pod) -> bool {
 fn applies(cluster: &Cluster, pod: &Pod) -> bool {
     has_replica_set(pod)
         && match deployment_of(cluster, pod) {
-            Some(deployment) => consent(cluster, &deployment, pod).is_ok(),
+            Some(deployment) => consent(cluster, identity(&deployment), pod).is_ok(),
             // So that a missing permission is reported for the pods that it probably affects.
-            None => unavailable(cluster).is_some() && consent(cluster, &Slim::default(), pod).is_ok(),
+            None => {
+                unavailable(cluster).is_some() && consent(cluster, identity(&Slim::default()), pod).is_ok()
+            }
         }
 }
 
 fn report_annotations(cluster: &Cluster, pod: &Pod) {
-    if has_replica_set(pod) {
-        cluster.report_annotations(
-            cluster
-                .context
-                .stores
-                .namespaces
-                .get("", pod.namespace())
-                .as_deref(),
-        );
-        let Some(deployment) = deployment_of(cluster, pod) else {
-            return;
-        };
-        cluster.report_annotations(Some(&*deployment));
-        for note in surge::misplaced_annotations(&pod.metadata, &deployment.metadata) {
-            cluster.warn(&*deployment, "InvalidSurgeAnnotation", note);
-        }
+    if !has_replica_set(pod) {
+        return;
+    }
+    let namespace = cluster.context.stores.namespaces.get("", pod.namespace());
+    cluster.report_annotations(namespace.as_deref());
+    let Some(key) = key(cluster, pod) else {
+        return;
+    };
+    if let Some(deployment) = cluster.deployments.get(&key) {
+        report_owner(cluster, pod, &*deployment);
+    } else if let Some(rollout) = cluster.rollouts.get(&key) {
+        report_owner(cluster, pod, &*rollout);
+    } else {
+        report_unwatched_rollout(cluster, pod);
     }
 }
 
-fn consent(cluster: &Cluster, deployment: &Slim<Deployment>, pod: &Pod) -> Result<Consent, Skip> {
+fn report_owner<K: Resource<DynamicType = ()>>(cluster: &Cluster, pod: &Pod, owner: &K) {
+    cluster.report_annotations(Some(owner));
+    for note in surge::misplaced_annotations(&pod.metadata, owner.meta()) {
+        cluster.warn(owner, "InvalidSurgeAnnotation", note);
+    }
+}
+
+/// Says why the pod of a Rollout gets no surge, if it asks for one. Argo copies the annotations of a Rollout to its ReplicaSet.
+fn report_unwatched_rollout(cluster: &Cluster, pod: &Pod) {
+    let Some(set) = cluster.replica_set(pod) else {
+        return;
+    };
+    let Some(owner) = controller(&set.metadata).filter(|owner| Owner::of(owner) == Some(Owner::Rollout))
+    else {
+        return;
+    };
+    if !cluster.rollouts.is_watched() && set.has_opted_in() {
+        let mut rollout = Slim::<Rollout>::default();
+        rollout.metadata.namespace = set.namespace();
+        (rollout.metadata.name, rollout.metadata.uid) = (Some(owner.name.clone()), Some(owner.uid.clone()));
+        cluster.warn(&rollout, "InvalidSurgeAnnotation", surge::ignored_opt_in());
+    } else if let Some(cause) = cluster.rollouts.unavailable()
+        && consent(cluster, (Owner::Rollout, &set.metadata), pod).is_ok()
+    {
+        cluster.warn(pod, "SurgeFailed", format!("Skipped: {cause}."));
+    }
+}
+
+/// The kind and the metadata, as the rules take them.
+const fn identity(deployment: &Slim<Deployment>) -> (Owner, &ObjectMeta) {
+    (deployment.facts.kind, &deployment.metadata)
+}
+
+fn consent(cluster: &Cluster, owner: (Owner, &ObjectMeta), pod: &Pod) -> Result<Consent, Skip> {
     let namespace = cluster.context.stores.namespaces.get("", pod.namespace());
     let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
     // Another interceptor with the role controller displaces this one when the order is merged.
@@ -108,7 +148,7 @@ fn consent(cluster: &Cluster, deployment: &Slim<Deployment>, pod: &Pod) -> Resul
         cluster.mode,
         is_named(pod, DEPLOYMENT_INTERCEPTOR),
         false,
-        &deployment.metadata,
+        owner,
         namespace,
     )
 }
@@ -152,11 +192,16 @@ fn method(
     deployment: &Slim<Deployment>,
     pod: &Pod,
     surroundings: &Surroundings,
+    double_counts: &DoubleCounts,
 ) -> Result<Method, Skip> {
     let stores = &cluster.context.stores;
-    let consent = consent(cluster, deployment, pod)?;
+    let consent = consent(cluster, identity(deployment), pod)?;
     let node = pod.spec.node_name.as_ref().map(|name| stores.nodes.get("", name));
-    let exclusive_claim = deployment.facts.claims.iter().find(|name| {
+    let set = cluster.replica_set(pod);
+    let template = set
+        .as_ref()
+        .map_or(&deployment.facts.template, |set| &set.facts.template);
+    let exclusive_claim = template.claims.iter().find(|name| {
         let claim = cluster.claims.get(pod.namespace(), name);
         claim.is_some_and(|claim| surge::is_exclusive(&claim))
     });
@@ -169,6 +214,9 @@ fn method(
             .is_none_or(|node| node.as_deref().is_some_and(is_ready)),
         has_schedulable_node: surroundings.has_schedulable_node,
         is_in_pool: node.iter().flatten().any(|node| node_pool(node).is_some()),
+        template,
+        is_routed_canary: deployment.facts.is_routed_canary(&pod.metadata),
+        doubled_budget: double_counts.find(&budgets, DoubleCount::would_close),
         exclusive_claim: exclusive_claim.map(String::as_str),
         closed_budget: budgets
             .iter()
@@ -204,7 +252,8 @@ pub(super) fn would_surge(cluster: &Cluster, pod: &Arc<Pod>) -> bool {
         metadata: deployment.metadata.clone(),
         facts: deployment.facts.with_defaults(namespace, cluster.max_surge),
     };
-    method(cluster, &deployment, pod, &surroundings) == Ok(Method::Surge)
+    let double_counts = DoubleCounts::new(cluster, &deployment, [pod].into_iter());
+    method(cluster, &deployment, pod, &surroundings, &double_counts) == Ok(Method::Surge)
 }
 
 /// Whether the PDBs allow the eviction of a ready pod. The pods of a Deployment share theirs, so one is asked.
@@ -224,7 +273,7 @@ fn unknown(cluster: &Cluster, deployment: &Deployment) -> Option<String> {
     let claims = cluster
         .claims
         .unavailable()
-        .filter(|_| !deployment.claims.is_empty());
+        .filter(|_| !deployment.template.claims.is_empty());
     let mut watches = [
         ("poddisruptionbudgets", budgets),
         ("persistentvolumeclaims", claims),
@@ -254,13 +303,13 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
             "a ReplicaSet to adopt the pod".to_owned(),
         ));
     }
-    let deployment = cluster.deployments.get(&workload.key);
+    let deployment = cluster.owner(&workload.key);
     let Some(deployment) = deployment.filter(|found| found.metadata.deletion_timestamp.is_none()) else {
-        return without_surge(Verdict::skipped("the pod has no Deployment"));
+        return without_surge(without_owner(cluster, &workload.key));
     };
     if let Some(cause) = unknown(cluster, &deployment.facts) {
         let was_known = cluster.context.stores.budgets.is_synced()
-            && (deployment.facts.claims.is_empty() || cluster.claims.is_synced());
+            && (deployment.facts.template.claims.is_empty() || cluster.claims.is_synced());
         if !was_known {
             return without_surge(Verdict::failed(cause));
         }
@@ -278,8 +327,19 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
         metadata: deployment.metadata.clone(),
         facts: hurry::paced(cluster, workload, &deployment, namespace),
     };
+    let kind = deployment.facts.kind;
     plan_surge(cluster, workload, &deployment)
-        .unwrap_or_else(|| without_surge(Verdict::skipped("the Deployment has no ReplicaSet")))
+        .unwrap_or_else(|| without_surge(Verdict::skipped(format!("the {kind} has no ReplicaSet"))))
+}
+
+/// The verdict if no Deployment or Rollout of this key is known.
+fn without_owner(cluster: &Cluster, key: &Key) -> Verdict {
+    let kind = Owner::named(&key.kind).unwrap_or_default();
+    match (kind, cluster.rollouts.unavailable()) {
+        (Owner::Rollout, _) if !cluster.rollouts.is_watched() => Verdict::skipped(Skip::RolloutsOff),
+        (Owner::Rollout, Some(cause)) => Verdict::failed(cause),
+        _ => Verdict::skipped(format!("the pod has no {kind}")),
+    }
 }
 
 /// `None` if the Deployment has no ReplicaSet.
@@ -309,6 +369,12 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
         topology: Topology::default(),
         released: surroundings.released,
     };
+    let requested = workload
+        .members
+        .iter()
+        .filter(|one| one.stage != Stage::Unrequested);
+    let requested = requested.filter_map(|member| workload.pods.get(&member.uid));
+    let double_counts = DoubleCounts::new(cluster, deployment, requested);
     let decision = decide(&view, |member| {
         let pod = workload.pods.get(&member.uid).ok_or(Skip::Terminating)?;
         // Another ReplicaSet has another template, with other scheduling rules.
@@ -318,9 +384,14 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
             deployment,
             pod,
             if is_of_source { &surroundings } else { &unknown },
+            &double_counts,
         )
     });
-    let mut writes = undo(workload, decision.undo.into_iter());
+    let mut reattached = decision.undo;
+    if reattached.is_empty() {
+        reattached.extend(blocked_by_double_count(cluster, workload, &double_counts));
+    }
+    let mut writes = undo(workload, reattached.into_iter());
     let leaders = decision.leaders.into_iter();
     writes.extend(leaders.filter_map(|member| record_lease(workload, member, deployment)));
     writes.extend(decision.release.into_iter().filter_map(|member| {
@@ -328,12 +399,13 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
         let release = Release {
             replica_set: set.name_any(),
             replica_set_uid: member.owner.clone(),
+            replicas: Some(source.replicas),
             request_uid: member.request_uid.clone(),
             time: timer.now,
             unavailable: decision.unavailable,
             lease: None,
         };
-        let change = marks::detach(release.patch(&pod.metadata, &deployment.metadata), pod, timer.now);
+        let change = marks::detach(release.patch(&pod.metadata, identity(deployment)), pod, timer.now);
         Some(Write::new(&pod.metadata, change, vec![member.uid.clone()]))
     }));
     Some(Plan {
@@ -343,6 +415,25 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
     })
 }
 
+/// The detached pods that a PDB holds back, and would not without the surge. That happens if it changes, or a pod fails, after their turn.
+fn blocked_by_double_count<'a>(
+    cluster: &Cluster,
+    workload: &'a Workload,
+    counts: &DoubleCounts,
+) -> Vec<&'a Member> {
+    let is_closed = |pod: &Arc<Pod>| {
+        counts
+            .find(&cluster.budgets(pod), DoubleCount::has_closed)
+            .is_some()
+    };
+    let is_blocked = |member: &&Member| {
+        member.stage == Stage::Rejected
+            && member.release.is_some()
+            && workload.pods.get(&member.uid).is_some_and(is_closed)
+    };
+    workload.members.iter().filter(is_blocked).collect()
+}
+
 /// Tells the pod's hooks that the replacement needs their hand-over.
 fn record_lease(workload: &Workload, member: &Member, deployment: &Slim<Deployment>) -> Option<Write> {
     let pod = &workload.pods.get(&member.uid)?.metadata;
@@ -350,7 +441,7 @@ fn record_lease(workload: &Workload, member: &Member, deployment: &Slim<Deployme
         lease: member.awaited_lease.clone(),
         ..member.release.clone()?
     };
-    let change = Change::Pod(release.patch(pod, &deployment.metadata));
+    let change = Change::Pod(release.patch(pod, identity(deployment)));
     Some(Write::new(pod, change, vec![member.uid.clone()]))
 }
 

@@ -1,6 +1,6 @@
-//! Which ReplicaSet of a Deployment creates the replacements.
+//! Which ReplicaSet of a Deployment or an Argo Rollout creates the replacements.
 
-use drydock_drain::surge::{ABORT_AFTER, Deployment};
+use drydock_drain::surge::{ABORT_AFTER, Deployment, Owner};
 use jiff::Timestamp;
 
 use crate::interceptors::workloads::model::{Member, active};
@@ -31,7 +31,7 @@ pub(super) enum Rollout {
     Complete,
     /// The Deployment controller is about to delete pods, so none is released.
     Progressing,
-    /// It is paused or makes no progress. Each ReplicaSet keeps its size, and replaces its own pods.
+    /// It is paused, makes no progress, or is Argo's, whose steps can last for days. Each ReplicaSet keeps its size, and replaces its own pods.
     Stalled,
 }
 
@@ -43,7 +43,8 @@ pub(super) fn source<'a>(
     now: Timestamp,
 ) -> Option<(Revision<'a>, Rollout)> {
     let (newest, older) = revisions.split_last()?;
-    if older.iter().all(|old| old.replicas == 0) {
+    let is_argo = deployment.kind == Owner::Rollout;
+    if !is_argo && older.iter().all(|old| old.replicas == 0) {
         let is_scaled = newest.replicas == deployment.replicas;
         return Some((
             *newest,
@@ -56,7 +57,8 @@ pub(super) fn source<'a>(
     }
     let new_pods = members.iter().filter(|member| member.owner == newest.uid);
     let progress = new_pods.map(|pod| pod.ready_since.unwrap_or(pod.created)).max();
-    let is_stalled = deployment.is_paused
+    let is_stalled = is_argo
+        || deployment.is_paused
         || progress.map_or(newest.failure.is_some(), |time| {
             now.duration_since(time).as_secs()
                 >= ABORT_AFTER.as_secs() + i64::from(deployment.min_ready_seconds)

@@ -1,6 +1,8 @@
 //! The decision against a model of the Deployment and ReplicaSet controllers, whose steps interleave at random. The
 //! decision has no memory, so a restart of Drydock is a plan that is carried out in part.
 
+mod argo;
+
 use drydock_client::reason::Reason;
 use drydock_drain::surge::{Deployment, Method, Obstacle, Release, Skip};
 use fastrand::Rng;
@@ -154,7 +156,7 @@ impl World {
         let obstacle = self.obstacle;
         let decision = decide(&view, |pod| match pod.ready_since {
             None => Err(Skip::NotReady),
-            _ if deployment.replicas == 0 => Err(Skip::NoReplicas),
+            _ if deployment.replicas == 0 => Err(Skip::NoReplicas(deployment.kind)),
             _ if deployment.max_surge == 0 => Ok(Method::Paced),
             _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),
         });
@@ -175,6 +177,7 @@ impl World {
             pod.release = Some(Release {
                 replica_set: current.clone(),
                 replica_set_uid: std::mem::take(&mut pod.owner),
+                replicas: Some(deployment.replicas),
                 request_uid: pod.request_uid.clone(),
                 time: at(self.now),
                 unavailable: decision.unavailable,

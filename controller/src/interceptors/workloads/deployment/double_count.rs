@@ -1,0 +1,76 @@
+//! Counts the pods of a Rollout's PDBs as Kubernetes does during a surge. A PDB's status cannot be used: it lags, so it does not
+//! tell whether it has the double count already.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use drydock_drain::surge::{Deployment, DoubleCount, Owner};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt;
+
+use crate::cache::hand_over::is_handed_over;
+use crate::cache::pod::Pod;
+use crate::interceptors::workloads::cluster::Cluster;
+use crate::interceptors::workloads::objects::Slim;
+
+type Budget = Arc<PodDisruptionBudget>;
+
+/// By the name of the PDB. A Deployment has none.
+#[derive(Debug, Default)]
+pub(super) struct DoubleCounts(HashMap<String, DoubleCount>);
+
+impl DoubleCounts {
+    /// The counts for the PDBs of these pods.
+    pub(super) fn new<'a>(
+        cluster: &Cluster,
+        owner: &Slim<Deployment>,
+        pods: impl Iterator<Item = &'a Arc<Pod>>,
+    ) -> Self {
+        let mut counts = HashMap::new();
+        if owner.facts.kind == Owner::Rollout {
+            let budgets = pods.flat_map(|pod| cluster.budgets(pod));
+            for budget in budgets.filter(|budget| DoubleCount::affects(budget)) {
+                counts
+                    .entry(budget.name_any())
+                    .or_insert_with(|| count(cluster, owner, &budget));
+            }
+        }
+        Self(counts)
+    }
+
+    /// The name of the first of these PDBs for which the rule holds.
+    pub(super) fn find<'a>(
+        &self,
+        budgets: &'a [Budget],
+        rule: fn(DoubleCount, &PodDisruptionBudget) -> bool,
+    ) -> Option<&'a str> {
+        budgets.iter().find_map(|budget| {
+            let name = budget.metadata.name.as_deref()?;
+            rule(*self.0.get(name)?, budget).then_some(name)
+        })
+    }
+}
+
+/// A PDB can select several workloads, and the detached pods of other Rollouts double those too.
+fn count(cluster: &Cluster, rollout: &Slim<Deployment>, budget: &PodDisruptionBudget) -> DoubleCount {
+    let stores = &cluster.context.stores;
+    let mut pods = stores.pods.in_namespace(&budget.namespace().unwrap_or_default());
+    pods.retain(|pod| {
+        !pod.is_terminating() && !pod.is_terminal() && stores.selectors.budget_selects(budget, pod)
+    });
+    let mut count = DoubleCount::default();
+    let mut sets = HashMap::new();
+    let mut doubled = HashMap::from([(rollout.name_any(), rollout.facts.replicas)]);
+    for pod in &pods {
+        count.healthy += usize::from(pod.is_ready() || is_handed_over(stores, pod));
+        match cluster.replica_set(pod) {
+            Some(set) => sets.extend([(set.name_any(), set.facts.replicas)]),
+            None => count.expected += 1,
+        }
+        let owner = cluster.rollouts.of(pod);
+        doubled.extend(owner.map(|owner| (owner.name_any(), owner.facts.0.replicas)));
+    }
+    count.expected += sets.values().sum::<usize>();
+    count.extra = doubled.values().sum();
+    count
+}

@@ -1,0 +1,153 @@
+//! The decision for an Argo Rollout in the middle of a canary.
+
+use drydock_drain::surge::{Deployment, Method, Owner, Release, Skip};
+
+use super::super::decide::{View, decide};
+use super::super::rollout::{Revision, source};
+use crate::interceptors::workloads::model::fixtures::{at, member, timer};
+use crate::interceptors::workloads::model::{Member, Stage};
+
+const ACTIVE: Stage = Stage::Active(jiff::Timestamp::UNIX_EPOCH);
+
+fn rollout() -> Deployment {
+    Deployment {
+        kind: Owner::Rollout,
+        replicas: 4,
+        max_surge: 2,
+        is_observed: true,
+        ..Deployment::default()
+    }
+}
+
+fn pod(name: &str, set: &str, stage: Stage) -> Member {
+    Member {
+        owner: set.to_owned(),
+        ..member(name, stage)
+    }
+}
+
+fn starting(name: &str, set: &str) -> Member {
+    Member {
+        ready_since: None,
+        ..pod(name, set, Stage::Unrequested)
+    }
+}
+
+/// A pod that was detached from the canary when that had these replicas.
+fn detached(name: &str, replicas: Option<usize>, stage: Stage) -> Member {
+    let record = serde_json::json!({
+        "replicaSet": "web-canary", "replicaSetUid": "canary", "replicas": replicas, "requestUid": "", "time": at(0),
+    });
+    Member {
+        release: Some(crate::fixtures::typed::<Release>(record)),
+        ..pod(name, "rollout", stage)
+    }
+}
+
+/// What happens to the pods after this many seconds, if the stable and the canary ReplicaSet have these sizes.
+fn outcome(
+    rollout: &Deployment,
+    sizes: [usize; 2],
+    members: &[Member],
+    now: i64,
+    method: &Result<Method, Skip>,
+) -> Vec<String> {
+    let revisions = [("stable", sizes[0]), ("canary", sizes[1])].map(|(uid, replicas)| Revision {
+        uid,
+        replicas,
+        failure: None,
+    });
+    let (source, progress) = source(rollout, &revisions, members, at(now)).unwrap();
+    let view = View {
+        deployment: rollout,
+        source,
+        rollout: progress,
+        has_spread: false,
+        budget_allows: true,
+        members,
+        timer: timer(now),
+    };
+    let decision = decide(&view, |_| method.clone());
+    let detached = decision.release.iter().map(|pod| format!("detach {}", pod.name));
+    let reattached = decision.undo.iter().map(|pod| format!("reattach {}", pod.name));
+    let evicted = decision.verdicts.iter().filter(|(_, verdict)| verdict.is_final());
+    let evicted = evicted.map(|(name, _)| format!("evict {name}"));
+    detached.chain(reattached).chain(evicted).collect()
+}
+
+fn surge(sizes: [usize; 2], members: &[Member]) -> String {
+    outcome(&rollout(), sizes, members, 1, &Ok(Method::Surge)).join(", ")
+}
+
+#[test]
+fn each_replica_set_replaces_its_own_pods_in_turn() {
+    let stable = pod("s", "stable", ACTIVE);
+    assert_eq!(
+        surge([1, 1], &[pod("c", "canary", ACTIVE), stable.clone()]),
+        "detach c"
+    );
+    let mut pods = vec![detached("c", Some(1), ACTIVE), starting("new", "canary"), stable];
+    assert_eq!(surge([1, 1], &pods), "");
+    pods[1].ready_since = Some(at(1));
+    assert_eq!(surge([1, 1], &pods), "evict c");
+    assert_eq!(surge([1, 1], &pods[1..]), "detach s");
+}
+
+#[test]
+fn an_abort_reattaches_the_canary_unless_it_is_being_evicted() {
+    for (stage, expected) in [
+        (ACTIVE, "reattach c"),
+        (Stage::Later, "reattach c"),
+        (Stage::Rejected, "reattach c"),
+        (Stage::Evicting, ""),
+    ] {
+        for replicas in [Some(1), None] {
+            let pods = [
+                detached("c", replicas, stage),
+                pod("s", "stable", Stage::Unrequested),
+            ];
+            assert_eq!(surge([1, 0], &pods), expected, "{stage:?}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_set_that_shrinks_gets_its_pods_back_unless_it_has_enough() {
+    let mut pods = ["a", "b"].map(|name| detached(name, Some(2), ACTIVE)).to_vec();
+    pods.push(starting("new", "canary"));
+    assert_eq!(surge([0, 2], &pods), "");
+    assert_eq!(surge([0, 1], &pods), "reattach a, reattach b");
+    pods[2].ready_since = Some(at(1));
+    assert_eq!(surge([0, 1], &pods), "evict a, evict b");
+}
+
+#[test]
+fn a_pod_is_reattached_if_its_surge_turns_out_to_do_harm() {
+    let pods = [detached("c", Some(1), ACTIVE), starting("new", "canary")];
+    for skip in [Skip::DoubleCount("web".to_owned()), Skip::RoutedCanary] {
+        assert_eq!(
+            outcome(&rollout(), [0, 1], &pods, 1, &Err(skip)),
+            ["reattach c", "evict c"]
+        );
+    }
+}
+
+#[test]
+fn a_pod_behind_another_service_does_not_stand_in_for_the_last_replica() {
+    let mut pods = [
+        detached("c", Some(1), ACTIVE),
+        starting("new", "canary"),
+        pod("s", "stable", Stage::Unrequested),
+    ];
+    pods[1].unschedulable = Some("No room.".to_owned());
+    for (splits_traffic, expected) in [(false, "reattach c, evict c"), (true, "")] {
+        let rollout = Deployment {
+            splits_traffic,
+            ..rollout()
+        };
+        assert_eq!(
+            outcome(&rollout, [1, 1], &pods, 30, &Ok(Method::Surge)).join(", "),
+            expected
+        );
+    }
+}

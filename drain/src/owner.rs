@@ -1,0 +1,68 @@
+//! The kinds that own ReplicaSets, and whose pods are surged.
+
+use std::fmt;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+
+/// The kind of a ReplicaSet's controller, which also owns a detached pod. Displays as in an owner reference.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Owner {
+    /// A Deployment.
+    #[default]
+    Deployment,
+    /// A Rollout of Argo.
+    Rollout,
+}
+
+impl Owner {
+    const ALL: [Self; 2] = [Self::Deployment, Self::Rollout];
+
+    /// The kind of this name, whatever its API group.
+    #[must_use]
+    pub fn named(kind: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|owner| owner.kind() == kind)
+    }
+
+    /// The kind that a reference points to.
+    #[must_use]
+    pub fn of(reference: &OwnerReference) -> Option<Self> {
+        Self::named(&reference.kind).filter(|owner| owner.api_version() == reference.api_version)
+    }
+
+    /// The kind whose hash label a pod has, and the hash. The name of the pod's ReplicaSet ends in it.
+    pub(crate) fn by_hash<'a>(
+        label: impl Fn(&str) -> Option<&'a str>,
+    ) -> impl Iterator<Item = (Self, &'a str)> {
+        Self::ALL
+            .into_iter()
+            .filter_map(move |owner| Some((owner, label(owner.hash_label())?)))
+    }
+
+    /// The label with the hash of a pod's template.
+    pub(crate) const fn hash_label(self) -> &'static str {
+        match self {
+            Self::Deployment => "pod-template-hash",
+            Self::Rollout => "rollouts-pod-template-hash",
+        }
+    }
+
+    pub(crate) const fn kind(self) -> &'static str {
+        match self {
+            Self::Deployment => "Deployment",
+            Self::Rollout => "Rollout",
+        }
+    }
+
+    pub(crate) const fn api_version(self) -> &'static str {
+        match self {
+            Self::Deployment => "apps/v1",
+            Self::Rollout => "argoproj.io/v1alpha1",
+        }
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.kind())
+    }
+}

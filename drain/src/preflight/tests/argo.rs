@@ -1,0 +1,102 @@
+//! Argo Rollouts, and the HPA that can stand in for a surge.
+
+use serde_json::json;
+
+use super::{Scene, scene};
+use crate::surge::SURGE_ANNOTATION;
+
+/// The Rollout `web`, with the stable ReplicaSet `web-h`.
+fn rollout(pods: &str) -> Scene {
+    let spec = json!({"replicas": pods.len(), "strategy": {"canary": {}}});
+    scene(pods)
+        .with("surge", "all")
+        .with("argo", true)
+        .with(
+            "pods.*.metadata.labels",
+            json!({"app": "web", "rollouts-pod-template-hash": "h"}),
+        )
+        .with(
+            "rollout",
+            json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}),
+        )
+}
+
+fn with_canary(scene: &Scene) -> Scene {
+    scene
+        .with("pods.0.metadata.labels.rollouts-pod-template-hash", "c")
+        .with("pods.0.metadata.ownerReferences.0.name", "web-c")
+        .with("rollout.status", json!({"currentPodHash": "c", "stableRS": "h"}))
+}
+
+#[test]
+fn a_rollout_is_one_workload_and_follows_the_mode_and_its_annotations() {
+    rollout("a")
+        .pdb(1, 1)
+        .finds("Surged")
+        .says("rollout/web is surged");
+    let canary = with_canary(&rollout("aaaa"));
+    canary.finds("Surged");
+    canary
+        .with("surge", "annotated")
+        .finds("?AllReplicas")
+        .says("neither the Rollout nor");
+    rollout("a")
+        .with("rollout.metadata.annotations", json!({SURGE_ANNOTATION: "false"}))
+        .finds("?SingleReplica")
+        .says("the Rollout has the annotation");
+}
+
+#[test]
+fn an_opt_in_is_reported_while_the_controller_leaves_rollouts_out() {
+    let off = rollout("a").with("argo", false);
+    off.finds("?SingleReplica").says("surge.argoRollouts");
+    off.with("rollout.metadata.annotations", json!({SURGE_ANNOTATION: "true"}))
+        .says("is ignored: the controller runs without --surge-argo-rollouts");
+}
+
+#[test]
+fn a_doubled_pdb_and_a_routed_canary_are_given_as_reasons() {
+    let limited = |scene: Scene| scene.with("budgets.0.spec.maxUnavailable", 1);
+    limited(rollout("abbb").pdb(4, 3))
+        .finds("Protected")
+        .says("replicas twice, so the PDB web");
+    limited(rollout("a").pdb(1, 0)).finds("Surged");
+    let routed =
+        |pods| with_canary(&rollout(pods)).with("rollout.spec.strategy.canary.trafficRouting", json!({}));
+    routed("ab").finds("FewerReplicas").says("traffic router");
+    routed("ba").finds("Surged");
+}
+
+#[test]
+fn a_rollout_has_the_template_of_the_deployment_that_it_refers_to() {
+    rollout("a")
+        .with(
+            "rollout.spec.workloadRef",
+            json!({"kind": "Deployment", "name": "web"}),
+        )
+        .volume(&json!({}))
+        .says("cannot share the claim data");
+}
+
+#[test]
+fn an_hpa_that_has_opted_in_keeps_a_single_replica_up_if_its_extra_pod_can_start() {
+    for (scene, kind) in [
+        (rollout("a").with("argo", false), "Rollout"),
+        (scene("a"), "Deployment"),
+    ] {
+        let hpa = json!({
+            "metadata": {"name": "web", "namespace": "shop", "annotations": {SURGE_ANNOTATION: "true"}},
+            "spec": {"scaleTargetRef": {"kind": kind, "name": "web"}, "maxReplicas": 2},
+        });
+        let raised = scene.with("hpa", hpa);
+        raised.pdb(1, 1).finds("Surged").says("by its HPA");
+        for down in [
+            raised.with("hpa.spec.maxReplicas", 1),
+            raised.with("hpa.metadata.annotations", json!({})),
+            raised.with("surge", "off"),
+            raised.with("nodes.1.spec.unschedulable", true),
+        ] {
+            down.says("will be down");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The Rollout kind of Argo, as far as a surge reads it.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::owner::Owner;
+
+/// On the controller's Lease, if the leader runs with `--surge-argo-rollouts`.
+pub const ARGO_ROLLOUTS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-argo-rollouts";
+
+/// A Rollout. Its CRD does not validate every field, so each is read by itself: one faulty object must not fail the list of all.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct ArgoRollout {
+    /// Its metadata.
+    pub metadata: ObjectMeta,
+    spec: Value,
+    status: Value,
+}
+
+impl ArgoRollout {
+    /// The field of the spec at this JSON pointer, unless it is missing or has another type.
+    pub(crate) fn spec<'a, T: Deserialize<'a>>(&'a self, pointer: &str) -> Option<T> {
+        T::deserialize(self.spec.pointer(pointer)?).ok()
+    }
+
+    /// The name of the Deployment that has its pod template.
+    pub(crate) fn referenced_deployment(&self) -> Option<&str> {
+        match self.spec("/workloadRef/kind") {
+            Some("Deployment") => self.spec("/workloadRef/name"),
+            _ => None,
+        }
+    }
+
+    /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
+    pub(super) fn splits_traffic(&self) -> bool {
+        self.has("/strategy/blueGreen") || self.has_router()
+    }
+
+    /// The template hash of the canary, while there is one and a traffic router.
+    pub(super) fn routed_canary(&self) -> Option<&str> {
+        let hash = |field: &str| self.status.get(field)?.as_str().filter(|hash| !hash.is_empty());
+        let (current, stable) = (hash("currentPodHash")?, hash("stableRS")?);
+        (self.has_router() && current != stable).then_some(current)
+    }
+
+    fn has_router(&self) -> bool {
+        self.has("/strategy/canary/trafficRouting")
+    }
+
+    fn has(&self, pointer: &str) -> bool {
+        self.spec.pointer(pointer).is_some_and(Value::is_object)
+    }
+}
+
+impl Resource for ArgoRollout {
+    const API_VERSION: &'static str = Owner::Rollout.api_version();
+    const GROUP: &'static str = "argoproj.io";
+    const KIND: &'static str = Owner::Rollout.kind();
+    const VERSION: &'static str = "v1alpha1";
+    const URL_PATH_SEGMENT: &'static str = "rollouts";
+    type Scope = NamespaceResourceScope;
+}
+
+impl Metadata for ArgoRollout {
+    type Ty = ObjectMeta;
+
+    fn metadata(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn metadata_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}
