@@ -404,10 +404,20 @@ impl Case<'_> {
     }
 
     fn replacement(&self, text: &str) -> Vec<Advice> {
-        self.or_skip(does(
+        let mut advice = self.or_skip(does(
             format!("{text} After the surge timeout, only a PDB protects the pod. See:"),
             self.see_replacement(),
-        ))
+        ));
+        let deadline = self.facts.request.and_then(|request| request.spec.deadline());
+        if let Some(left) = deadline.and_then(|at| until(at, self.facts.now)) {
+            advice.insert(
+                1,
+                says(format!(
+                    "A requester's deadline ends the wait in {left} at the latest."
+                )),
+            );
+        }
+        advice
     }
 
     /// The command that shows the unready replacement, or else the ReplicaSet that has not created one.

@@ -2,112 +2,107 @@
 //!
 //! Ending its surge evicts what may be the last replica. So wherever a slow start explains the facts too, the pod waits.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::Pod;
 
 use super::ABORT_AFTER;
+use super::startup::{self, Startup, containers};
 use crate::pod_fields;
 
 /// A pod that was ready for longer than this before it acquired a Lease does not need it to be ready.
 const READY_WITHOUT_LEASE: SignedDuration = SignedDuration::from_secs(5);
-/// The default `periodSeconds` of a probe.
-const PROBE_PERIOD: i32 = 10;
 
 /// Since when all containers of the pod have run, if they have passed their startup probes.
 #[must_use]
 pub fn running_since(pod: &Pod) -> Option<Timestamp> {
-    let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
     let starts = containers(pod).map(|container| {
-        let status = statuses.iter().find(|status| status.name == container.name)?;
+        let status = startup::statuses(pod).find(|status| status.name == container.name)?;
         let is_starting = container.startup_probe.is_some() && status.started != Some(true);
-        let started = status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?;
-        (!is_starting).then_some(started.0)
+        if is_starting {
+            None
+        } else {
+            startup::started(status)
+        }
     });
     starts.collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
-/// Whether the replacement has had the time that any pod gets to become ready. Kubernetes does not record when a startup
-/// probe passed, so the caller says when [`running_since`] first had a result.
+/// Since when the replacement has run unready past its startup probes, if that has lasted for [`ABORT_AFTER`]. Kubernetes
+/// does not record when a startup probe passed, so the caller says when [`running_since`] first had a result.
 #[must_use]
-pub fn is_idling(replacement: &Pod, first_seen_running: Timestamp, now: Timestamp) -> bool {
-    let Some(running) = running_since(replacement) else {
-        return false;
-    };
+pub fn idling_since(replacement: &Pod, first_seen_running: Timestamp, now: Timestamp) -> Option<Timestamp> {
+    let running = running_since(replacement)?;
     let has_startup_probe = containers(replacement).any(|one| one.startup_probe.is_some());
-    let started = if has_startup_probe {
-        first_seen_running
+    let since = if has_startup_probe {
+        first_seen_running.max(running)
     } else {
         running
     };
-    let probes = containers(replacement).filter_map(|one| one.readiness_probe.as_ref());
-    let first_result = probes.map(|probe| {
-        let [delay, period, successes] = [
-            probe.initial_delay_seconds.unwrap_or(0),
-            probe.period_seconds.unwrap_or(PROBE_PERIOD),
-            probe.success_threshold.unwrap_or(1),
-        ]
-        .map(i64::from);
-        SignedDuration::from_secs(delay + period * successes)
-    });
-    let mut statuses = replacement
-        .status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().flatten());
-    let has_crashed = statuses.any(|status| status.restart_count > 0);
-    !has_crashed
-        && !pod_fields::is_ready(replacement)
-        && now.duration_since(started) >= first_result.fold(ABORT_AFTER, Ord::max)
+    (!pod_fields::is_ready(replacement) && now.duration_since(since) >= ABORT_AFTER).then_some(since)
 }
 
-/// The Lease of `old` that a replacement which [`is_idling`] waits for.
+/// The Lease without which `old` may not be ready. `ready_peers` names the other ready pods of its template.
 #[must_use]
-pub fn awaited<'a>(old: &Pod, replacement: &Pod, leases: &'a [Lease], now: Timestamp) -> Option<&'a str> {
-    let waited = now.duration_since(running_since(replacement)?);
-    let is_awaited = |lease: &LeaseSpec| {
-        !has_expired(lease, now)
-            && startup_time(old, lease).is_some_and(|needed| waited >= needed.saturating_mul(2))
+pub fn needed<'a>(
+    old: &Pod,
+    replacement: &str,
+    ready_peers: &[&str],
+    leases: &'a [Lease],
+    now: Timestamp,
+) -> Option<&'a Lease> {
+    let held = |pod: &str| -> Vec<&'a Lease> {
+        let all = leases.iter();
+        all.filter(|lease| is_held_by(lease, pod, now)).collect()
     };
-    let mut held = leases.iter().filter(|lease| names(lease, pod_fields::name(old)));
-    let lease = held.find(|lease| lease.spec.as_ref().is_some_and(is_awaited))?;
-    lease.metadata.name.as_deref()
+    let (own, ready) = (held(pod_fields::name(old)), startup::ready_since(old)?);
+    // Some applications give each of their pods a Lease.
+    let lacks_none = held(replacement).len() >= own.len();
+    if lacks_none || ready_peers.iter().any(|peer| held(peer).is_empty()) {
+        return None;
+    }
+    let acquired = |lease: &Lease| Some(lease.spec.as_ref()?.acquire_time.as_ref()?.0);
+    own.into_iter()
+        .filter(|lease| acquired(lease).is_none_or(|time| time.duration_since(ready) <= READY_WITHOUT_LEASE))
+        .max_by_key(|lease| acquired(lease))
 }
 
-/// Whether the Lease names the pod as its holder. Libraries write the host name, alone or with an underscore and a suffix.
+/// From when only the [`needed`] Lease explains that the replacement is not ready. `None` if it has crashed.
+/// `old` is the startup of the Lease's holder, and `idling_since` the result of [`idling_since`].
 #[must_use]
-pub fn names(lease: &Lease, pod: &str) -> bool {
-    let holder = lease
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.holder_identity.as_deref());
-    holder.is_some_and(|holder| holder.split('_').next() == Some(pod))
+pub fn awaited_from(old: Startup, replacement: &Pod, idling_since: Timestamp) -> Option<Timestamp> {
+    if startup::has_restarted(replacement) {
+        return None;
+    }
+    let running = running_since(replacement)?;
+    let accepted = startup::accepted(replacement).unwrap_or(running);
+    let probes = containers(replacement).filter_map(|one| one.readiness_probe.as_ref());
+    let first_result = probes
+        .map(|probe| startup::after_runs(probe, probe.success_threshold.unwrap_or(1)))
+        .max();
+    let after = |time: Timestamp, wait: Duration| time.checked_add(wait).unwrap_or(Timestamp::MAX);
+    let slow_start = after(accepted, old.took.saturating_mul(2));
+    let slow_warm_up = after(running, old.warm_up.saturating_mul(2));
+    Some(after(idling_since, first_result.unwrap_or_default()).max(slow_start.max(slow_warm_up)))
+}
+
+/// Whether the pod holds the Lease. Libraries write the host name, alone or with a separator and a suffix.
+#[must_use]
+pub fn is_held_by(lease: &Lease, pod: &str, now: Timestamp) -> bool {
+    lease.spec.as_ref().is_some_and(|spec| {
+        let suffix = spec
+            .holder_identity
+            .as_ref()
+            .and_then(|holder| holder.strip_prefix(pod));
+        suffix.is_some_and(|suffix| !suffix.starts_with(char::is_alphanumeric)) && !has_expired(spec, now)
+    })
 }
 
 fn has_expired(lease: &LeaseSpec, now: Timestamp) -> bool {
     let term = lease.renew_time.as_ref().zip(lease.lease_duration_seconds);
     term.is_some_and(|(renewed, seconds)| now.duration_since(renewed.0).as_secs() > i64::from(seconds))
-}
-
-/// How long the pod took to become ready, not counting a wait for the Lease. `None` if that is unknown, or if it was ready
-/// without the Lease.
-fn startup_time(pod: &Pod, lease: &LeaseSpec) -> Option<SignedDuration> {
-    let ready = pod_fields::condition(pod, "Ready").filter(|one| one.status == "True")?;
-    let (ready, started) = (ready.last_transition_time.as_ref()?.0, running_since(pod)?);
-    let acquired = lease.acquire_time.as_ref().map_or(started, |time| time.0);
-    if acquired.duration_since(ready) > READY_WITHOUT_LEASE {
-        return None;
-    }
-    // The first holder has waited for nobody.
-    let is_first_holder = lease.lease_transitions == Some(0);
-    Some(ready.duration_since(if is_first_holder {
-        started
-    } else {
-        started.max(acquired)
-    }))
-}
-
-fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
-    pod.spec.iter().flat_map(|spec| &spec.containers)
 }
 
 #[cfg(test)]
@@ -130,11 +125,16 @@ mod tests {
             "metadata": {"name": "web-1"},
             "spec": {"containers": [container]},
             "status": {
+                "startTime": at(started),
                 "conditions": Vec::from_iter(ready),
                 "containerStatuses": [{"name": "main", "started": is_started, "state": state}],
             },
         }))
         .unwrap()
+    }
+
+    fn lease(spec: &Value) -> Lease {
+        from_value(json!({"metadata": {"name": "lock"}, "spec": spec})).unwrap()
     }
 
     #[test]
@@ -150,8 +150,12 @@ mod tests {
                 Some(310),
             ),
         ] {
-            let replacement = pod(0, None, &probes, is_started);
-            let found = (0..1000).find(|now| is_idling(&replacement, at(100), at(*now)));
+            let new = pod(0, None, &probes, is_started);
+            let found = (0..1000).find(|now| {
+                let since = idling_since(&new, at(100), at(*now));
+                let from = since.and_then(|since| awaited_from(Startup::default(), &new, since));
+                from.is_some_and(|from| from <= at(*now))
+            });
             assert_eq!(found, from, "{probes}");
         }
     }
@@ -167,24 +171,49 @@ mod tests {
             ("a standby that took over", 5002, held(5000, 3), Some(4)),
             ("a slow start after the Lease", 901, held(1, 3), Some(1800)),
             ("a slow start before the Lease", 900, held(899, 0), Some(1800)),
+            ("a slow start in a rolling update", 900, held(902, 3), Some(1800)),
             (
                 "no time of acquisition",
                 900,
                 json!({"holderIdentity": "web-1"}),
                 Some(1800),
             ),
+            (
+                "a hyphen",
+                2,
+                json!({"holderIdentity": "web-1-external"}),
+                Some(4),
+            ),
             ("ready without the Lease", 2, held(60, 3), None),
             ("another holder", 2, json!({"holderIdentity": "web-10_x"}), None),
             ("an expired Lease", 2, expired, None),
         ] {
-            let leases = [from_value(json!({"metadata": {"name": "lock"}, "spec": spec})).unwrap()];
+            let (leases, now) = ([lease(&spec)], at(10_000));
             let (old, new) = (
                 pod(0, Some(ready), &json!({}), true),
                 pod(10_000, None, &json!({}), true),
             );
-            let found =
-                (0..2000).find(|waited| awaited(&old, &new, &leases, at(10_000 + waited)) == Some("lock"));
-            assert_eq!(found, wait, "{case}");
+            let found = needed(&old, "web-2", &[], &leases, now)
+                .and_then(|lease| awaited_from(Startup::of(&old, lease.spec.as_ref()), &new, now));
+            assert_eq!(found, wait.map(|wait| at(10_000 + wait)), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_lease_is_not_needed_if_a_peer_is_ready_without_one_or_the_replacement_has_its_own() {
+        let old = pod(0, Some(2), &json!({}), true);
+        for (holders, peers, expected) in [
+            (&["web-1"][..], &["web-3"][..], false),
+            (&["web-1", "web-3"], &["web-3"], true),
+            (&["web-1", "web-2"], &[], false),
+            (&["web-1", "web-1", "web-2"], &[], true),
+        ] {
+            let leases: Vec<_> = holders
+                .iter()
+                .map(|holder| lease(&json!({"holderIdentity": holder})))
+                .collect();
+            let found = needed(&old, "web-2", peers, &leases, at(100));
+            assert_eq!(found.is_some(), expected, "{holders:?} {peers:?}");
         }
     }
 }

@@ -11,8 +11,10 @@ mod raise;
 mod release;
 mod serving;
 mod settings;
+mod startup;
 #[cfg(test)]
 mod tests;
+mod timeout;
 mod topology;
 mod waiting;
 
@@ -37,6 +39,8 @@ pub use self::settings::{
     Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION, UnknownMode, WORKLOAD_ANNOTATIONS, max_surge,
     misplaced_annotations, opt_in, timeout,
 };
+pub use self::startup::Startup;
+pub use self::timeout::{Basis, Timeout};
 pub use self::topology::{Layout, Obstacle, Topology};
 pub use self::waiting::{ABORT_AFTER, FullWait, is_start_failure};
 pub use crate::owner::Owner;

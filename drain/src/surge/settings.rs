@@ -10,7 +10,7 @@ use super::annotation;
 
 /// `"true"` or `"false"`, on a workload, an autoscaler or a Namespace.
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
-/// Overrides `--surge-timeout` for one workload or autoscaler.
+/// Overrides `--surge-timeout` for one workload or autoscaler. On the leader's Lease, it has the flag's value.
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
 /// A [`MaxSurge`], on a Deployment or a Namespace.
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";

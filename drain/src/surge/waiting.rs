@@ -13,7 +13,7 @@ pub enum FullWait {
     LastReplica,
     #[error("its PDB allows no disruption")]
     Budget,
-    #[error("the Deployment sets its own timeout")]
+    #[error("the workload sets its own timeout")]
     OwnTimeout,
 }
 

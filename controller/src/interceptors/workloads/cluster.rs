@@ -238,11 +238,12 @@ impl Cluster {
 
     /// The time, and the timeout of a workload or autoscaler.
     pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> Timer {
+        let own = object.and_then(|object| surge::timeout(object).ok()?);
         Timer {
             now: self.context.clock.now(),
-            timeout: object
-                .and_then(|object| surge::timeout(object).ok()?)
-                .unwrap_or(self.timeout),
+            timeout: own.unwrap_or(self.timeout),
+            is_own: own.is_some(),
+            running: None,
         }
     }
 

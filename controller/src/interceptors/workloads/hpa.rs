@@ -62,7 +62,7 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
         return Plan::new(Vec::new(), verdict.for_all(&workload.members));
     };
     let before = Raise::of(&hpa.metadata);
-    let timer = cluster.timer(Some(&hpa.metadata));
+    let timer = cluster.timer(Some(&hpa.metadata)).for_starts(&workload.members);
     let (after, verdicts) = decide(&hpa.facts, before.as_ref(), &workload.members, timer);
     let write = match after {
         None => undo(&hpa),

@@ -6,7 +6,6 @@
 mod cluster;
 mod deployment;
 mod hpa;
-mod leases;
 mod model;
 mod node_autoscalers;
 pub(crate) mod objects;
@@ -16,6 +15,7 @@ pub mod register;
 pub mod replicas;
 mod replicaset;
 mod source;
+mod startups;
 mod statefulset;
 mod ticket;
 mod write;

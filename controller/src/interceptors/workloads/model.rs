@@ -8,13 +8,15 @@ use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICT
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::Rank;
 use drydock_drain::pods::controller;
-use drydock_drain::surge::Release;
+use drydock_drain::surge::{Basis, Release, Startup, Timeout};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::cache::pod::Pod;
 
 /// How long a replacement may take before the request is `Blocked`.
 const BLOCKED_AFTER: SignedDuration = SignedDuration::from_secs(30);
+/// How long a replacement may take before the request says until when it waits.
+pub(super) const SLOW_AFTER: SignedDuration = SignedDuration::from_secs(2);
 
 /// Where a pod's request is, seen from one interceptor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -80,6 +82,14 @@ impl Stage {
     }
 }
 
+/// A Lease of an old pod that its replacement may need to become ready.
+#[derive(Debug, Clone)]
+pub(super) struct AwaitedLease {
+    pub(super) name: String,
+    /// Whether a slow start is ruled out.
+    pub(super) is_certain: bool,
+}
+
 /// A pod of the workload that is neither terminating nor finished.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -89,6 +99,7 @@ pub(super) struct Member {
     /// The UID of its controller.
     pub(super) owner: String,
     pub(super) created: Timestamp,
+    pub(super) bound_at: Option<Timestamp>,
     pub(super) ready_since: Option<Timestamp>,
     /// The scheduler's message, while it finds no node.
     pub(super) unschedulable: Option<String>,
@@ -110,8 +121,9 @@ pub(super) struct Member {
     pub(super) moves_until: Timestamp,
     /// When a pod that went ahead of it was last at a hook. Its wait for its turn counts from then.
     pub(super) paused_at: Timestamp,
-    /// A Lease that it holds, and that its replacement waits for.
-    pub(super) awaited_lease: Option<String>,
+    /// How it started, if that has been read.
+    pub(super) startup: Option<Startup>,
+    pub(super) lease: Option<AwaitedLease>,
     pub(super) release: Option<Release>,
     pub(super) stage: Stage,
     /// Empty without a request.
@@ -132,6 +144,7 @@ impl Member {
                 .as_ref()
                 .map(|time| time.0)
                 .unwrap_or_default(),
+            bound_at: pod.bound_at,
             ready_since: pod.ready_since(),
             unschedulable: pod.unschedulable().map(str::to_owned),
             is_unbound: pod.spec.node_name.is_none(),
@@ -142,6 +155,23 @@ impl Member {
             request_uid,
             ..Self::default()
         }
+    }
+
+    /// Whether it has a node, and has not failed there.
+    pub(super) const fn is_running(&self) -> bool {
+        !self.is_unbound && self.unschedulable.is_none() && !self.is_failing
+    }
+
+    /// When it got its node.
+    pub(super) fn started(&self) -> Timestamp {
+        self.bound_at.unwrap_or(self.created)
+    }
+
+    /// The UID of the controller that created it.
+    pub(super) fn source(&self) -> &str {
+        self.release
+            .as_ref()
+            .map_or(&self.owner, |release| &release.replica_set_uid)
     }
 
     /// Whether it is ready, or would be without its hook.
@@ -237,20 +267,94 @@ impl Awaited {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timer {
     pub(super) now: Timestamp,
+    /// The workload's own timeout, or else the flag.
     pub(super) timeout: Duration,
+    pub(super) is_own: bool,
+    /// What a running replacement gets. `None` for a wait that has nothing to do with one.
+    pub(super) running: Option<Running>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Running {
+    timeout: Timeout,
+    /// When the newest running replacement got its node.
+    since: Option<Timestamp>,
+}
+
+fn signed(duration: Duration) -> SignedDuration {
+    SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX)
 }
 
 impl Timer {
+    /// Gives a running replacement the time that these pods show it to need.
+    pub(super) fn for_starts(self, members: &[Member]) -> Self {
+        let startups = members.iter().filter_map(|member| member.startup);
+        let timeouts = startups.map(|startup| self.timeout_after(Some(startup)));
+        let timeout = timeouts.max_by_key(|timeout| timeout.length);
+        let releases = members.iter().filter_map(|member| member.release.as_ref());
+        let detached_at = releases.map(|release| release.time.as_second()).min();
+        // A replacement that is ready may still have to stay so for minReadySeconds.
+        let is_replacement = |pod: &Member| {
+            !pod.needs_replacement()
+                || (pod.release.is_none() && detached_at.is_some_and(|time| pod.created.as_second() >= time))
+        };
+        let running = members
+            .iter()
+            .filter(|pod| pod.is_running() && is_replacement(pod));
+        Self {
+            running: Some(Running {
+                timeout: timeout.unwrap_or_else(|| self.timeout_after(None)),
+                since: running.map(Member::started).max(),
+            }),
+            ..self
+        }
+    }
+
+    fn timeout_after(self, old: Option<Startup>) -> Timeout {
+        Timeout::of(self.is_own.then_some(self.timeout), self.timeout, old)
+    }
+
+    /// How long a pod may take to start.
+    pub(super) fn longest_start(self) -> Duration {
+        self.running
+            .map_or(self.timeout, |running| running.timeout.length)
+    }
+
+    /// How long a wait that began at `since` lasts, and why.
+    fn limit(self, since: Timestamp) -> (SignedDuration, Timeout) {
+        let usual = signed(self.timeout);
+        if let Some(Running {
+            timeout,
+            since: Some(started),
+        }) = self.running
+        {
+            // The wait for a node does not use up the time for the start. The bound ends a series of replacements.
+            let delay = SignedDuration::from_secs(started.duration_since(since).as_secs()).min(usual);
+            let extended = delay.saturating_add(signed(timeout.length));
+            if timeout.is_extended() && extended > usual {
+                return (extended, timeout);
+            }
+        }
+        (usual, self.timeout_after(Some(Startup::default())))
+    }
+
     /// Waits until the timeout has passed.
     pub(super) fn wait(self, since: Timestamp, Awaited(reason, what): &Awaited) -> Verdict {
         let (waited, what) = (self.now.duration_since(since), what.trim_end_matches('.'));
-        let timeout = SignedDuration::try_from(self.timeout).unwrap_or(SignedDuration::MAX);
-        if waited >= timeout {
-            return Verdict::TimedOut(format!("Timed out after {timeout:#} waiting for {what}."));
+        let (limit, why) = self.limit(since);
+        if waited >= limit {
+            return Verdict::TimedOut(format!("Timed out after {limit:#} waiting for {what}."));
         }
+        let is_for_replacement = self.running.is_some() && reason.is_some();
+        let end = match since.checked_add(limit) {
+            Ok(end) if is_for_replacement && waited >= SLOW_AFTER && why.basis != Basis::Unknown => {
+                format!(" It waits until {end:.0} at most: {why}.")
+            }
+            _ => String::new(),
+        };
         Verdict::Wait(
             reason.filter(|_| waited >= BLOCKED_AFTER),
-            format!("Waiting for {what}."),
+            format!("Waiting for {what}.{end}"),
         )
     }
 
@@ -259,7 +363,7 @@ impl Timer {
         let readied = members.iter().filter_map(|member| {
             member
                 .ready_since
-                .filter(|since| since.duration_since(member.created).unsigned_abs() <= self.timeout)
+                .filter(|since| since.duration_since(member.started()).unsigned_abs() <= self.longest_start())
         });
         let released = members
             .iter()
@@ -280,6 +384,8 @@ pub(super) mod fixtures {
         Timer {
             now: at(second),
             timeout: Duration::from_mins(10),
+            is_own: false,
+            running: None,
         }
     }
 

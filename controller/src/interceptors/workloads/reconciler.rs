@@ -17,9 +17,9 @@ use kube::api::ObjectMeta;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
-use super::leases::Leases;
 use super::model::{Member, Stage, Verdict, Verdicts};
 use super::node_autoscalers::{NodeAutoscalers, ScaleUps};
+use super::startups::Startups;
 use super::ticket::Ticket;
 use super::write::{Write, is_permanent};
 use crate::cache::hand_over::{half_time, is_handed_over, moves_until, ranking};
@@ -91,7 +91,7 @@ struct Busy {
     /// The resource versions that writes have replaced, by UID.
     replaced: HashMap<Option<String>, Option<String>>,
     scale_ups: ScaleUps,
-    leases: Leases,
+    startups: Startups,
     /// When a pod that the interceptor had let go was last at a hook.
     paused_at: Timestamp,
 }
@@ -205,12 +205,13 @@ impl Reconciler {
             busy.clone()
         });
         let workload = self.observe(&key, &busy);
-        if let Some(leases) = busy
-            .leases
-            .check(context, &key.namespace, &workload.members)
+        let (host, clock) = (&context.clients.host, &*context.clock);
+        if let Some(startups) = busy
+            .startups
+            .check(host, clock, &key.namespace, &workload.members)
             .await
         {
-            self.update(&key, |busy| busy.leases = leases);
+            self.update(&key, |busy| busy.startups = startups);
             // The observation is outdated after these calls.
             return Outcome::Wait(Some(context.clock.now()));
         }
@@ -247,6 +248,7 @@ impl Reconciler {
         let ranking = ranking(&context.stores, &key.namespace);
         let members = pods.iter().filter(|pod| !pod.is_terminal());
         let mut members: Vec<_> = members.map(|pod| self.member(pod, busy, &ranking)).collect();
+        busy.startups.annotate(&mut members);
         let is_paused = members
             .iter()
             .any(|one| one.stage == Stage::Later && one.is_at_hook);
@@ -288,7 +290,6 @@ impl Reconciler {
             .flat_map(|status| &status.active_interceptors);
         member.is_at_hook = active.any(|name| hook_name(name).is_some());
         member.is_handed_over = is_handed_over(&context.stores, pod);
-        member.awaited_lease = busy.leases.awaited.get(&member.request_uid).cloned();
         if member.stage == Stage::Before && !ranking.is_empty() {
             member.moves_until = moves_until(&context.stores, &request, pod);
         }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_drain::surge::{ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, Mode, Raise};
+use drydock_drain::surge::{
+    ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, Mode, Raise, TIMEOUT_ANNOTATION,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
@@ -34,7 +36,7 @@ pub struct Flags {
     /// Treat Argo Rollouts as --surge treats Deployments. They are watched while their CRD exists.
     #[arg(long, env = "DRYDOCK_SURGE_ARGO_ROLLOUTS", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     surge_argo_rollouts: bool,
-    /// How long a workload interceptor waits for a replacement before the eviction proceeds without one.
+    /// How long a workload interceptor waits for a replacement before the eviction proceeds without one. A slow starter gets longer.
     #[arg(
         long,
         env = "DRYDOCK_SURGE_TIMEOUT",
@@ -66,6 +68,10 @@ impl Register for Flags {
         if self.surge_argo_rollouts {
             registry.lease_annotation(ARGO_ROLLOUTS_ANNOTATION, "true");
         }
+        registry.lease_annotation(
+            TIMEOUT_ANNOTATION,
+            format!("{}ms", self.surge_timeout.0.as_millis()),
+        );
         let cluster = Arc::new(Cluster::watch(
             registry,
             self.surge,

@@ -34,7 +34,10 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
 
 fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
     let verdicts = match cluster.stateful_sets.get(&workload.key) {
-        Some(set) => decide(&set.facts, &workload.members, cluster.timer(Some(&set.metadata))),
+        Some(set) => {
+            let timer = cluster.timer(Some(&set.metadata)).for_starts(&workload.members);
+            decide(&set.facts, &workload.members, timer)
+        }
         None => Verdict::skipped("no StatefulSet controls the pod").for_all(&workload.members),
     };
     Plan::new(Vec::new(), verdicts)

@@ -131,7 +131,8 @@ impl View<'_> {
             (None, Some(_)) => pod.is_room_coming,
             (None, None) => {
                 !pod.is_failing
-                    && self.timer.now.duration_since(pod.created).unsigned_abs() <= self.timer.timeout
+                    && self.timer.now.duration_since(pod.started()).unsigned_abs()
+                        <= self.timer.longest_start()
             }
         }
     }
@@ -330,7 +331,17 @@ impl<'v, 'a> Round<'v, 'a> {
                     format!("Replaced: {available} of {replicas} replicas are available without this pod.");
                 return self.let_go(member, Verdict::Complete(message));
             }
-            if let Some(lease) = release.lease.as_ref().or(member.awaited_lease.as_ref()) {
+            // A timeout would evict the pod too, and delete a replacement that is likely to take over at once.
+            let is_overdue = || {
+                view.timer
+                    .wait(release.time, &Awaited::replacement(None))
+                    .is_final()
+            };
+            let awaited = member
+                .lease
+                .as_ref()
+                .filter(|lease| lease.is_certain || is_overdue());
+            if let Some(lease) = release.lease.as_ref().or(awaited.map(|lease| &lease.name)) {
                 self.decision
                     .leaders
                     .extend(release.lease.is_none().then_some(member));

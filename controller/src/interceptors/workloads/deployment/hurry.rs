@@ -32,7 +32,9 @@ pub(super) fn paced(
     if may_hurry(&deployment, namespace, cluster.max_surge)
         && let Some(deadline) = deadlines.min()
     {
-        let timer = cluster.timer(Some(&object.metadata));
+        let timer = cluster
+            .timer(Some(&object.metadata))
+            .for_starts(&workload.members);
         deployment.max_surge = at_once(&deployment, &workload.members, deadline, timer);
     }
     deployment
@@ -78,7 +80,7 @@ fn at_once(deployment: &Deployment, members: &[Member], deadline: Timestamp, tim
 
 /// A pod that became ready later than the timeout has been ready before, and says nothing. Without any other, the worst is assumed.
 fn slowest_start(members: &[Member], timer: Timer) -> SignedDuration {
-    let timeout = SignedDuration::try_from(timer.timeout).unwrap_or(SignedDuration::MAX);
+    let timeout = SignedDuration::try_from(timer.longest_start()).unwrap_or(SignedDuration::MAX);
     let starts = members
         .iter()
         .filter_map(|member| Some(member.ready_since?.duration_since(member.created).abs()));

@@ -348,7 +348,9 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
     sets.retain(|set| controller(&set.metadata).map(|owner| &owner.uid) == deployment.metadata.uid.as_ref());
     sets.sort_by_key(|set| set.facts.revision);
     let revisions: Vec<_> = sets.iter().map(|set| Revision::of(set)).collect();
-    let timer = cluster.timer(Some(&deployment.metadata));
+    let timer = cluster
+        .timer(Some(&deployment.metadata))
+        .for_starts(&workload.members);
     let (source, rollout) = rollout::source(&deployment.facts, &revisions, &workload.members, timer.now)?;
     let set = sets
         .iter()
@@ -438,7 +440,7 @@ fn blocked_by_double_count<'a>(
 fn record_lease(workload: &Workload, member: &Member, deployment: &Slim<Deployment>) -> Option<Write> {
     let pod = &workload.pods.get(&member.uid)?.metadata;
     let release = Release {
-        lease: member.awaited_lease.clone(),
+        lease: Some(member.lease.as_ref()?.name.clone()),
         ..member.release.clone()?
     };
     let change = Change::Pod(release.patch(pod, identity(deployment)));

@@ -3,14 +3,16 @@
 
 mod argo;
 
+use std::time::Duration;
+
 use drydock_client::reason::Reason;
-use drydock_drain::surge::{Deployment, Method, Obstacle, Release, Skip};
+use drydock_drain::surge::{Deployment, Method, Obstacle, Release, Skip, Startup};
 use fastrand::Rng;
 
 use super::decide::{View, decide};
 use super::rollout::{Revision, Rollout, source};
 use crate::interceptors::workloads::model::fixtures::{at, completed, member, timer};
-use crate::interceptors::workloads::model::{Member, Stage, Verdict, Verdicts};
+use crate::interceptors::workloads::model::{AwaitedLease, Member, Stage, Verdict, Verdicts};
 
 struct World {
     deployment: Deployment,
@@ -27,6 +29,8 @@ struct World {
     quota: usize,
     budget_allows: bool,
     obstacle: Option<Obstacle>,
+    /// Whether the timer reads how the pods started.
+    has_startups: bool,
 }
 
 impl World {
@@ -51,6 +55,7 @@ impl World {
             quota: usize::MAX,
             budget_allows: true,
             obstacle: None,
+            has_startups: false,
         };
         world.sync_replica_sets();
         world.start_pods();
@@ -127,7 +132,11 @@ impl World {
             has_spread: self.obstacle == Some(Obstacle::Spread),
             budget_allows: self.budget_allows,
             members,
-            timer: timer(self.now),
+            timer: if self.has_startups {
+                timer(self.now).for_starts(members)
+            } else {
+                timer(self.now)
+            },
         }
     }
 
@@ -556,10 +565,76 @@ fn a_pod_that_has_handed_over_is_surged_and_a_leader_goes_for_the_replacement_th
     world.reconcile(|| true);
     world.sync_replica_sets();
     let mut pods = world.pods.clone();
-    pods[0].awaited_lease = Some("lock".to_owned());
+    pods[0].lease = Some(AwaitedLease {
+        name: "lock".to_owned(),
+        is_certain: true,
+    });
     let decision = decide(&world.view(&world.deployment, &current, &pods), |_| {
         Ok(Method::Surge)
     });
     assert_eq!(completed(&decision.verdicts), ["web-1"]);
     assert_eq!((decision.leaders.len(), decision.undo.len()), (1, 0));
+}
+
+/// Requests all pods of a Deployment whose pods took 15 minutes to start, and detaches the first.
+fn slow_starters(replicas: usize) -> World {
+    let mut world = World::new(replicas, 1);
+    world.has_startups = true;
+    world.now = 1;
+    for index in 0..replicas {
+        world.request(index);
+        world.pods[index].startup = Some(Startup {
+            took: Duration::from_mins(15),
+            ..Startup::default()
+        });
+    }
+    world.evict_at(1);
+    world
+}
+
+#[test]
+fn slow_starters_are_replaced_in_turn_without_a_timeout_or_an_abort() {
+    let mut world = slow_starters(3);
+    for now in (11..3000).step_by(10) {
+        world.pending(|pod| pod.ready_since = (at(now - 900) >= pod.created).then(|| at(now)));
+        world.evict_at(now);
+    }
+    assert_eq!((world.replaced, world.timeouts, world.aborts), (3, 0, 0));
+}
+
+#[test]
+fn only_a_running_replacement_gets_longer_and_its_time_counts_from_its_node() {
+    type Change = fn(&mut Member);
+    let cases: [(Change, i64, &str); 5] = [
+        (|_| {}, 1801, "00:30:01Z at most: the old pod took 15m"),
+        (|pod| pod.bound_at = Some(at(481)), 2281, "00:38:01Z"),
+        (|pod| pod.bound_at = Some(at(9000)), 2401, "00:40:01Z"),
+        (unschedulable, 601, "00:10:01Z at most: --surge-timeout is 10m"),
+        (|pod| pod.is_failing = true, 601, "--surge-timeout"),
+    ];
+    for (change, end, words) in cases {
+        let mut world = slow_starters(1);
+        world.pending(change);
+        world.now = end - 1;
+        let verdict = format!("{:?}", world.reconcile(|| true));
+        assert!(verdict.contains(words), "{verdict}");
+        assert_eq!((world.evict_at(end), world.timeouts), (1, 1), "{words}");
+    }
+}
+
+#[test]
+fn a_slow_starter_with_a_lease_waits_to_the_end_and_then_keeps_its_replacement() {
+    let mut world = slow_starters(1);
+    world.pods[0].lease = Some(AwaitedLease {
+        name: "lock".to_owned(),
+        is_certain: false,
+    });
+    for (now, expected) in [(1800, 0), (1801, 1)] {
+        world.now = now;
+        let current = world.current();
+        let view = world.view(&world.deployment, &current, &world.pods);
+        let decision = decide(&view, |_| Ok(Method::Surge));
+        assert_eq!(completed(&decision.verdicts).len(), expected);
+        assert!(decision.undo.is_empty());
+    }
 }

@@ -1,0 +1,204 @@
+//! What a pod shows of the time that its replacement needs to start.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::LeaseSpec;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, Probe};
+
+use crate::pod_fields;
+use crate::times::timestamp;
+
+/// The default `periodSeconds` of a probe.
+const PERIOD: i32 = 10;
+/// The default `failureThreshold` of a probe.
+const FAILURES: i32 = 3;
+
+/// The evidence of a slow start. A time that is unknown is zero.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Startup {
+    /// How long the pod's startup probes may fail.
+    pub probe: Duration,
+    /// How long the pod took to become ready on its node, with image pulls and init containers.
+    pub took: Duration,
+    /// The part of that in which its containers ran.
+    pub warm_up: Duration,
+}
+
+impl Startup {
+    /// `lease` is one that the pod may [need](super::lease::needed) to be ready. Its wait for that Lease does not count.
+    #[must_use]
+    pub fn of(pod: &Pod, lease: Option<&LeaseSpec>) -> Self {
+        let (took, warm_up) = measured(pod, lease).unwrap_or_default();
+        let allowance = |container: &Container| {
+            let probe = container.startup_probe.as_ref()?;
+            Some(after_runs(probe, probe.failure_threshold.unwrap_or(FAILURES)))
+        };
+        // Sidecars start one after another, and the other containers together.
+        let sidecars = pod
+            .spec
+            .iter()
+            .flat_map(|spec| spec.init_containers.iter().flatten());
+        let slowest = containers(pod).filter_map(allowance).max().unwrap_or_default();
+        Self {
+            probe: sidecars
+                .filter_map(allowance)
+                .fold(slowest, Duration::saturating_add),
+            took,
+            warm_up,
+        }
+    }
+}
+
+/// [`Startup::took`] and [`Startup::warm_up`].
+fn measured(pod: &Pod, lease: Option<&LeaseSpec>) -> Option<(Duration, Duration)> {
+    let ready = ready_since(pod)?;
+    let accepted = accepted(pod)?;
+    let running = statuses(pod).filter_map(started).max().unwrap_or(accepted);
+    // The first holder has waited for nobody. Kubernetes records readiness in whole seconds.
+    let taken_over = lease
+        .filter(|lease| lease.lease_transitions != Some(0))
+        .and_then(|lease| Some(lease.acquire_time.as_ref()?.0))
+        .filter(|acquired| acquired.as_second() <= ready.as_second());
+    let warm_up = between(running.max(taken_over.unwrap_or(running)), ready);
+    let has_idled = taken_over.is_some() || has_restarted(pod);
+    let took = if has_idled {
+        initialization(pod).saturating_add(warm_up)
+    } else {
+        between(accepted.min(running), ready)
+    };
+    Some((took, warm_up))
+}
+
+/// How long the init containers ran.
+fn initialization(pod: &Pod) -> Duration {
+    let all = pod
+        .status
+        .iter()
+        .flat_map(|status| status.init_container_statuses.iter().flatten());
+    let runs = all.filter_map(|status| {
+        let run = status.state.as_ref()?.terminated.as_ref()?;
+        Some(between(run.started_at.as_ref()?.0, run.finished_at.as_ref()?.0))
+    });
+    runs.fold(Duration::ZERO, Duration::saturating_add)
+}
+
+fn between(from: Timestamp, to: Timestamp) -> Duration {
+    Duration::from_secs(to.duration_since(from).as_secs().try_into().unwrap_or_default())
+}
+
+/// The time from the start of a container until the probe has run this often.
+pub(super) fn after_runs(probe: &Probe, runs: i32) -> Duration {
+    let [delay, period, runs] = [
+        probe.initial_delay_seconds.unwrap_or(0),
+        probe.period_seconds.unwrap_or(PERIOD),
+        runs,
+    ]
+    .map(|value| u64::try_from(value).unwrap_or_default());
+    Duration::from_secs(delay + period * runs)
+}
+
+/// When the kubelet accepted the pod.
+pub(super) fn accepted(pod: &Pod) -> Option<Timestamp> {
+    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
+    timestamp(started.or(pod.metadata.creation_timestamp.as_ref()))
+}
+
+pub(super) fn ready_since(pod: &Pod) -> Option<Timestamp> {
+    let ready = pod_fields::condition(pod, "Ready").filter(|one| one.status == "True")?;
+    timestamp(ready.last_transition_time.as_ref())
+}
+
+/// Since when the container has run.
+pub(super) fn started(status: &ContainerStatus) -> Option<Timestamp> {
+    timestamp(status.state.as_ref()?.running.as_ref()?.started_at.as_ref())
+}
+
+pub(super) fn has_restarted(pod: &Pod) -> bool {
+    statuses(pod).any(|status| status.restart_count > 0)
+}
+
+pub(super) fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    pod.spec.iter().flat_map(|spec| &spec.containers)
+}
+
+pub(super) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn startup_probes_of_sidecars_add_up_and_those_of_other_containers_overlap() {
+        let probed = |probe| json!({"name": "c", "startupProbe": probe});
+        let slow = probed(json!({"initialDelaySeconds": 60, "periodSeconds": 20, "failureThreshold": 45}));
+        let usual = probed(json!({}));
+        for (spec, expected) in [
+            (json!({"containers": [{"name": "c"}]}), 0),
+            (json!({"containers": [usual]}), 30),
+            (json!({"containers": [usual, slow]}), 960),
+            (
+                json!({"containers": [slow], "initContainers": [usual, usual]}),
+                1020,
+            ),
+        ] {
+            let pod = from_value(json!({"spec": spec})).unwrap();
+            assert_eq!(Startup::of(&pod, None).probe.as_secs(), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn a_start_includes_pulls_and_init_containers_but_no_wait_for_a_node_a_lease_or_a_crash() {
+        let init = json!({"terminated": {"exitCode": 0, "startedAt": at(1100), "finishedAt": at(1400)}});
+        for (case, running, restarts, ready, acquired, expected) in [
+            ("a slow start", 1400, 0, 1900, None, (900, 500)),
+            ("a restart", 9000, 1, 9020, None, (320, 20)),
+            (
+                "a standby that took over",
+                1400,
+                0,
+                9002,
+                Some((9000, 3)),
+                (302, 2),
+            ),
+            ("the first holder", 1400, 0, 1900, Some((1899, 0)), (900, 500)),
+            (
+                "ready before the Lease",
+                1400,
+                0,
+                1900,
+                Some((1902, 3)),
+                (900, 500),
+            ),
+            ("a clock that was set back", 1400, 0, 500, None, (0, 0)),
+        ] {
+            let state = json!({"running": {"startedAt": at(running)}});
+            let pod = from_value(json!({
+                "metadata": {"creationTimestamp": at(0)},
+                "status": {
+                    "startTime": at(1000),
+                    "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": at(ready)}],
+                    "initContainerStatuses": [{"name": "download", "state": init}],
+                    "containerStatuses": [{"name": "main", "restartCount": restarts, "state": state}],
+                },
+            }))
+            .unwrap();
+            let lease: Option<LeaseSpec> = acquired.map(|(time, transitions)| {
+                let time = format!("{:.6}", at(time));
+                from_value(json!({"acquireTime": time, "leaseTransitions": transitions})).unwrap()
+            });
+            let Startup { took, warm_up, .. } = Startup::of(&pod, lease.as_ref());
+            assert_eq!((took.as_secs(), warm_up.as_secs()), expected, "{case}");
+        }
+    }
+}
