@@ -166,6 +166,12 @@ async fn a_restored_backup_drains_nothing_unasked() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_on_call_commands_stop_drydock_repair_its_store_and_restore_its_etcd() -> Result<()> {
+    scenario("on-call", 3, &[]).await
+}
+
+#[tokio::test]
 async fn a_rollout_reboots_every_node_and_no_request_fails() -> Result<()> {
     scenario("rollout-reboot", 3, &[]).await
 }
