@@ -6,10 +6,11 @@ use drydock_machinery::clock::Clock;
 use drydock_machinery::codec::FieldValidation;
 use drydock_machinery::patch::merge;
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, ResourceExt as _};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::Error;
@@ -27,6 +28,13 @@ pub(crate) const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
 pub(crate) trait Kind: kube::Resource<DynamicType = ()> + DeserializeOwned {}
 
 impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> Kind for K {}
+
+#[derive(Deserialize)]
+struct Page {
+    #[serde(default)]
+    metadata: ListMeta,
+    items: Option<Vec<Value>>,
+}
 
 /// Whether writes take effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -185,13 +193,17 @@ impl Session {
         namespace: Option<&str>,
         selectors: &ListParams,
     ) -> Result<Vec<T>, Error> {
-        let api = self.api::<K>(namespace);
+        // Not through `Api`, whose objects would be converted twice more: that is most of the time of a large list.
+        let requests = kube::core::Request::new(K::url_path(&(), namespace.map(escaped).as_deref()));
         let mut params = selectors.clone().limit(self.chunk_size);
         let mut items = Vec::new();
         loop {
-            let page = checked::<K, _>(api.list(&params).await)?;
-            for item in page.items {
-                items.push(typed(item)?);
+            let request = requests
+                .list(&params)
+                .map_err(|error| Error::Usage(error.to_string()))?;
+            let page: Page = checked::<K, _>(self.client.request(request).await)?;
+            for item in page.items.unwrap_or_default() {
+                items.push(serde_json::from_value(item).map_err(|error| Error::Decode(error.to_string()))?);
             }
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {

@@ -34,7 +34,7 @@ use crate::switch::Switch as _;
     disable_help_subcommand = true,
     max_term_width = 100,
     after_help = "Exit codes: 0 success, 1 error, 2 wrong command line, 3 not found, 4 forbidden, 5 Drydock is not \
-                  installed, 6 timed out, 7 rejected by the server, 8 preflight found a blocker, 9 what was waited for \
+                  installed, 6 timed out, 7 rejected by the server, 8 a drain would be blocked, 9 what was waited for \
                   will not happen, 10 cluster unreachable, 11 doctor found a failure, 12 doctor could not check everything. \
                   cordon, uncordon and drain --kubectl-compatible exit with 1 on any failure."
 )]
@@ -84,6 +84,17 @@ pub(crate) fn resembles_kubectl(arguments: &[OsString]) -> bool {
 /// A command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Predict what an upgrade, node by node, will block on and take down. Only reads, and works without Drydock.
+    #[command(after_help = "Examples:
+  # The whole cluster; the exit code is 8 when a drain would hang
+  kubectl drydock check
+
+  # A pool whose upgrade adds a node first, with every finding
+  kubectl drydock check -l pool=old --spare-nodes 1 -o wide
+
+  # The workloads of one namespace, which needs only the role view there
+  kubectl drydock check -n shop")]
+    Check(CheckFlags),
     /// Take nodes out of service: cordon them and evict their pods.
     #[command(after_help = "Examples:
   # Drain a node, and watch until it is empty
@@ -252,6 +263,20 @@ impl Command {
             _ => None,
         }
     }
+}
+
+/// `check`.
+#[derive(Debug, Clone, Args)]
+pub struct CheckFlags {
+    /// A label selector of nodes; all nodes by default.
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    pub selector: Option<String>,
+    /// Assume this many empty copies of the drained node, as a managed upgrade or an autoscaler adds.
+    #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(..=100))]
+    pub spare_nodes: u8,
+    /// Print json, yaml, or every workload and finding.
+    #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
+    pub output: Option<Format>,
 }
 
 /// `cordon` and `uncordon`.
@@ -491,6 +516,7 @@ mod tests {
             "kubectl-drydock preflight -l pool=old --watch",
             "kubectl-drydock interceptors web-1 -w",
             "kubectl-drydock doctor -o wide",
+            "kubectl-drydock check -n shop -l pool=old --spare-nodes 2 -o json",
         ] {
             assert!(parse(good).is_ok(), "{good}");
         }
@@ -501,6 +527,8 @@ mod tests {
             "kubectl-drydock drain a --force --wait=false",
             "kubectl-drydock explain a -o name",
             "kubectl-drydock doctor -o name",
+            "kubectl-drydock check -o name",
+            "kubectl-drydock check --spare-nodes 101",
             "kubectl-drydock status -w -o json",
             "kubectl-drydock preflight node-a -w -o json",
             "kubectl-drydock interceptors web-1 -w -o json",

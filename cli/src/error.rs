@@ -27,7 +27,7 @@ pub enum ExitStatus {
     TimedOut = 6,
     /// The server has refused the write: the object is invalid, exists already, or has changed.
     Refused = 7,
-    /// `preflight` found something that blocks a drain.
+    /// `check` or `preflight` found something that blocks a drain.
     Blocked = 8,
     /// What was waited for will not happen: the maintenance was completed or deleted, the request was canceled.
     Ended = 9,
@@ -52,7 +52,10 @@ impl ExitStatus {
         (Self::NotInstalled, "Drydock is not installed or not available"),
         (Self::TimedOut, "--timeout has passed"),
         (Self::Refused, "the server has rejected the write"),
-        (Self::Blocked, "preflight found something that blocks a drain"),
+        (
+            Self::Blocked,
+            "check or preflight found something that blocks a drain",
+        ),
         (Self::Ended, "what was waited for will not happen"),
         (Self::Unreachable, "the cluster cannot be reached"),
         (Self::Unhealthy, "doctor found a failure"),
@@ -120,7 +123,7 @@ pub enum Error {
     /// What was waited for will not happen.
     #[error("{0}")]
     Ended(String),
-    /// `preflight` found something that blocks a drain, and has printed it.
+    /// `check` or `preflight` found something that blocks a drain, and has printed it.
     #[error("something blocks a drain")]
     Blocked,
     /// A check of `doctor` failed, which it has printed.

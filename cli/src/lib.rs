@@ -5,7 +5,7 @@
 //! ```text
 //! args ──▶ commands ──▶ api ──▶ the cluster
 //!              │
-//!              └──▶ doctor, explain, preflight, progress, rollout (pure: objects in, text or data out)
+//!              └──▶ check, doctor, explain, preflight, progress, rollout (pure: objects in, text or data out)
 //! ```
 //!
 //! The plugin is an ordinary client: it speaks to the cluster through its public APIs alone, and what it can do can be
@@ -13,6 +13,7 @@
 
 pub mod api;
 pub mod args;
+mod check;
 mod commands;
 mod completion;
 mod components;

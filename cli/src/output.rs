@@ -1,5 +1,6 @@
 //! Standard output: text, and objects as JSON, YAML or names.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use serde::Serialize;
@@ -7,6 +8,9 @@ use serde_json::Value;
 
 use crate::args::Format;
 use crate::error::Error;
+
+/// How many names a list shows.
+const MOST_NAMES: usize = 10;
 
 /// Writes text to standard output.
 ///
@@ -67,10 +71,26 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
 
 /// The first names of a list, and how many follow.
 pub(crate) fn abridged(names: &[String]) -> String {
-    match names.split_at_checked(10) {
+    match names.split_at_checked(MOST_NAMES) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
     }
+}
+
+/// Names of the form `NAMESPACE/NAME`, or, for many in several namespaces, how many each namespace has.
+pub(crate) fn by_namespace(names: &[String]) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for (namespace, _) in names.iter().filter_map(|name| name.split_once('/')) {
+        *counts.entry(namespace).or_default() += 1;
+    }
+    if names.len() <= MOST_NAMES || counts.len() < 2 {
+        return abridged(names);
+    }
+    let namespaces: Vec<_> = counts
+        .iter()
+        .map(|(namespace, count)| format!("{namespace} ({count})"))
+        .collect();
+    format!("in {}", abridged(&namespaces))
 }
 
 /// Objects as a `List`; one object stays itself.

@@ -1,15 +1,17 @@
 //! The prediction of a drain as text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::preflight::{Finding, Prediction, Severity, UNKNOWN};
+use drydock_drain::preflight::{Counts, Finding, Prediction, Severity, UNKNOWN};
 use drydock_drain::surge::COSTS;
 
-use crate::output::counted;
+use crate::output::{abridged, by_namespace, counted};
 use crate::terminal::{Colour, Meaning, printable, wrap};
 
 /// How many pods a finding names.
 const MOST_NAMES: usize = 5;
+/// More like findings than this are printed as one.
+const MOST_ALIKE: usize = 3;
 /// Where the text of a finding begins.
 const INDENT: usize = 10;
 /// How many findings `drain` prints.
@@ -33,11 +35,11 @@ pub(crate) struct Checked {
     pub(crate) unread: Vec<String>,
 }
 
-impl Checked {
-    pub(crate) fn lacks_budgets(&self) -> bool {
-        self.unread.iter().any(|what| what.starts_with(BUDGETS))
-    }
+pub(crate) fn lacks_budgets(unread: &[String]) -> bool {
+    unread.iter().any(|what| what.starts_with(BUDGETS))
+}
 
+impl Checked {
     pub(crate) fn count(&self, severity: Severity) -> usize {
         self.prediction
             .findings
@@ -46,22 +48,60 @@ impl Checked {
             .count()
     }
 
-    /// The findings, node by node, and a summary.
+    /// The nodes, the findings grouped by cause, and a summary.
     pub(crate) fn render(&self, columns: usize, colour: Colour) -> String {
+        let nodes = &self.prediction.nodes;
+        let mut lines: Vec<_> = nodes
+            .iter()
+            .map(|(node, counts)| node_line(node, *counts, colour))
+            .collect();
+        let mut causes: BTreeMap<_, Vec<&Finding>> = BTreeMap::new();
+        for one in &self.prediction.findings {
+            causes
+                .entry((one.severity, one.check, one.summary()))
+                .or_default()
+                .push(one);
+        }
+        let mut is_abridged = false;
+        for ((severity, check, cause), alike) in causes {
+            let merged = merged(&alike, nodes.len() > 1);
+            // Each blocker needs its own remedy, so none is left out.
+            if merged.len() <= MOST_ALIKE
+                || severity == Severity::Blocks
+                || merged.iter().any(|one| one.pods.is_empty())
+            {
+                lines.extend(merged.iter().flat_map(|one| finding_lines(one, columns, colour)));
+                continue;
+            }
+            let pods: Vec<String> = merged.into_iter().flat_map(|one| one.pods).collect();
+            let text = format!(
+                "{check}: {cause} ({}): {}",
+                counted(pods.len(), "pod"),
+                by_namespace(&pods)
+            );
+            lines.extend(labelled(severity, &text, columns, colour));
+            is_abridged = true;
+        }
+        if is_abridged {
+            lines.push("-o wide lists every finding, by node.".to_owned());
+        }
+        self.finish(lines, columns)
+    }
+
+    /// Every finding, node by node, and a summary.
+    pub(crate) fn render_by_node(&self, columns: usize, colour: Colour) -> String {
         let mut lines = Vec::new();
         let mut findings = self.prediction.findings.iter().peekable();
         for (node, counts) in &self.prediction.nodes {
-            let heading = colour.paint(Meaning::Heading, &printable(node));
-            lines.push(format!(
-                "{heading}: {} to evict, {} {}",
-                counted(counts.leaving, "pod"),
-                counts.staying,
-                if counts.staying == 1 { "stays" } else { "stay" }
-            ));
+            lines.push(node_line(node, *counts, colour));
             while let Some(finding) = findings.next_if(|one| one.node == *node) {
                 lines.extend(finding_lines(finding, columns, colour));
             }
         }
+        self.finish(lines, columns)
+    }
+
+    fn finish(&self, mut lines: Vec<String>, columns: usize) -> String {
         if self.prediction.findings.iter().any(|one| one.check == "Surged") {
             lines.extend(wrap(COSTS, columns));
         }
@@ -88,7 +128,9 @@ impl Checked {
             ", as far as checked"
         };
         match self.count(Severity::Blocks) {
-            0 if self.lacks_budgets() => format!("It is unknown whether a PDB blocks a drain{warnings}."),
+            0 if lacks_budgets(&self.unread) => {
+                format!("It is unknown whether a PDB blocks a drain{warnings}.")
+            }
             0 if hurts => {
                 format!("A drain can finish{limit}, but workloads will be down or short of pods{warnings}.")
             }
@@ -130,6 +172,36 @@ impl Checked {
     }
 }
 
+fn node_line(node: &str, counts: Counts, colour: Colour) -> String {
+    format!(
+        "{}: {} to evict, {} {}",
+        colour.paint(Meaning::Heading, &printable(node)),
+        counted(counts.leaving, "pod"),
+        counts.staying,
+        if counts.staying == 1 { "stays" } else { "stay" }
+    )
+}
+
+/// One finding for those that differ only in their nodes. One without pods may name its nodes instead.
+fn merged(alike: &[&Finding], names_nodes: bool) -> Vec<Finding> {
+    let mut equal: BTreeMap<_, Vec<&Finding>> = BTreeMap::new();
+    for one in alike {
+        // Commands about different nodes differ, and the first is an example for the others.
+        let command = one.command.as_ref().filter(|_| !one.pods.is_empty());
+        equal.entry((&one.message, command)).or_default().push(one);
+    }
+    let merge = |equal: Vec<&Finding>| {
+        let mut finding = Finding::clone(equal.first()?);
+        finding.pods = equal.iter().flat_map(|one| one.pods.iter().cloned()).collect();
+        if finding.pods.is_empty() && names_nodes {
+            let nodes: BTreeSet<String> = equal.iter().map(|one| one.node.clone()).collect();
+            finding.message = format!("{} ({})", finding.message, abridged(&Vec::from_iter(nodes)));
+        }
+        Some(finding)
+    };
+    equal.into_values().filter_map(merge).collect()
+}
+
 fn sentence(check: &str, message: &str, pods: &[String]) -> String {
     let mut names: Vec<String> = pods.iter().take(MOST_NAMES).cloned().collect();
     if pods.len() > names.len() {
@@ -144,17 +216,22 @@ fn sentence(check: &str, message: &str, pods: &[String]) -> String {
 }
 
 fn finding_lines(finding: &Finding, columns: usize, colour: Colour) -> Vec<String> {
-    let (label, meaning) = match finding.severity {
+    let text = sentence(finding.check, &finding.message, &finding.pods);
+    let mut lines = labelled(finding.severity, &text, columns, colour);
+    if let Some(command) = &finding.command {
+        lines.push(format!("{}  {}", " ".repeat(INDENT), printable(command)));
+    }
+    lines
+}
+
+fn labelled(severity: Severity, text: &str, columns: usize, colour: Colour) -> Vec<String> {
+    let (label, meaning) = match severity {
         Severity::Blocks => ("BLOCKS", Meaning::Bad),
         Severity::Warns => ("WARNS", Meaning::Warning),
         Severity::Notes => ("NOTES", Meaning::Faint),
     };
-    let text = sentence(finding.check, &finding.message, &finding.pods);
     let mut lines = Vec::new();
-    for (index, line) in wrap(&text, columns.saturating_sub(INDENT))
-        .into_iter()
-        .enumerate()
-    {
+    for (index, line) in wrap(text, columns.saturating_sub(INDENT)).into_iter().enumerate() {
         let label = if index == 0 {
             format!("{label:8}")
         } else {
@@ -163,9 +240,6 @@ fn finding_lines(finding: &Finding, columns: usize, colour: Colour) -> Vec<Strin
         };
         lines.push(format!("  {}{line}", colour.paint(meaning, &label)));
     }
-    if let Some(command) = &finding.command {
-        lines.push(format!("{}  {}", " ".repeat(INDENT), printable(command)));
-    }
     lines
 }
 
@@ -173,7 +247,6 @@ fn finding_lines(finding: &Finding, columns: usize, colour: Colour) -> Vec<Strin
 mod tests {
     use super::*;
     use crate::golden;
-    use drydock_drain::preflight::Counts;
 
     fn checked(found: &[(Severity, &'static str, &str)]) -> Checked {
         let finding = |&(severity, check, node): &(Severity, &'static str, &str)| Finding {
@@ -184,6 +257,7 @@ mod tests {
             message: "A message that quotes a user, and is longer than a line:\n  kubectl get \u{202e}ns"
                 .to_owned(),
             command: (severity == Severity::Blocks).then(|| "kubectl describe pdb web -n shop".to_owned()),
+            cause: String::new(),
         };
         let nodes = ["a", "b"]
             .map(|name| {
@@ -206,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_are_printed_by_node_and_merged_for_a_drain() {
+    fn findings_are_printed_by_cause_or_by_node_and_merged_for_a_drain() {
         let mut checked = checked(&[
             (Severity::Blocks, "BudgetNever", "a"),
             (Severity::Notes, "EmptyDir", "a"),
@@ -216,10 +290,34 @@ mod tests {
         checked.unread = vec!["volumes (forbidden)".to_owned()];
         let texts = [
             checked.render(80, Colour::Off),
-            checked.render(120, Colour::Off),
+            checked.render_by_node(120, Colour::Off),
             checked.warnings().join("\n") + "\n",
         ];
         golden::check("preflight.txt", &texts.join("---\n"));
+    }
+
+    #[test]
+    fn like_findings_of_many_workloads_are_one_line() {
+        let mut checked = checked(&[(Severity::Warns, "SingleReplica", "a"); 12]);
+        for (index, one) in checked.prediction.findings.iter_mut().enumerate() {
+            one.pods = vec![format!("team-{}/web-{index}", index % 2)];
+            (one.message, one.cause) = (
+                format!("deployment/web-{index} will be down."),
+                "one replica".to_owned(),
+            );
+        }
+        let text = checked.render(120, Colour::Off);
+        assert!(
+            text.contains("SingleReplica: one replica (12 pods): in team-0 (6), team-1 (6)\n"),
+            "{text}"
+        );
+        assert_eq!(
+            checked
+                .render_by_node(120, Colour::Off)
+                .matches("deployment/web-")
+                .count(),
+            12
+        );
     }
 
     #[test]

@@ -79,13 +79,23 @@ impl Workload {
         autoscaler.is_some_and(|one| (is_named || one.has_opted_in) && self.replicas < one.max_replicas)
     }
 
-    /// The command that scales it, if that lasts. A second server with an embedded store would serve other objects, and
-    /// the members of etcd are fixed.
+    /// Whether nothing says that a further pod does harm. The pods of a `StatefulSet` may be separate databases or the fixed
+    /// members of a quorum, and those of a Deployment with a claim would write to the same volume.
+    pub(crate) fn can_grow(&self) -> bool {
+        let has_opted_out = surge::opt_in(&self.metadata) == Ok(Some(false));
+        self.deployment.as_ref().is_some_and(|one| {
+            !one.is_recreated
+                && one.max_surge > 0
+                && !one.template.is_pinned
+                && one.template.claims.is_empty()
+                && !has_opted_out
+        })
+    }
+
+    /// The command that scales it, if that is safe and lasts.
     pub(crate) fn scale(&self, replicas: i32) -> Option<String> {
-        let is_fixed =
-            ["statefulset/drydock-apiserver", "statefulset/drydock-etcd"].contains(&self.name.as_str());
         let namespace = self.metadata.namespace.as_deref()?;
-        (!is_fixed && replicas > self.replicas && self.scaled_by().is_none())
+        (self.can_grow() && replicas > self.replicas && self.scaled_by().is_none())
             .then(|| format!("kubectl scale {} -n {namespace} --replicas={replicas}", self.name))
     }
 }

@@ -3,8 +3,11 @@
 use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ListParams;
 use serde_json::{Value, json};
@@ -12,8 +15,11 @@ use serde_json::{Value, json};
 use crate::api::Session;
 use crate::components;
 use crate::controller::{CONTROLLER, Liveness};
-use crate::doctor::DEFAULT_NAMESPACE;
+use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
+
+/// Every namespace has this label, with its name.
+pub(super) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// The namespace and name of the servers' Service, by the `APIService`.
 pub(super) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
@@ -66,15 +72,59 @@ pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dy
         return liveness;
     }
     // Its flags may move the Lease, or turn it off.
-    let selector = format!("{}={CONTROLLER}", components::NAME_LABEL);
-    let pods = session
-        .list(Some(namespace), &ListParams::default().labels(&selector))
-        .await;
-    let pods: Vec<Pod> = pods.unwrap_or_default();
+    let pods = controller_pods(session, namespace).await.unwrap_or_default();
     let moved = pods
         .iter()
         .find_map(|pod| components::flag(pod, "--leader-elect-resource-namespace"));
     judge(moved.unwrap_or(namespace), &pods).await
+}
+
+async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>, Error> {
+    let selector = format!("{}={CONTROLLER}", components::NAME_LABEL);
+    session
+        .list(Some(namespace), &ListParams::default().labels(&selector))
+        .await
+}
+
+/// What happens to the evictions of other programs.
+pub(super) enum Bridge {
+    Off,
+    /// They wait for Drydock in the namespaces that this selects.
+    On(Selector),
+    Unknown,
+}
+
+/// By the bridge's webhook, which few may read, and by the flags of the controller's pods.
+pub(super) async fn bridge(session: &Session) -> Bridge {
+    let own = service(session).await.ok().flatten();
+    let own = own.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);
+    let pods = controller_pods(session, &own).await.unwrap_or_default();
+    let is_served = pods
+        .iter()
+        .any(|pod| pod_fields::is_ready(pod) && components::flag(pod, "--eviction-bridge") == Some("true"));
+    if !pods.is_empty() && !is_served {
+        return Bridge::Off;
+    }
+    let namespaces = match session
+        .find::<ValidatingWebhookConfiguration>(None, WEBHOOK)
+        .await
+    {
+        Ok(found) => match found.and_then(|found| found.webhooks?.into_iter().next()) {
+            Some(webhook) => webhook.namespace_selector.unwrap_or_default(),
+            None => return Bridge::Off,
+        },
+        // As in the chart.
+        Err(_) if is_served => LabelSelector {
+            match_expressions: Some(vec![LabelSelectorRequirement {
+                key: NAMESPACE_LABEL.to_owned(),
+                operator: "NotIn".to_owned(),
+                values: Some(vec!["kube-system".to_owned(), own]),
+            }]),
+            match_labels: None,
+        },
+        Err(_) => return Bridge::Unknown,
+    };
+    Selector::try_from(&namespaces).map_or(Bridge::Unknown, Bridge::On)
 }
 
 async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {

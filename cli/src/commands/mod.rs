@@ -1,5 +1,6 @@
 //! The commands, one file each.
 
+mod check;
 mod compatible;
 mod cordon;
 mod doctor;
@@ -73,6 +74,9 @@ pub(crate) async fn run(program: &Program) -> Result<(), Error> {
 async fn dispatch(session: &Session, program: &Program) -> Result<(), Error> {
     let clock = &SystemClock;
     match &program.command {
+        Command::Check(flags) => {
+            check::run(session, program.connection.namespace.as_deref(), flags, clock).await
+        }
         Command::Doctor(flags) => {
             doctor::run(session, program.connection.namespace.as_deref(), flags, clock).await
         }
@@ -106,6 +110,9 @@ fn waits(command: &Command) -> bool {
 /// What to ask an administrator for.
 const fn roles(command: &Command) -> &'static str {
     match command {
+        Command::Check(_) => {
+            "the ClusterRole view: on the cluster, or with --namespace in that namespace. --selector also lists nodes"
+        }
         Command::Evict(_) => "the ClusterRole drydock-requester, bound in the pod's namespace",
         Command::Explain(_) | Command::Interceptors(_) => {
             "the ClusterRole drydock-node-operator or, for a pod, view in its namespace"

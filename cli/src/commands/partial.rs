@@ -22,6 +22,10 @@ pub(super) struct Partial<'a> {
     session: &'a Session,
     /// What is left out, and why.
     pub(super) unread: BTreeSet<String>,
+    /// What is assumed if the controller's `--surge` cannot be read.
+    pub(super) default_surge: Mode,
+    /// Whether that has happened.
+    pub(super) is_surge_assumed: bool,
 }
 
 impl<'a> Partial<'a> {
@@ -29,6 +33,8 @@ impl<'a> Partial<'a> {
         Self {
             session,
             unread: BTreeSet::new(),
+            default_surge: Mode::Annotated,
+            is_surge_assumed: false,
         }
     }
 
@@ -115,9 +121,12 @@ impl<'a> Partial<'a> {
                 return (mode, is_on(LEASE_ANNOTATION), is_on(ARGO_ROLLOUTS_ANNOTATION));
             }
         }
-        self.unread
-            .insert(format!("the controller's --surge (assuming {})", Mode::default()));
-        (Mode::default(), false, false)
+        self.is_surge_assumed = true;
+        self.unread.insert(format!(
+            "the controller's --surge (assuming {})",
+            self.default_surge
+        ));
+        (self.default_surge, false, false)
     }
 }
 

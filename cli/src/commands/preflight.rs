@@ -23,7 +23,7 @@ use crate::controller::Liveness;
 use crate::error::Error;
 use crate::kubectl_filter::filter;
 use crate::output::{print, print_as};
-use crate::preflight::{BUDGETS, Checked};
+use crate::preflight::{BUDGETS, Checked, lacks_budgets};
 use crate::restored;
 use crate::terminal::{Terminal, note};
 
@@ -63,12 +63,11 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
     }
     let checked = check().await?;
     if !print_as(output, &checked.prediction.findings)? {
-        let columns = if output == Some(Format::Wide) {
-            usize::MAX / 2
+        if output == Some(Format::Wide) {
+            print(&checked.render_by_node(usize::MAX / 2, colour))?;
         } else {
-            Terminal::size().0
-        };
-        print(&checked.render(columns, colour))?;
+            print(&checked.render(Terminal::size().0, colour))?;
+        }
     } else if !checked.unread.is_empty() {
         note(&format!("not checked: {}", checked.unread.join(", ")));
     }
@@ -113,6 +112,7 @@ fn as_kubectl(facts: &Facts, allows_daemon_sets: bool, now: Timestamp, findings:
             pods: Vec::new(),
             message,
             command: None,
+            cause: String::new(),
         }));
     }
     findings.sort_by(|a, b| (&a.node, a.severity).cmp(&(&b.node, b.severity)));
@@ -121,7 +121,7 @@ fn as_kubectl(facts: &Facts, allows_daemon_sets: bool, now: Timestamp, findings:
 /// Whether something would block the drain; an error when that is unknown.
 fn blocks(checked: &Checked) -> Result<bool, Error> {
     let blocks = checked.count(Severity::Blocks) > 0;
-    if !blocks && checked.lacks_budgets() {
+    if !blocks && lacks_budgets(&checked.unread) {
         let message = "preflight needs permission to list poddisruptionbudgets, which drydock-node-operator grants. \
              On an older installation, apply deploy/rbac/people.yaml again";
         return Err(Error::Forbidden(message.to_owned()));
@@ -149,11 +149,8 @@ async fn check(
             facts.pods.push(FoundPod { pod, object });
         }
     }
-    let namespaces = facts
-        .pods
-        .iter()
-        .map(|found| pod_fields::namespace(&found.pod))
-        .collect();
+    let owned = namespaces_of(&facts);
+    let namespaces = owned.iter().map(String::as_str).collect();
     let mut read = Partial::new(session);
     facts.all_nodes = read.all("other nodes").await?;
     if facts.all_nodes.len() <= most_nodes {
@@ -164,24 +161,58 @@ async fn check(
         read.unread
             .insert("free resources (preflight checks them)".to_owned());
     }
-    facts.budgets = read.within(BUDGETS, &namespaces).await?;
-    facts.quotas = read.within("quotas", &namespaces).await?;
-    facts.limit_ranges = read.within("LimitRanges", &namespaces).await?;
-    facts.services = read.within("Services", &namespaces).await?;
-    facts.workloads = read.workloads(&namespaces).await?;
-    facts.claims = read.within("volumes", &namespaces).await?;
+    read_workloads(&mut read, &mut facts, &namespaces).await?;
+    let all = read.all::<Namespace>("namespaces").await?;
+    facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
+    read_drydock(session, &mut read, &mut facts, &namespaces, clock).await?;
+    let mut prediction = predict(&facts, session.cluster_time(clock));
+    for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
+        *command = session.for_same_cluster(command);
+    }
+    let unread = Vec::from_iter(read.unread);
+    Ok((facts, Checked { prediction, unread }))
+}
+
+/// The namespaces of the pods to drain.
+pub(super) fn namespaces_of(facts: &Facts) -> BTreeSet<String> {
+    let names = facts.pods.iter().map(|found| pod_fields::namespace(&found.pod));
+    names.map(str::to_owned).collect()
+}
+
+/// Reads the workloads of these namespaces, and what limits or serves them.
+pub(super) async fn read_workloads(
+    read: &mut Partial<'_>,
+    facts: &mut Facts,
+    namespaces: &BTreeSet<&str>,
+) -> Result<(), Error> {
+    facts.budgets = read.within(BUDGETS, namespaces).await?;
+    facts.quotas = read.within("quotas", namespaces).await?;
+    facts.limit_ranges = read.within("LimitRanges", namespaces).await?;
+    facts.services = read.within("Services", namespaces).await?;
+    facts.workloads = read.workloads(namespaces).await?;
+    facts.claims = read.within("volumes", namespaces).await?;
     if !facts.claims.is_empty() {
         facts.volumes = read.all("volumes").await?;
     }
-    let all = read.all::<Namespace>("namespaces").await?;
-    facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
+    Ok(())
+}
+
+/// Reads Drydock's objects, and the state of its controller.
+pub(super) async fn read_drydock(
+    session: &Session,
+    read: &mut Partial<'_>,
+    facts: &mut Facts,
+    namespaces: &BTreeSet<&str>,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
     facts.rules = read.all("interceptors").await?;
-    facts.hooks = read.hooks(&namespaces).await?;
+    facts.hooks = read.hooks(namespaces).await?;
     facts.maintenances = read.all("maintenances").await?;
     for maintenance in &mut facts.maintenances {
         restored::mark(maintenance, &facts.all_nodes);
     }
     (facts.surge, facts.has_gate, facts.surges_rollouts) = read.controller_settings().await;
+    facts.is_surge_assumed = read.is_surge_assumed;
     if !facts.all_nodes.is_empty() {
         facts.own = read.or_default("Drydock's own pods", installation::own_pods(session).await)?;
     }
@@ -195,12 +226,7 @@ async fn check(
             .unread
             .extend(["the controller (its Lease cannot be read)".to_owned()]),
     }
-    let mut prediction = predict(&facts, session.cluster_time(clock));
-    for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
-        *command = session.for_same_cluster(command);
-    }
-    let unread = Vec::from_iter(read.unread);
-    Ok((facts, Checked { prediction, unread }))
+    Ok(())
 }
 
 #[cfg(test)]

@@ -10,8 +10,9 @@ use kube::Api;
 use serde::Serialize;
 
 use super::explain::{Subject, explain_subject};
-use super::installation;
+use super::{check, installation};
 use crate::api::{Session, is_served};
+use crate::check::Detail;
 use crate::controller::DOCTOR;
 use crate::error::Error;
 use crate::output::print;
@@ -64,6 +65,10 @@ pub(super) async fn run(
             doctor: session.for_same_cluster(DOCTOR),
             state: state(&cache.borrow(), session.same_cluster()),
         }),
+        Query::Check => match Box::pin(check::of_cluster(session, namespace, None, 0, clock)).await {
+            Ok(forecast) => json(&forecast.summary(Detail::Brief)),
+            Err(error) => failure(error),
+        },
         Query::Node(name) => details(session, cache, &Subject::Node(name), clock).await,
         Query::Pod(namespace, name) => details(session, cache, &Subject::Pod(namespace, name), clock).await,
     };
@@ -98,9 +103,15 @@ async fn details(
             }
             json(&explained)
         }
-        Err(Error::Forbidden(why)) => text(StatusCode::FORBIDDEN, why),
-        Err(Error::NotFound(why)) => text(StatusCode::NOT_FOUND, why),
-        Err(error) => text(StatusCode::BAD_GATEWAY, error.to_string()),
+        Err(error) => failure(error),
+    }
+}
+
+fn failure(error: Error) -> Response<String> {
+    match error {
+        Error::Forbidden(why) => text(StatusCode::FORBIDDEN, why),
+        Error::NotFound(why) => text(StatusCode::NOT_FOUND, why),
+        error => text(StatusCode::BAD_GATEWAY, error.to_string()),
     }
 }
 

@@ -118,9 +118,9 @@ fn typed<T: serde::de::DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
-fn database(annotations: &Value, autoscalers: Value) -> Workloads {
+fn database(annotations: &Value) -> Workloads {
     let set = json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations}});
-    Workloads::new(&[], &[], &[typed(set)], &typed::<Vec<_>>(autoscalers))
+    Workloads::new(&[], &[], &[typed(set)], &[])
 }
 
 struct Scene {
@@ -142,7 +142,7 @@ impl Scene {
             maintenances: vec![maintenance(&json!([]))],
             node: node("True"),
             surroundings: Surroundings {
-                workloads: database(&json!({}), json!([])),
+                workloads: database(&json!({})),
                 ..Surroundings::default()
             },
             controller_down: None,
@@ -418,10 +418,20 @@ fn advice_changes_nothing_that_an_owner_would_change_back() {
     scene.says("kubectl patch pdb db", "through");
     scene.budgets[0].metadata.owner_references = typed(json!([{"kind": "Cluster", "name": "pg"}]));
     scene.says("through Cluster pg", "kubectl patch");
-    scene.surroundings.workloads = database(&json!({"argocd.argoproj.io/tracking-id": "x"}), json!([]));
+    let owners = json!([{"kind": "ReplicaSet", "name": "web-h", "controller": true}]);
+    let metadata = &mut scene.pod.as_mut().unwrap().metadata;
+    metadata.owner_references = typed(owners);
+    metadata.labels = typed(json!({"pod-template-hash": "h"}));
+    let web = |annotations: Value, autoscalers: Value| {
+        let web = json!({"metadata": {"name": "web", "namespace": "shop", "annotations": annotations}});
+        Workloads::new(&[typed(web)], &[], &[], &typed::<Vec<_>>(autoscalers))
+    };
+    scene.surroundings.workloads = web(json!({}), json!([]));
+    scene.says("kubectl scale deployment/web -n shop --replicas=2", "raise them");
+    scene.surroundings.workloads = web(json!({"argocd.argoproj.io/tracking-id": "x"}), json!([]));
     scene.says("Argo CD sets", "kubectl scale");
-    let autoscaler = json!({"metadata": {"name": "h", "namespace": "shop"}, "spec": {"scaleTargetRef": {"kind": "StatefulSet", "name": "db"}}});
-    scene.surroundings.workloads = database(&json!({}), json!([autoscaler]));
+    let autoscaler = json!({"metadata": {"name": "h", "namespace": "shop"}, "spec": {"scaleTargetRef": {"kind": "Deployment", "name": "web"}}});
+    scene.surroundings.workloads = web(json!({}), json!([autoscaler]));
     scene.says("HorizontalPodAutoscaler h sets", "kubectl scale");
     scene
         .budgets
@@ -464,7 +474,7 @@ fn a_pod_that_drydock_needs_is_no_deadlock() {
     )];
     let own = json!({"namespace": "shop", "pod": "dns", "reason": "OwnPod"});
     scene.maintenances = vec![maintenance(&json!([{"pod": "other", "reason": "Budget"}, own]))];
-    scene.says("kubectl scale", "deadlock");
+    scene.says("kubectl patch pdb", "deadlock");
 }
 
 #[test]
@@ -569,7 +579,7 @@ fn a_pod_that_comes_back_names_its_workload_and_the_toleration() {
         "nodeName",
     );
     scene.says("tolerations/1", "tolerations/0");
-    scene.surroundings.workloads = database(&json!({"meta.helm.sh/release-name": "db"}), json!([]));
+    scene.surroundings.workloads = database(&json!({"meta.helm.sh/release-name": "db"}));
     scene.says("Helm manages it", "kubectl patch");
 }
 

@@ -31,6 +31,8 @@ const ASSETS: [(&str, &str, &str); 4] = [
 pub(crate) enum Query {
     /// The state, unless it still has this revision.
     State(Option<u64>),
+    /// The summary of `check`.
+    Check,
     Node(String),
     /// Namespace and name.
     Pod(String, String),
@@ -82,6 +84,7 @@ pub(super) fn route<B>(request: &Request<B>, token: &str) -> Route {
                 .query()
                 .and_then(|query| query.strip_prefix("known=")?.parse().ok()),
         ),
+        ["check"] => Query::Check,
         ["node", name] if is_name(name) => Query::Node(name.to_owned()),
         ["pod", namespace, name] if is_name(namespace) && is_name(name) => {
             Query::Pod(namespace.to_owned(), name.to_owned())
@@ -148,7 +151,7 @@ mod tests {
     use super::*;
 
     const HOST: &[&str] = &["127.0.0.1:8080"];
-    const PATHS: [&str; 5] = ["", "main.js", "state", "node/a", "pod/shop/db-0"];
+    const PATHS: [&str; 6] = ["", "main.js", "state", "check", "node/a", "pod/shop/db-0"];
 
     fn routed(method: &str, hosts: &[&str], path: &str) -> Route {
         let request = Request::builder().method(method).uri(path);

@@ -1,7 +1,7 @@
 // Requests to the plugin. Paths are relative, so they carry the token of the page's URL.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { Explained, State } from "./types";
+import type { Explained, State, Summary } from "./types";
 
 const POLL_MS = 1000;
 const DETAILS_MAX_AGE_MS = 15_000;
@@ -53,6 +53,16 @@ async function get<T>(path: string, deadline: number, abort: AbortSignal): Promi
 /** The plugin responds from its watch cache, so this costs the cluster nothing. */
 export function useCluster() {
   return usePoll<State>(STATE_DEADLINE_MS, (known) => `state?known=${known?.revision ?? ""}`);
+}
+
+/** A check lists all pods, so it runs only on request. */
+export function useCheck(): [Polled<Summary> & { isRunning?: boolean }, () => void] {
+  const [result, setResult] = useState<Polled<Summary> & { isRunning?: boolean }>({});
+  const run = async () => {
+    setResult({ isRunning: true });
+    setResult(await get<Summary>("check", DETAILS_DEADLINE_MS, new AbortController().signal));
+  };
+  return [result, run];
 }
 
 /** Details cost reads in the cluster, so they are requested only when they are old or `fingerprint` changes. */

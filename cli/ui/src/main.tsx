@@ -3,6 +3,7 @@
 import { render } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { useCluster } from "./api";
+import { Check } from "./check";
 import { Details, useSelection } from "./details";
 import { Blockers, Evictions, Maintenances } from "./lists";
 import { Nodes } from "./nodes";
@@ -42,6 +43,7 @@ function App() {
               <Evictions state={state} />
             </div>
             <Nodes state={state} search={search} onSearch={setSearch} />
+            <Check />
           </main>
           {path && <Details key={path} path={path} state={state} onClose={close} />}
         </div>

@@ -108,3 +108,15 @@ export type Explained = {
   vanished: string[];
   nothing: string;
 };
+
+export type Summary = {
+  heading: string;
+  rows: [label: string, kubectlDrain: string, drydock: string][];
+  sections: {
+    title: string;
+    outcome: string;
+    groups: { cause: string; names: string; remedy: string | null }[];
+    advice: string[];
+  }[];
+  notes: string[];
+};

@@ -76,6 +76,10 @@ async function aDrainAppearsLive() {
   await shows(header, "Nothing is being drained");
   await shows(region("Nodes"), "eu-west-1c 12 nodes");
   await screenshot("idle");
+  await region("Next upgrade").getByRole("button", { name: "Check" }).click();
+  await shows(region("Next upgrade"), /workloads that block it.*Block the upgrade.*\(PDB postgres\)/);
+  await screenshot("check");
+  await page.reload();
   await sh("kubectl cordon worker-b10");
   await sh("kubectl drydock drain worker-a11 worker-a12 --name rack-7 --reason 'Replace a switch' --wait");
   await sh(

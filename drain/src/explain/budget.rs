@@ -101,7 +101,7 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
             if let (Verdict::Never { expected }, []) = (verdict, unready.as_slice()) {
                 advice.extend(scale(facts, pod, budget, expected));
             }
-            advice.push(change("Or, if the application can do with one pod less, lower the PDB:", all_but_one(healthy)));
+            advice.push(change("If the application can do with one pod less, lower the PDB:", all_but_one(healthy)));
         }
     }
     advice
@@ -174,7 +174,11 @@ fn missing(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
 }
 
 fn scale(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, expected: i32) -> Option<Advice> {
-    let workload = facts.surroundings.workloads.of(pod)?;
+    let workload = facts
+        .surroundings
+        .workloads
+        .of(pod)
+        .filter(|one| one.can_grow())?;
     // The PDB may count the pods of other workloads too.
     let replicas = workload
         .replicas

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, Pod, ResourceQuota};
 
 use super::facts::Facts;
+use super::index::{ByNamespace, by_namespace};
 use super::resources::{Amounts, amounts, limits, merge, requests, total};
 use crate::pod_fields;
 
@@ -35,31 +36,45 @@ impl Usage {
     }
 }
 
+/// The quotas and `LimitRanges` of the cluster.
+pub(super) struct Limits<'a> {
+    quotas: ByNamespace<'a, ResourceQuota>,
+    ranges: ByNamespace<'a, LimitRange>,
+}
+
+impl<'a> Limits<'a> {
+    pub(super) fn new(facts: &'a Facts) -> Self {
+        Self {
+            quotas: by_namespace(&facts.quotas, |one| &one.metadata),
+            ranges: by_namespace(&facts.limit_ranges, |one| &one.metadata),
+        }
+    }
+}
+
 pub(super) struct Admission<'a> {
-    facts: &'a Facts,
+    limits: &'a Limits<'a>,
     /// By namespace, the quota of the evicted pods whose replacements were rejected.
     freed: BTreeMap<&'a str, Usage>,
 }
 
 impl<'a> Admission<'a> {
-    pub(super) const fn new(facts: &'a Facts) -> Self {
+    pub(super) const fn new(limits: &'a Limits<'a>) -> Self {
         Self {
-            facts,
+            limits,
             freed: BTreeMap::new(),
         }
     }
 
     /// Why the replacement is rejected, as a clause. In a surge the pod itself still uses its quota.
     pub(super) fn rejection(&self, pod: &Pod, is_surge: bool) -> Option<String> {
-        let namespace = &pod.metadata.namespace;
-        let mut ranges = self.facts.limit_ranges.iter();
-        if let Some(range) = ranges.find(|one| one.metadata.namespace == *namespace && violates(one, pod)) {
+        let namespace = pod_fields::namespace(pod);
+        let mut ranges = self.limits.ranges.get(namespace).into_iter().flatten();
+        if let Some(range) = ranges.find(|one| violates(one, pod)) {
             let name = range.metadata.name.as_deref().unwrap_or_default();
             return Some(format!("the LimitRange {name} rejects its requests or limits"));
         }
-        let mut quotas = self.facts.quotas.iter();
-        let quota =
-            quotas.find(|one| one.metadata.namespace == *namespace && self.exceeds(one, pod, is_surge))?;
+        let mut quotas = self.limits.quotas.get(namespace).into_iter().flatten();
+        let quota = quotas.find(|one| self.exceeds(one, pod, is_surge))?;
         let name = quota.metadata.name.as_deref().unwrap_or_default();
         Some(format!("the quota {name} allows no further pod"))
     }

@@ -6,9 +6,10 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::facts::Facts;
-use super::handover::{Handover, Replicas};
+use super::handover::Handover;
+use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
-use super::report::{Finding, Report};
+use crate::surge::Skip;
 use crate::{budgets, pod_fields, pods};
 
 /// A pod that the drain wants to evict.
@@ -17,6 +18,10 @@ pub(super) struct Move<'a> {
     pub(super) handover: Handover,
     /// The PDB that limits its eviction.
     pub(super) budget: Option<&'a PodDisruptionBudget>,
+    /// Whether a hook limits how many pods like it are evicted at a time.
+    pub(super) has_group: bool,
+    /// Whether the handover rests on an assumption about the controller's `--surge`.
+    pub(super) is_assumed: bool,
 }
 
 /// The workload that the pod serves for.
@@ -26,25 +31,52 @@ pub(super) fn service(pod: &Pod) -> Option<(&str, String)> {
     serves.then_some((pod_fields::namespace(pod), pod_fields::workload(pod)?))
 }
 
-pub(super) fn report<'a>(
-    facts: &Facts,
-    moves: &[Move<'a>],
-    replicas: &BTreeMap<(&'a str, String), Replicas>,
-    report: &mut Report,
-) {
-    let mut workloads: BTreeMap<_, Vec<&Move<'_>>> = BTreeMap::new();
+/// How many pods serve for each workload.
+pub(super) type Ready<'a> = BTreeMap<(&'a str, String), usize>;
+
+/// For each pod, the finding about its workload.
+pub(super) fn findings<'a>(facts: &Facts, moves: &[Move<'a>], ready: &Ready<'a>) -> Vec<(&'a Pod, Finding)> {
+    let mut workloads: BTreeMap<_, Vec<&Move<'a>>> = BTreeMap::new();
     for one in moves {
         if let Some(key) = service(one.pod) {
             workloads.entry(key).or_default().push(one);
         }
     }
+    let mut findings = Vec::new();
     for (key, moves) in workloads {
-        let ready = replicas.get(&key).map_or(0, |replicas| replicas.ready);
-        let finding = judge(facts, &key.1, ready.max(moves.len()), &moves);
-        for one in moves {
-            report.add(one.pod, finding.clone());
+        let ready = ready.get(&key).copied().unwrap_or_default();
+        let mut finding = judge(facts, &key.1, ready.max(moves.len()), &moves);
+        if moves.iter().any(|one| one.is_assumed) {
+            let (message, mode) = (
+                finding.message.replace(" will be down", " may be down"),
+                facts.surge,
+            );
+            finding.message = format!("{message} This assumes that the controller runs with --surge={mode}.");
+            finding.cause = format!("{}, assuming --surge={mode}", finding.cause);
         }
+        findings.extend(moves.iter().map(|one| (one.pod, finding.clone())));
     }
+    findings
+}
+
+/// `state`, and why no replacement starts first, without the names of objects.
+fn cause(state: &str, last: &Move<'_>) -> String {
+    let kind = pods::workload(&last.pod.metadata).map(|(kind, _)| kind);
+    let why = match (&last.handover, kind) {
+        (Handover::Skipped(Skip::Recreate), _) => "no second instance (strategy Recreate)".to_owned(),
+        (Handover::Skipped(Skip::NoSurge(_)), _) => "no second instance (maxSurge 0)".to_owned(),
+        (Handover::Skipped(Skip::ExclusiveClaim(_)), _) => {
+            "no second instance (ReadWriteOnce volume)".to_owned()
+        }
+        (Handover::Skipped(Skip::ClosedBudget(_)), _) => "its PDB never allows a disruption".to_owned(),
+        (Handover::Skipped(Skip::NoNode), _) => "no other node can run it".to_owned(),
+        (Handover::Skipped(skip), _) => skip.to_string(),
+        (Handover::Aborted(_) | Handover::TimesOut(..), _) => "no room for a replacement".to_owned(),
+        (_, Some("StatefulSet")) => return format!("a StatefulSet with {state}"),
+        (Handover::None(why), _) if !why.is_empty() => why.clone(),
+        _ => return state.to_owned(),
+    };
+    format!("{state}, and {why}")
 }
 
 fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Finding {
@@ -55,7 +87,9 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
         } else {
             format!("{name} is surged: each pod is evicted once its replacement is available.")
         };
-        return Notes.finding("Surged", message);
+        return Notes
+            .finding("Surged", message)
+            .because("each replacement starts first");
     };
     // A pod that waits for a replacement has a finding of its own, which says why none starts.
     let waits = exposed
@@ -67,7 +101,8 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
         "Not every pod is"
     };
     let why = match &last.handover {
-        Handover::None(why) if !waits => format!(" {subject} surged: {why}."),
+        Handover::Skipped(why) if !waits => format!(" {subject} surged: {why}."),
+        Handover::None(why) if !waits && !why.is_empty() => format!(" {subject} surged: {why}."),
         Handover::Paced(Some(why)) if !waits => format!(" {subject} surged: {why}."),
         _ => String::new(),
     };
@@ -80,41 +115,43 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
         usize::try_from(allowed.unwrap_or_default()).unwrap_or_default() < ready
     };
     if ready == 1 {
-        let scale = facts
-            .workloads
-            .of(last.pod)
-            .and_then(|workload| workload.scale(2));
+        let workload = facts.workloads.of(last.pod);
+        let has_more = workload.is_some_and(|workload| workload.replicas > 1);
+        let message = format!("{name} will be down when its only ready replica is evicted.{why}");
         Warns
-            .finding(
-                "SingleReplica",
-                format!("{name} will be down when its only ready replica is evicted.{why}"),
-            )
-            .with_command(scale)
+            .finding("SingleReplica", message)
+            .because(cause(
+                if has_more {
+                    "only one replica ready"
+                } else {
+                    "one replica"
+                },
+                last,
+            ))
+            .with_command(workload.and_then(|workload| workload.scale(2)))
     } else if let Some(budget) = last.budget.filter(keeps_one) {
-        Notes.finding(
-            "Protected",
-            format!("{name} is protected by the PDB {}.{why}", budgets::name(budget)),
-        )
+        let message = format!("{name} is protected by the PDB {}.{why}", budgets::name(budget));
+        Notes
+            .finding("Protected", message)
+            .because("a PDB keeps some of its pods")
     } else if matches!(last.handover, Handover::Paced(_)) {
-        Notes.finding(
-            "Paced",
-            format!("The pods of {name} are evicted maxUnavailable at a time.{why}"),
-        )
+        let message = format!("The pods of {name} are evicted maxUnavailable at a time.{why}");
+        Notes
+            .finding("Paced", message)
+            .because("its pods are evicted maxUnavailable at a time")
     } else if exposed.len() == ready && !matches!(last.handover, Handover::Aborted(_)) {
-        Warns.finding(
-            "AllReplicas",
-            format!(
-                "{name} will be down: all {ready} ready replicas are evicted, and no PDB keeps one.{why}"
-            ),
-        )
+        let message = format!(
+            "{name} will be down: all {ready} ready replicas are evicted, and no PDB keeps one.{why}"
+        );
+        Warns
+            .finding("AllReplicas", message)
+            .because(cause("all replicas evicted together", last))
     } else {
         // After an abort, the last replica waits until another one is available.
-        Notes.finding(
-            "FewerReplicas",
-            format!(
-                "{name} keeps {} of {ready} ready replicas.{why}",
-                (ready - exposed.len()).max(1)
-            ),
-        )
+        let kept = (ready - exposed.len()).max(1);
+        let message = format!("{name} keeps {kept} of {ready} ready replicas.{why}");
+        Notes
+            .finding("FewerReplicas", message)
+            .because("it keeps some of its replicas")
     }
 }

@@ -7,8 +7,10 @@ use drydock_machinery::selector::Selector;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::facts::Facts;
+use super::index::{Selecting, namespace};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use crate::budgets::{self, Health, Verdict};
@@ -16,6 +18,30 @@ use crate::{pod_fields, pods, shell, surge};
 
 /// A pod that is unready for longer is not expected to recover by itself.
 const STARTUP: SignedDuration = SignedDuration::from_mins(10);
+
+const ONLY_REPLICA: &str = "its PDB needs the only replica";
+const EVERY_REPLICA: &str = "its PDB needs every replica";
+const OF_OPERATOR: &str = "its PDB allows no disruption unless its operator relaxes it";
+const UNREADY: &str = "its PDB protects a pod that is failing";
+const OTHERS_FAIL: &str = "its PDB is used up by pods that are missing or failing";
+const USED_UP: &str = "its PDB runs out, since replacements cannot run";
+const NOT_COMPUTABLE: &str = "Kubernetes cannot count the pods of its PDB";
+const SEVERAL: &str = "several PDBs select its pods";
+
+/// What the owner of a workload can do about a [cause](Finding::cause).
+#[must_use]
+pub fn remedy(cause: &str) -> Option<&'static str> {
+    Some(match cause {
+        ONLY_REPLICA => "maxUnavailable: 1 in the PDB lets the drain go on, and the workload go down.",
+        EVERY_REPLICA => "If the application can do with one pod less, use maxUnavailable: 1 in the PDB.",
+        UNREADY => "Repair the pod, or set unhealthyPodEvictionPolicy: AlwaysAllow in the PDB.",
+        OTHERS_FAIL => "Repair those pods first.",
+        USED_UP => "Add a node first.",
+        NOT_COMPUTABLE => budgets::NOT_COMPUTABLE_REMEDY,
+        SEVERAL => "Narrow their selectors, so that each pod has one PDB.",
+        _ => return None,
+    })
+}
 
 pub(super) fn is_stuck(pod: &Pod, now: Timestamp) -> bool {
     let containers = pod
@@ -35,8 +61,6 @@ struct Account<'a> {
     selector: Selector,
     /// Unready pods that may still become ready.
     starting: i32,
-    /// Healthy pods that were evicted without a replacement.
-    lost: i32,
 }
 
 impl Account<'_> {
@@ -46,12 +70,16 @@ impl Account<'_> {
 
     /// The response of the eviction API with so many more healthy pods.
     fn rejection(&self, health: Health, more: i32) -> Option<Reason> {
-        let mut budget = self.budget.clone();
+        let mut budget = PodDisruptionBudget {
+            metadata: ObjectMeta {
+                generation: self.budget.metadata.generation,
+                ..ObjectMeta::default()
+            },
+            spec: self.budget.spec.clone(),
+            status: self.budget.status.clone(),
+        };
         if let Some(status) = &mut budget.status {
-            let healthy = status
-                .current_healthy
-                .unwrap_or_default()
-                .saturating_add(more - self.lost);
+            let healthy = status.current_healthy.unwrap_or_default().saturating_add(more);
             status.current_healthy = Some(healthy);
             if status.expected_pods > Some(0) {
                 status.disruptions_allowed =
@@ -62,31 +90,32 @@ impl Account<'_> {
     }
 }
 
-/// The PDBs, by namespace.
-pub(super) struct Disruptions<'a> {
-    accounts: BTreeMap<&'a str, Vec<Account<'a>>>,
+/// The PDBs before any drain.
+pub(super) struct Budgets<'a> {
+    accounts: Vec<Account<'a>>,
+    index: Selecting<'a>,
     now: Timestamp,
 }
 
-impl<'a> Disruptions<'a> {
-    pub(super) fn new(facts: &'a Facts, now: Timestamp) -> Self {
-        let mut all = Self {
-            accounts: BTreeMap::new(),
-            now,
-        };
+impl<'a> Budgets<'a> {
+    pub(super) fn new(facts: &'a Facts, all_pods: &[&Pod], now: Timestamp) -> Self {
+        let (mut accounts, mut required) = (Vec::new(), Vec::new());
         for budget in &facts.budgets {
-            let account = budgets::selector_of(budget).map(|selector| Account {
-                budget,
-                selector,
-                starting: 0,
-                lost: 0,
-            });
-            all.accounts
-                .entry(budget.metadata.namespace.as_deref().unwrap_or_default())
-                .or_default()
-                .extend(account);
+            if let Some(selector) = budgets::selector_of(budget) {
+                let written = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+                required.push((
+                    namespace(&budget.metadata),
+                    written.and_then(|one| one.match_labels.as_ref()),
+                ));
+                accounts.push(Account {
+                    budget,
+                    selector,
+                    starting: 0,
+                });
+            }
         }
-        for pod in &facts.all_pods {
+        let index = Selecting::new(&required);
+        for pod in all_pods {
             // A StatefulSet replaces a pod only once it is gone; others have done so already.
             let is_replaced = pod.metadata.deletion_timestamp.is_some()
                 && pods::controller(&pod.metadata).is_none_or(|owner| owner.kind != "StatefulSet");
@@ -95,37 +124,52 @@ impl<'a> Disruptions<'a> {
                 || is_replaced
                 || is_stuck(pod, now))
             {
-                all.update(pod, |account| account.starting += 1);
+                for position in index.candidates(pod) {
+                    if let Some(account) = accounts.get_mut(position).filter(|one| one.selects(pod)) {
+                        account.starting += 1;
+                    }
+                }
             }
         }
-        all
+        Self { accounts, index, now }
     }
 
-    fn update(&mut self, pod: &Pod, change: fn(&mut Account<'a>)) {
-        let accounts = self
-            .accounts
-            .get_mut(pod_fields::namespace(pod))
-            .into_iter()
-            .flatten();
-        accounts.filter(|one| one.selects(pod)).for_each(change);
-    }
-
-    fn selecting(&self, pod: &Pod) -> impl Iterator<Item = &Account<'a>> {
-        self.accounts
-            .get(pod_fields::namespace(pod))
-            .into_iter()
-            .flatten()
-            .filter(|one| one.selects(pod))
+    fn selecting(&self, pod: &Pod) -> Vec<(usize, &Account<'a>)> {
+        let positions = self.index.candidates(pod).into_iter();
+        let accounts = positions.filter_map(|position| Some((position, self.accounts.get(position)?)));
+        accounts.filter(|(_, account)| account.selects(pod)).collect()
     }
 
     pub(super) fn of(&self, pod: &Pod) -> Vec<&'a PodDisruptionBudget> {
-        self.selecting(pod).map(|one| one.budget).collect()
+        self.selecting(pod).iter().map(|(_, one)| one.budget).collect()
+    }
+}
+
+/// What the drain changes of the [`Budgets`].
+pub(super) struct Disruptions<'a> {
+    budgets: &'a Budgets<'a>,
+    /// By the position of the PDB, the healthy pods that were evicted without a replacement.
+    lost: BTreeMap<usize, i32>,
+}
+
+impl<'a> Disruptions<'a> {
+    pub(super) const fn new(budgets: &'a Budgets<'a>) -> Self {
+        Self {
+            budgets,
+            lost: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn of(&self, pod: &Pod) -> Vec<&'a PodDisruptionBudget> {
+        self.budgets.of(pod)
     }
 
     /// Records that the pod is evicted and not replaced.
     pub(super) fn lose(&mut self, pod: &Pod) {
         if pod_fields::is_ready(pod) {
-            self.update(pod, |account| account.lost += 1);
+            for (position, _) in self.budgets.selecting(pod) {
+                *self.lost.entry(position).or_default() += 1;
+            }
         }
     }
 
@@ -143,49 +187,61 @@ impl<'a> Disruptions<'a> {
             return Some(
                 Blocks
                     .finding(reason.as_str(), message)
+                    .because(SEVERAL)
                     .with_command(format!("kubectl get pdb -n {namespace}")),
             );
         }
-        let account = self.selecting(pod).next()?;
-        let reason = account.rejection(health, is_surged.into())?.as_str();
-        let later = if is_stuck(pod, self.now) {
+        let (position, account) = self.budgets.selecting(pod).pop()?;
+        let lost = self.lost.get(&position).copied().unwrap_or_default();
+        let more = i32::from(is_surged) - lost;
+        let reason = account.rejection(health, more)?.as_str();
+        let later = if is_stuck(pod, self.budgets.now) {
             health
         } else {
             Health::Ready
         };
-        let opens = account
-            .rejection(later, account.starting + i32::from(is_surged))
-            .is_none();
+        let opens = account.rejection(later, account.starting + more).is_none();
         let (name, state) = (budgets::name(account.budget), budgets::describe(account.budget));
-        let finding = match budgets::verdict(account.budget) {
-            Verdict::NotObserved => Warns.finding(reason, state),
-            Verdict::NotComputable(_) if pods::is_daemon_set_pod(&pod.metadata) => {
-                Notes.finding("DaemonSetPod", format!("The pod stays. {state}"))
+        let (finding, cause) = match budgets::verdict(account.budget) {
+            Verdict::NotObserved => (Warns.finding(reason, state), "its PDB is not computed yet"),
+            Verdict::NotComputable(_) if pods::is_daemon_set_pod(&pod.metadata) => (
+                Notes.finding("DaemonSetPod", format!("The pod stays. {state}")),
+                NOT_COMPUTABLE,
+            ),
+            Verdict::NotComputable(_) => (Blocks.finding(reason, state), NOT_COMPUTABLE),
+            _ if opens => {
+                let message = format!("{state} The drain waits for pods that are starting.");
+                (
+                    Warns.finding("BudgetExhausted", message),
+                    "its PDB waits for pods that are starting",
+                )
             }
-            Verdict::NotComputable(_) => Blocks.finding(reason, state),
-            _ if opens => Warns.finding(
-                "BudgetExhausted",
-                format!("{state} The drain waits for pods that are starting."),
-            ),
-            Verdict::Never { .. } => match budgets::operator(account.budget) {
-                Some(owner) => Warns.finding(
-                    "BudgetNever",
-                    format!("{state} {owner} owns it. Unless its operator relaxes the PDB once the node is cordoned, the drain is blocked."),
-                ),
-                None => Blocks.finding("BudgetNever", state),
+            Verdict::Never { expected } => match budgets::operator(account.budget) {
+                Some(owner) => {
+                    let message = format!(
+                        "{state} {owner} owns it. Unless its operator relaxes the PDB once the node is cordoned, the drain is blocked."
+                    );
+                    (Warns.finding("BudgetNever", message), OF_OPERATOR)
+                }
+                None if expected == 0 => (Blocks.finding("BudgetNever", state), NOT_COMPUTABLE),
+                None if expected == 1 => (Blocks.finding("BudgetNever", state), ONLY_REPLICA),
+                None => (Blocks.finding("BudgetNever", state), EVERY_REPLICA),
             },
-            _ if account.lost > 0 => Blocks.finding(
-                "BudgetUsedUp",
-                format!(
+            _ if lost > 0 => {
+                let message = format!(
                     "The PDB {name} runs out: the pods that are evicted first get no running replacement."
-                ),
-            ),
-            _ => Blocks.finding(
-                "BudgetExhausted",
-                format!("{state} The others are missing, unschedulable or failing."),
-            ),
+                );
+                (Blocks.finding("BudgetUsedUp", message), USED_UP)
+            }
+            _ => {
+                let message = format!("{state} The others are missing, unschedulable or failing.");
+                (Blocks.finding("BudgetExhausted", message), OTHERS_FAIL)
+            }
         };
-        Some(finding.with_command(format!(
+        let is_kept_unready =
+            later == Health::Unready && [ONLY_REPLICA, EVERY_REPLICA, OTHERS_FAIL].contains(&cause);
+        let cause = if is_kept_unready { UNREADY } else { cause };
+        Some(finding.because(cause).with_command(format!(
             "kubectl describe {}",
             shell::object("pdb", name, namespace)
         )))

@@ -1,11 +1,11 @@
 //! The objects that a prediction rests on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, STATEFUL_SET_INTERCEPTOR};
-use drydock_client::nodemaintenance::{Escalation, NodeMaintenance, NodeMaintenanceSpec};
+use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_machinery::interceptors::Declarations;
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::placement::Volumes;
@@ -38,7 +38,7 @@ pub struct Facts {
     pub nodes: Vec<String>,
     /// Every pod on these nodes.
     pub pods: Vec<FoundPod>,
-    /// Every pod of the cluster, or at least of the namespaces of those pods.
+    /// Every pod of the cluster, or at least of the namespaces of those pods. Those in `pods` need not be repeated.
     pub all_pods: Vec<Pod>,
     /// All nodes; empty if they cannot be listed.
     pub all_nodes: Vec<Node>,
@@ -70,6 +70,8 @@ pub struct Facts {
     pub own: Vec<Pod>,
     /// The controller's `--surge`.
     pub surge: Mode,
+    /// Whether `surge` is an assumption, since the controller's flag could not be read.
+    pub is_surge_assumed: bool,
     /// The controller's `--surge-argo-rollouts`.
     pub surges_rollouts: bool,
     /// The controller's `--daemonset-gate`.
@@ -151,14 +153,24 @@ impl Facts {
         self.namespaces.get(pod_fields::namespace(pod))
     }
 
-    pub(super) fn escalation(&self) -> Escalation {
-        self.spec.escalation.clone().unwrap_or_default()
+    /// Whether the pod's surge, or the lack of it, follows from an assumption about the controller's flag.
+    pub(super) fn assumes_surge_mode(&self, found: &FoundPod) -> bool {
+        self.is_surge_assumed
+            && matches!(
+                self.consent(found),
+                Some(Ok(Consent::Implied) | Err(Skip::NotAnnotated(_)))
+            )
     }
 
-    /// Whether the drain skips interceptors or ignores PDBs at some time. Either ends a hook's block.
-    pub(super) fn escalates(&self) -> bool {
-        let steps = self.escalation();
-        steps.skip_interceptors_after_seconds.is_some() || steps.ignore_budgets_after_seconds.is_some()
+    /// Each known pod once.
+    pub(super) fn every_pod(&self) -> Vec<&Pod> {
+        let mut seen = HashSet::new();
+        let all = self
+            .all_pods
+            .iter()
+            .chain(self.pods.iter().map(|found| &found.pod));
+        all.filter(|pod| seen.insert((pod_fields::namespace(pod), pod_fields::name(pod))))
+            .collect()
     }
 
     pub(super) fn is_own(&self, pod: &Pod) -> bool {

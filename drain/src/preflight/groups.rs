@@ -1,21 +1,20 @@
-//! The group of a hook as the drain uses it up: a slot is freed only by a replacement that runs. [`Group`] decides, as it
+//! The group of a hook as the drain uses it up: a slot is freed only by a recapacity that runs. [`Group`] decides, as it
 //! does in the controller.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use drydock_client::evictionhook::EvictionHookSpec;
 use drydock_machinery::interceptors::hook::Selection;
-use drydock_machinery::placement::Placement;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
+use super::capacity::Capacity;
 use super::disruptions::is_stuck;
-use super::facts::Facts;
 use crate::hooks::group::{self, Census, Group, Health, Member};
 use crate::pod_fields;
 use crate::scheduling_gate::GATE;
 
-const LOST: &str = "gets no running replacement";
+const LOST: &str = "gets no running recapacity";
 
 /// Why a pod gets no slot, as a clause.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,14 +28,14 @@ pub(super) enum NoSlot {
 /// The members under one assumption about those that are unavailable.
 struct Outlook<'a> {
     members: Vec<Member<'a>>,
-    /// Those that were evicted, and whose replacement cannot run.
+    /// Those that were evicted, and whose recapacity cannot run.
     lost: Vec<Member<'a>>,
     group: Group,
 }
 
 pub(super) struct Groups<'a> {
     spec: &'a EvictionHookSpec,
-    placement: &'a Placement<'a>,
+    capacity: &'a Capacity<'a>,
     now: Timestamp,
     /// No member recovers.
     worst: Outlook<'a>,
@@ -49,14 +48,13 @@ impl<'a> Groups<'a> {
     pub(super) fn new(
         spec: &'a EvictionHookSpec,
         pods: &[&'a Pod],
-        facts: &Facts,
-        placement: &'a Placement<'a>,
+        drained: &BTreeSet<&str>,
+        capacity: &'a Capacity<'a>,
         now: Timestamp,
     ) -> Self {
-        let drained: HashSet<&str> = facts.nodes.iter().map(String::as_str).collect();
         let (mut worst, mut best) = (Vec::new(), Vec::new());
         for pod in pods.iter().filter(|pod| !is_gated(pod)) {
-            let member = member(spec, placement, pod);
+            let member = member(spec, capacity, pod);
             // A pod that is evicted starts anew elsewhere.
             let stays_down = is_stuck(pod, now) && !drained.contains(pod_fields::node(pod));
             match member.health {
@@ -75,22 +73,22 @@ impl<'a> Groups<'a> {
         };
         Self {
             spec,
-            placement,
+            capacity,
             now,
             worst: outlook(worst),
             best: outlook(best),
         }
     }
 
-    /// Records that the pod is evicted, and that no replacement runs.
+    /// Records that the pod is evicted, and that no recapacity runs.
     pub(super) fn lose(&mut self, pod: &'a Pod) {
-        let member = member(self.spec, self.placement, pod);
+        let member = member(self.spec, self.capacity, pod);
         // A Job may be done, or else it creates a pod that counts as a member.
         let is_of_job = crate::pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
-        let is_replacement_due = group::owner(&pod.metadata).is_some();
+        let is_recapacity_due = group::owner(&pod.metadata).is_some();
         for (outlook, is_lost) in [
-            (&mut self.worst, is_replacement_due || is_of_job),
-            (&mut self.best, is_replacement_due),
+            (&mut self.worst, is_recapacity_due || is_of_job),
+            (&mut self.best, is_recapacity_due),
         ] {
             if is_lost {
                 outlook.group.take(&member, LOST);
@@ -100,7 +98,7 @@ impl<'a> Groups<'a> {
     }
 
     pub(super) fn check(&self, selection: &Selection, pod: &'a Pod, is_surged: bool) -> Option<NoSlot> {
-        let member = member(self.spec, self.placement, pod);
+        let member = member(self.spec, self.capacity, pod);
         let obstacle = |outlook: &Outlook<'a>| {
             let without_surge = outlook.group.obstacle(selection, &member)?;
             if is_surged {
@@ -113,7 +111,7 @@ impl<'a> Groups<'a> {
         for_good.or_else(|| obstacle(&self.worst).map(NoSlot::ForNow))
     }
 
-    /// The group once the replacement of the pod is ready.
+    /// The group once the recapacity of the pod is ready.
     fn after_surge(&self, outlook: &Outlook<'a>, surged: &Member<'a>) -> Group {
         let lost: HashSet<&str> = outlook.lost.iter().map(|one| one.uid).collect();
         let mut members = outlook.members.clone();
@@ -124,7 +122,7 @@ impl<'a> Groups<'a> {
             }
         }
         members.push(Member {
-            uid: "replacement",
+            uid: "recapacity",
             ..surged.clone()
         });
         count(self.spec, &members, self.now)
@@ -149,13 +147,13 @@ fn is_gated(pod: &Pod) -> bool {
     gates.any(|gate| gate.name == GATE)
 }
 
-fn member<'a>(spec: &EvictionHookSpec, placement: &'a Placement<'a>, pod: &'a Pod) -> Member<'a> {
+fn member<'a>(spec: &EvictionHookSpec, capacity: &'a Capacity<'a>, pod: &'a Pod) -> Member<'a> {
     let metadata = &pod.metadata;
     Member {
         name: pod_fields::name(pod),
         uid: pod_fields::uid(pod),
         owner: group::owner(metadata).unwrap_or_default(),
-        zone: placement.node_of(pod).map(|node| group::zone(spec, node)),
+        zone: capacity.node_of(pod).map(|node| group::zone(spec, node)),
         created: metadata
             .creation_timestamp
             .as_ref()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR};
 use drydock_client::reason::Reason;
 use drydock_machinery::placement::is_node_ready;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::admission::Admission;
@@ -14,6 +14,7 @@ use super::facts::{Facts, FoundPod};
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
 use super::room::Room;
+use super::scope::Drain;
 use crate::interceptors::Declared;
 use crate::surge::{
     self, ABORT_AFTER, Consent, Deployment, DoubleCount, FullWait, InvalidAnnotation, Method, Mode, Obstacle,
@@ -36,7 +37,9 @@ pub(super) enum Handover {
     Aborted(String),
     /// It waits for the whole timeout, although the replacement cannot start for this reason.
     TimesOut(String, Option<FullWait>),
-    /// Nothing, for this reason.
+    /// It does not surge this pod of a Deployment.
+    Skipped(Skip),
+    /// Nothing, for this reason, which is empty without Drydock.
     None(String),
 }
 
@@ -45,9 +48,12 @@ impl Handover {
         matches!(self, Self::Surged(_) | Self::Raised)
     }
 
-    /// What the handover costs.
-    pub(super) fn findings(&self, facts: &Facts, pod: &Pod) -> Vec<Finding> {
-        let unschedulable = |message| vec![Warns.finding(Reason::ReplacementUnschedulable.as_str(), message)];
+    /// What the handover costs. `service` selects the pod.
+    pub(super) fn findings(&self, pod: &Pod, service: Option<&Service>) -> Vec<Finding> {
+        let unschedulable = |message| {
+            let finding = Warns.finding(Reason::ReplacementUnschedulable.as_str(), message);
+            vec![finding.because("the eviction waits for a replacement that cannot start")]
+        };
         match self {
             Self::Aborted(why) => unschedulable(format!(
                 "The eviction waits {} s for a replacement, or longer if a node autoscaler adds a node: {why}.",
@@ -61,9 +67,9 @@ impl Handover {
                 let message = "Only a surge can move the pod, and it may leave the topology spread skewed.";
                 let skew =
                     (*obstacle == Some(Obstacle::Spread)).then(|| Warns.finding("SpreadAtRisk", message));
-                skew.into_iter().chain(missing_pre_stop(facts, pod)).collect()
+                skew.into_iter().chain(missing_pre_stop(pod, service)).collect()
             }
-            Self::Raised | Self::Paced(_) | Self::None(_) => Vec::new(),
+            Self::Raised | Self::Paced(_) | Self::Skipped(_) | Self::None(_) => Vec::new(),
         }
     }
 }
@@ -108,21 +114,18 @@ pub(super) fn invalid_annotations(facts: &Facts, pod: &Pod) -> Vec<Finding> {
         .collect()
 }
 
-fn missing_pre_stop(facts: &Facts, pod: &Pod) -> Option<Finding> {
-    let labels = pod
-        .metadata
-        .labels
-        .as_ref()
-        .filter(|_| surge::lacks_pre_stop(pod))?;
-    let service = facts.services.iter().find(|service| {
-        service.metadata.namespace == pod.metadata.namespace && surge::is_backend(service, labels)
-    })?;
+fn missing_pre_stop(pod: &Pod, service: Option<&Service>) -> Option<Finding> {
+    let service = service.filter(|_| surge::lacks_pre_stop(pod))?;
     let message = format!(
         "{} is behind the Service {} and has no preStop hook: requests on open connections can fail when a pod stops.",
         pod_fields::workload(pod)?,
         service.metadata.name.as_deref()?
     );
-    Some(Notes.finding("NoPreStop", message))
+    Some(
+        Notes
+            .finding("NoPreStop", message)
+            .because("it is behind a Service and has no preStop hook"),
+    )
 }
 
 /// The replicas of a workload as the drain evicts them.
@@ -138,6 +141,7 @@ pub(super) struct Replicas {
 /// The simulated cluster at the moment of a pod's turn.
 pub(super) struct Moment<'s, 'a> {
     pub(super) facts: &'a Facts,
+    pub(super) drain: &'a Drain<'a>,
     pub(super) room: &'s Room<'a>,
     pub(super) admission: &'s Admission<'a>,
     pub(super) disruptions: &'s Disruptions<'a>,
@@ -149,8 +153,13 @@ pub(super) struct Moment<'s, 'a> {
 
 impl Moment<'_, '_> {
     pub(super) fn handover(&self, found: &FoundPod, declared: &Declared) -> Handover {
+        if self.drain.is_plain {
+            return Handover::None(String::new());
+        }
         match self.of_controller(found, declared) {
-            Handover::None(_) | Handover::Paced(_) if self.is_raised(&found.pod, declared) => {
+            Handover::Skipped(_) | Handover::None(_) | Handover::Paced(_)
+                if self.is_raised(&found.pod, declared) =>
+            {
                 Handover::Raised
             }
             handover => handover,
@@ -168,7 +177,7 @@ impl Moment<'_, '_> {
             .iter()
             .any(|one| one.name == HPA_INTERCEPTOR);
         let is_skipped =
-            facts.surge == Mode::Off || facts.escalation().skip_interceptors_after_seconds == Some(0);
+            facts.surge == Mode::Off || self.drain.escalation().skip_interceptors_after_seconds == Some(0);
         let is_tied_to_node =
             |one: &Deployment| one.template.is_pinned || self.exclusive_claim(pod, one).is_some();
         workload.is_raised(is_named)
@@ -204,7 +213,7 @@ impl Moment<'_, '_> {
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
         let none = |why: &str| Handover::None(why.to_owned());
         let kind = pods::workload(&pod.metadata).map(|(kind, _)| kind);
-        if facts.escalation().skip_interceptors_after_seconds == Some(0) {
+        if self.drain.escalation().skip_interceptors_after_seconds == Some(0) {
             return none(if kind.and_then(Owner::named).is_some() {
                 "the drain skips interceptors"
             } else {
@@ -212,7 +221,7 @@ impl Moment<'_, '_> {
             });
         }
         let deployment = facts.workloads.of(pod).and_then(|one| one.deployment.as_ref());
-        let skipped = |skip: Skip| Handover::None(skip.to_string());
+        let skipped = Handover::Skipped;
         match (deployment.zip(facts.consent(found)), kind) {
             (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != Mode::Off => self
                 .no_replacement(pod, false)

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use drydock_client::evictionhook::{ACCEPTED, AcceptedReason, EvictionHook, PROTECTED};
 use drydock_machinery::interceptors::hook::Selection;
-use drydock_machinery::placement::Placement;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
+use super::capacity::Capacity;
 use super::facts::{Facts, FoundPod};
 use super::groups::{Groups, NoSlot};
+use super::index::by_namespace;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::report::{Finding, Severity};
+use super::scope::Drain;
 use crate::busy::can_finish;
 use crate::hooks::{self, Allowance, Evaluation, Ranking, target};
 use crate::pod_fields;
@@ -21,13 +23,17 @@ use crate::pods::Profile;
 struct Account<'a> {
     hook: &'a EvictionHook,
     selection: Selection,
-    /// `None` for a hook without a group.
-    groups: Option<Groups<'a>>,
+    /// The pods that it selects, and that have not ended.
+    members: Vec<&'a Pod>,
     /// Which other hook wants other pods last.
     conflict: Option<String>,
 }
 
-impl Account<'_> {
+impl<'a> Account<'a> {
+    fn key(&self) -> (&'a str, &'a str) {
+        (hooks::namespace(self.hook), hooks::name(self.hook))
+    }
+
     fn selects(&self, pod: &Pod) -> bool {
         self.selection.selects(Profile::of(pod).labels)
     }
@@ -79,26 +85,56 @@ pub(super) enum Awaited {
     WithoutLimit,
 }
 
-/// The order of the pods in each namespace that has hooks.
-pub(super) fn rankings(facts: &Facts) -> BTreeMap<&str, Ranking> {
-    let compile = |hook: &EvictionHook| Selection::of(hook).ok().map(Arc::new);
-    let all = by_namespace(&facts.hooks, hooks::namespace).into_iter();
-    all.map(|(namespace, hooks)| (namespace, Ranking::new(hooks, compile)))
-        .collect()
-}
-
-fn by_namespace<T>(objects: &[T], namespace: fn(&T) -> &str) -> BTreeMap<&str, Vec<&T>> {
-    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for object in objects {
-        all.entry(namespace(object)).or_default().push(object);
-    }
-    all
-}
-
-/// The hooks, by namespace.
-pub(super) struct Hooks<'a> {
+/// The hooks before any drain.
+pub(super) struct AllHooks<'a> {
+    /// By namespace.
     accounts: BTreeMap<&'a str, Vec<Account<'a>>>,
+    /// The order of the pods in each namespace that has hooks.
+    pub(super) rankings: BTreeMap<&'a str, Ranking>,
     pub(super) allowance: Allowance,
+}
+
+impl<'a> AllHooks<'a> {
+    pub(super) fn new(facts: &'a Facts, all_pods: &[&'a Pod]) -> Self {
+        let pods = by_namespace(all_pods.iter().copied(), |pod| &pod.metadata);
+        let compile = |hook: &EvictionHook| Selection::of(hook).ok().map(Arc::new);
+        let all = by_namespace(&facts.hooks, |hook| &hook.metadata).into_iter();
+        let rankings: BTreeMap<_, _> = all
+            .map(|(namespace, hooks)| (namespace, Ranking::new(hooks, compile)))
+            .collect();
+        let mut accounts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for hook in &facts.hooks {
+            let Ok(selection) = Selection::of(hook) else {
+                continue;
+            };
+            let namespace = hooks::namespace(hook);
+            let mut members = pods.get(namespace).cloned().unwrap_or_default();
+            members.retain(|pod| !pod_fields::is_terminal(pod) && selection.selects(Profile::of(pod).labels));
+            let labels: Vec<_> = members.iter().map(|pod| Profile::of(pod).labels).collect();
+            let ranking = rankings.get(namespace);
+            let conflict = ranking.and_then(|ranking| ranking.conflict(hooks::name(hook), &labels));
+            accounts.entry(namespace).or_default().push(Account {
+                hook,
+                selection,
+                members,
+                conflict,
+            });
+        }
+        Self {
+            accounts,
+            rankings,
+            allowance: Allowance::default(),
+        }
+    }
+}
+
+/// The hooks as one drain uses their groups up.
+pub(super) struct Hooks<'a> {
+    all: &'a AllHooks<'a>,
+    /// Whether the drain runs no hook.
+    is_skipped: bool,
+    /// By the namespace and name of the hook, the groups that have a pod in the drain.
+    groups: BTreeMap<(&'a str, &'a str), Groups<'a>>,
     /// Warns if an escalation will end the block; otherwise Blocks.
     blocking: Severity,
     /// After how many seconds the drain skips interceptors. That ends every wait of a hook.
@@ -108,52 +144,58 @@ pub(super) struct Hooks<'a> {
 }
 
 impl<'a> Hooks<'a> {
-    pub(super) fn new(facts: &'a Facts, placement: &'a Placement<'a>, now: Timestamp) -> Self {
-        let escalation = facts.escalation();
-        let mut all = Self {
-            accounts: BTreeMap::new(),
-            allowance: Allowance::default(),
-            blocking: if facts.escalates() { Warns } else { Blocks },
+    pub(super) fn new(
+        all: &'a AllHooks<'a>,
+        capacity: &'a Capacity<'a>,
+        drain: &Drain<'_>,
+        now: Timestamp,
+    ) -> Self {
+        let escalation = drain.escalation();
+        let mut hooks = Self {
+            all,
+            is_skipped: drain.is_plain || escalation.skip_interceptors_after_seconds == Some(0),
+            groups: BTreeMap::new(),
+            blocking: if drain.escalates() { Warns } else { Blocks },
             skip_after: escalation.skip_interceptors_after_seconds,
             ignore_budgets_after: escalation.ignore_budgets_after_seconds,
         };
-        if all.skip_after == Some(0) {
-            return all;
+        for found in drain.pods {
+            for account in hooks.of(&found.pod) {
+                let spec = &account.hook.spec;
+                if spec.effective_group().is_some() {
+                    let count = || Groups::new(spec, &account.members, &drain.nodes, capacity, now);
+                    hooks.groups.entry(account.key()).or_insert_with(count);
+                }
+            }
         }
-        let (pods, rankings) = (
-            by_namespace(&facts.all_pods, pod_fields::namespace),
-            rankings(facts),
-        );
-        for hook in &facts.hooks {
-            let Ok(selection) = Selection::of(hook) else {
-                continue;
-            };
-            let namespace = hooks::namespace(hook);
-            let mut members = pods.get(namespace).cloned().unwrap_or_default();
-            members.retain(|pod| !pod_fields::is_terminal(pod) && selection.selects(Profile::of(pod).labels));
-            let labels: Vec<_> = members.iter().map(|pod| Profile::of(pod).labels).collect();
-            let (ranking, group) = (rankings.get(namespace), hook.spec.effective_group());
-            all.accounts.entry(namespace).or_default().push(Account {
-                hook,
-                selection,
-                groups: group.map(|_| Groups::new(&hook.spec, &members, facts, placement, now)),
-                conflict: ranking.and_then(|ranking| ranking.conflict(hooks::name(hook), &labels)),
-            });
-        }
-        all
+        hooks
     }
 
-    fn of(&self, pod: &Pod) -> impl Iterator<Item = &Account<'a>> {
-        let accounts = self.accounts.get(pod_fields::namespace(pod));
-        accounts.into_iter().flatten().filter(|one| one.selects(pod))
+    fn of(&self, pod: &Pod) -> Vec<&'a Account<'a>> {
+        if self.is_skipped {
+            return Vec::new();
+        }
+        let accounts = self.all.accounts.get(pod_fields::namespace(pod));
+        accounts
+            .into_iter()
+            .flatten()
+            .filter(|one| one.selects(pod))
+            .collect()
+    }
+
+    /// Whether a hook limits how many pods like this one are evicted at a time.
+    pub(super) fn has_group(&self, pod: &Pod) -> bool {
+        self.of(pod)
+            .iter()
+            .any(|one| self.groups.contains_key(&one.key()))
     }
 
     /// Records that the pod is evicted, and that no replacement runs.
     pub(super) fn lose(&mut self, pod: &'a Pod) {
-        let accounts = self.accounts.get_mut(pod_fields::namespace(pod));
-        let selecting = accounts.into_iter().flatten().filter(|one| one.selects(pod));
-        for groups in selecting.filter_map(|one| one.groups.as_mut()) {
-            groups.lose(pod);
+        for account in self.of(pod) {
+            if let Some(groups) = self.groups.get_mut(&account.key()) {
+                groups.lose(pod);
+            }
         }
     }
 
@@ -179,7 +221,7 @@ impl<'a> Hooks<'a> {
             );
             let conflict = account.conflict.clone();
             findings.extend(conflict.map(|message| Warns.finding("HookOrderConflict", message)));
-            if account.groups.is_some() && !has_budget && !account.is_reported_protected() {
+            if self.groups.contains_key(&account.key()) && !has_budget && !account.is_reported_protected() {
                 let message = format!(
                     "No PDB selects the pods of EvictionHook {name}: direct evictions ignore its limit."
                 );
@@ -201,7 +243,8 @@ impl<'a> Hooks<'a> {
         }
         let waiting = self
             .of(&found.pod)
-            .filter(|one| one.awaits_end(found, &self.allowance));
+            .into_iter()
+            .filter(|one| one.awaits_end(found, &self.all.allowance));
         let specs: Vec<_> = waiting.map(|one| &one.hook.spec).collect();
         if specs.is_empty() {
             return Awaited::No;
@@ -225,7 +268,7 @@ impl<'a> Hooks<'a> {
     /// Why the hook would fail for the pod as it is now.
     fn fault(&self, account: &Account<'_>, found: &FoundPod) -> Option<Finding> {
         let (hook, spec) = (account.hook, &account.hook.spec);
-        let evaluation = account.evaluate(found, &self.allowance);
+        let evaluation = account.evaluate(found, &self.all.allowance);
         let failure_keeps_pod = evaluation != Evaluation::NotApplicable && spec.blocks_on_failure();
         let severity = |is_certain: bool| {
             if is_certain && failure_keeps_pod {
@@ -253,7 +296,7 @@ impl<'a> Hooks<'a> {
             return None;
         }
         let name = hooks::name(account.hook);
-        Some(match account.groups.as_ref()?.check(&account.selection, pod, is_surged)? {
+        Some(match self.groups.get(&account.key())?.check(&account.selection, pod, is_surged)? {
             NoSlot::ForNow(cause) => Warns.finding(
                 "HookGroupExhausted",
                 format!("EvictionHook {name} keeps the pod while other members are unavailable: {cause}."),

@@ -23,7 +23,11 @@ fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
         ),
         Wait::HookJob { until } => until.is_none_or(|until| now < until).then(|| wait.describe())?,
     };
-    Some(Warns.finding(wait.reason().as_str(), message))
+    Some(
+        Warns
+            .finding(wait.reason().as_str(), message)
+            .because("the drain waits for its pods to finish"),
+    )
 }
 
 /// What an eviction costs the Job of this name. The finding of the hook describes a wait without a limit.
@@ -38,7 +42,11 @@ fn lost_work(job: &str, awaited: Awaited) -> Option<Finding> {
         ),
         Awaited::WithoutLimit => return None,
     };
-    Some(Warns.finding("Job", message))
+    Some(
+        Warns
+            .finding("Job", message)
+            .because("its running pods may lose unsaved work"),
+    )
 }
 
 pub(super) fn check(
@@ -62,15 +70,23 @@ pub(super) fn check(
         findings.push(Warns.finding(Reason::BusyPod.as_str(), NOT_WAITING));
     }
     match pods::workload(&pod.metadata) {
-        None => findings.push(Warns.finding(
-            "Unmanaged",
-            "Nothing creates these pods again: they have no controller.",
-        )),
+        None => findings.push(
+            Warns
+                .finding(
+                    "Unmanaged",
+                    "Nothing creates these pods again: they have no controller.",
+                )
+                .because("a pod without a controller is deleted for good"),
+        ),
         Some(("Job", name)) if !waits => findings.extend(lost_work(name, awaited)),
         Some(_) => {}
     }
     if profile.has_empty_dir {
-        findings.push(Notes.finding("EmptyDir", "What these pods have in emptyDir volumes is lost."));
+        findings.push(
+            Notes
+                .finding("EmptyDir", "What these pods have in emptyDir volumes is lost.")
+                .because("its emptyDir data is lost"),
+        );
     }
     for claim in claims(pod) {
         let spec = volumes.get(&claim).and_then(|volume| volume.spec.as_ref());
@@ -78,13 +94,17 @@ pub(super) fn check(
         if spec.is_some_and(|spec| {
             spec.node_affinity.is_none() && (spec.host_path.is_some() || spec.local.is_some())
         }) {
-            findings.push(Warns.finding(
-                "PinnedVolume",
-                format!(
-                    "The data of claim {} stays on this node: a replacement starts without it.",
-                    claim.1
-                ),
-            ));
+            findings.push(
+                Warns
+                    .finding(
+                        "PinnedVolume",
+                        format!(
+                            "The data of claim {} stays on this node: a replacement starts without it.",
+                            claim.1
+                        ),
+                    )
+                    .because("the data of its volume stays on the node"),
+            );
         }
     }
     if ["/spec/workloadRef", "/spec/schedulingGroup"]

@@ -1,12 +1,17 @@
-//! The node that Karpenter would add for a replacement that fits nowhere.
+//! Nodes that do not exist yet: the one that Karpenter would add for a replacement that fits nowhere, and the spare nodes of
+//! an upgrade.
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use drydock_client::nodemaintenance::DRAIN_TAINT;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::report::Finding;
 use super::report::Severity::Notes;
 use crate::karpenter::node_pool;
+use crate::nodes::AUTOSCALER_TAINT;
 use crate::pod_fields;
+
+pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Stands for the name of that node. No real node can have it.
 pub(super) const NEW_NODE: &str = "(new)";
@@ -15,7 +20,7 @@ pub(super) const NEW_NODE: &str = "(new)";
 pub(super) fn next_of_pool(node: &Node) -> Option<Node> {
     node_pool(node)?;
     let mut labels = node.metadata.labels.clone()?;
-    labels.insert("kubernetes.io/hostname".to_owned(), NEW_NODE.to_owned());
+    labels.insert(HOSTNAME.to_owned(), NEW_NODE.to_owned());
     Some(Node {
         metadata: ObjectMeta {
             name: Some(NEW_NODE.to_owned()),
@@ -26,6 +31,48 @@ pub(super) fn next_of_pool(node: &Node) -> Option<Node> {
     })
 }
 
+/// A ready copy of the node under another name, without the taints that come from its state.
+pub(super) fn spare(node: &Node, number: usize) -> Node {
+    let name = format!("(spare {number})");
+    let mut labels = node.metadata.labels.clone().unwrap_or_default();
+    // The drivers of local volumes put the node's name into labels of their own.
+    let names = [node.metadata.name.clone(), labels.get(HOSTNAME).cloned()];
+    for value in labels.values_mut() {
+        if names.iter().flatten().any(|name| name == value) {
+            value.clone_from(&name);
+        }
+    }
+    let mut taints = node
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.taints.clone())
+        .unwrap_or_default();
+    taints.retain(|taint| {
+        !taint.key.starts_with("node.kubernetes.io/")
+            && ![DRAIN_TAINT, AUTOSCALER_TAINT, "karpenter.sh/disrupted"].contains(&taint.key.as_str())
+    });
+    Node {
+        metadata: ObjectMeta {
+            name: Some(name),
+            labels: Some(labels),
+            ..ObjectMeta::default()
+        },
+        spec: Some(NodeSpec {
+            taints: Some(taints),
+            ..NodeSpec::default()
+        }),
+        status: Some(NodeStatus {
+            allocatable: node.status.as_ref().and_then(|status| status.allocatable.clone()),
+            conditions: Some(vec![NodeCondition {
+                type_: "Ready".to_owned(),
+                status: "True".to_owned(),
+                ..NodeCondition::default()
+            }]),
+            ..NodeStatus::default()
+        }),
+    }
+}
+
 /// Says that the pod's replacement depends on the pool of its node.
 pub(super) fn finding(pod: &Pod, node: &Node) -> Option<Finding> {
     let message = format!(
@@ -33,5 +80,9 @@ pub(super) fn finding(pod: &Pod, node: &Node) -> Option<Finding> {
         pod_fields::workload(pod)?,
         node_pool(node)?
     );
-    Some(Notes.finding("NewNode", message))
+    Some(
+        Notes
+            .finding("NewNode", message)
+            .because("a replacement needs a new node from Karpenter"),
+    )
 }

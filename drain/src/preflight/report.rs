@@ -35,6 +35,9 @@ pub struct Finding {
     /// A command that shows more or helps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// A clause that like findings of different workloads share. Empty if the message names no object.
+    #[serde(skip)]
+    pub cause: String,
 }
 
 impl Severity {
@@ -46,11 +49,27 @@ impl Severity {
             pods: Vec::new(),
             message: message.into(),
             command: None,
+            cause: String::new(),
         }
     }
 }
 
 impl Finding {
+    /// What it has in common with like findings.
+    #[must_use]
+    pub fn summary(&self) -> &str {
+        if self.cause.is_empty() {
+            self.message.trim_end_matches('.')
+        } else {
+            &self.cause
+        }
+    }
+
+    pub(super) fn because(mut self, cause: impl Into<String>) -> Self {
+        self.cause = cause.into();
+        self
+    }
+
     pub(super) fn with_command(mut self, command: impl Into<Option<String>>) -> Self {
         self.command = command.into();
         self

@@ -1,5 +1,6 @@
 //! What happens to a pod's request before its eviction: interceptors, and what blocks an existing request.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
@@ -11,6 +12,7 @@ use super::activity::{Heard, heard};
 use super::facts::Facts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
+use super::scope::Drain;
 use crate::interceptors::Declared;
 use crate::times::ago;
 use crate::{agent, pod_fields, pods};
@@ -22,7 +24,7 @@ pub(super) struct Requests<'a> {
     /// The unfinished ones, by the UID of their pod.
     open: BTreeMap<&'a str, &'a EvictionRequest>,
     /// By the name of the interceptor.
-    activity: BTreeMap<String, Option<Finding>>,
+    activity: RefCell<BTreeMap<String, Option<Finding>>>,
     now: Timestamp,
 }
 
@@ -35,27 +37,27 @@ impl<'a> Requests<'a> {
         Self {
             facts,
             open,
-            activity: BTreeMap::new(),
+            activity: RefCell::default(),
             now,
         }
     }
 
-    pub(super) fn check(&mut self, pod: &Pod, declared: &Declared) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.blocked(pod));
+    pub(super) fn check(&self, drain: &Drain<'_>, pod: &Pod, declared: &Declared) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(self.blocked(drain, pod));
         for fault in &declared.warnings {
             findings.push(Warns.finding(
                 "InterceptorSkipped",
                 format!("An interceptor declaration is invalid: {fault}"),
             ));
         }
-        let waits = self.facts.escalation().skip_interceptors_after_seconds != Some(0);
+        let waits = drain.escalation().skip_interceptors_after_seconds != Some(0);
         for fault in declared.unreadable.iter().filter(|_| waits) {
             let message = format!(
                 "The eviction waits for a correction, for one heartbeat deadline (20 minutes by default) at most: {fault}"
             );
             findings.push(Warns.finding(Reason::InterceptorAnnotation.as_str(), message));
         }
-        let is_skipped = self.facts.escalation().skip_interceptors_after_seconds.is_some();
+        let is_skipped = drain.escalation().skip_interceptors_after_seconds.is_some();
         let until_skipped = if is_skipped { Warns } else { Blocks };
         if let Some(excess) = &declared.excess {
             findings.push(until_skipped.finding(
@@ -77,7 +79,8 @@ impl<'a> Requests<'a> {
             .iter()
             .filter(|one| waits && !is_agent(&one.name))
         {
-            let known = self.activity.entry(interceptor.name.clone());
+            let mut all = self.activity.borrow_mut();
+            let known = all.entry(interceptor.name.clone());
             findings.extend(
                 known
                     .or_insert_with_key(|name| activity(name, self.facts, self.now))
@@ -88,7 +91,7 @@ impl<'a> Requests<'a> {
     }
 
     /// What only an attempt shows.
-    fn blocked(&self, pod: &Pod) -> Option<Finding> {
+    fn blocked(&self, drain: &Drain<'_>, pod: &Pod) -> Option<Finding> {
         use Reason as R;
         let status = self.open.get(pod_fields::uid(pod))?.status.as_ref()?;
         let condition = status
@@ -97,8 +100,8 @@ impl<'a> Requests<'a> {
             .find(|one| one.type_ == BLOCKED && one.status == "True")?;
         let reason = Reason::parse(&condition.reason)?;
         let severity = match reason {
-            R::Webhook if self.facts.escalation().ignore_budgets_after_seconds.is_some() => Warns,
-            R::HookFailed if self.facts.escalates() => Warns,
+            R::Webhook if drain.escalation().ignore_budgets_after_seconds.is_some() => Warns,
+            R::HookFailed if drain.escalates() => Warns,
             R::Webhook | R::HookFailed | R::ClockSkew | R::Restored | R::NotDeleting => Blocks,
             R::Throttled
             | R::EvictionFailed

@@ -1,17 +1,21 @@
 //! Places replacements on the nodes that stay in service, each on the first where it fits.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_machinery::anti_affinity::AntiAffinity;
-use drydock_machinery::placement::{Pinned, Placement, is_node_ready};
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use drydock_machinery::placement::{Pinned, Placement};
+use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
-use super::facts::Facts;
+use super::alike::name;
+use super::capacity::{Capacity, OpenNode, priority};
+use super::index::namespace;
 use super::pools::{NEW_NODE, next_of_pool};
-use super::resources::{Amounts, HOST_PORT, ONE, amounts, requests};
-use crate::pod_fields;
+use super::resources::{Amounts, requests};
+use super::scope::{Drain, Luck, Scarce};
 use crate::surge::{Constraints, Layout, Obstacle, Topology};
+use crate::{pod_fields, pods};
 
 /// Why a replacement fits nowhere. Later variants are closer to a fit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -30,198 +34,291 @@ pub(super) enum NoRoom {
     Resource(String),
 }
 
-struct OpenNode<'a> {
-    node: &'a Node,
-    allocatable: Amounts,
-    /// By the priority of the pods.
-    used: BTreeMap<i32, Amounts>,
-}
-
-impl<'a> OpenNode<'a> {
-    fn new(node: &'a Node) -> Self {
-        Self {
-            node,
-            allocatable: amounts(
-                node.status
-                    .as_ref()
-                    .and_then(|status| status.allocatable.as_ref()),
-            ),
-            used: BTreeMap::new(),
+impl NoRoom {
+    /// The message without the name of a claim.
+    pub(super) fn cause(&self) -> String {
+        match self {
+            Self::Volume(_) => "its volume cannot be used on another schedulable node".to_owned(),
+            other => other.to_string(),
         }
     }
-
-    fn add(&mut self, pod: &Pod) {
-        let used = self.used.entry(priority(pod)).or_default();
-        for (name, amount) in requests(pod) {
-            let sum = used.entry(name).or_default();
-            *sum = sum.saturating_add(amount);
-        }
-    }
-
-    /// A resource that is short even after preempting the pods below this priority.
-    fn lacks(&self, needed: &Amounts, priority: i32) -> Option<String> {
-        let short = needed.iter().find(|(name, amount)| {
-            let used = self
-                .used
-                .range(priority..)
-                .filter_map(|(_, used)| used.get(*name));
-            let all = match self.allocatable.get(*name) {
-                Some(all) => *all,
-                None if name.starts_with(HOST_PORT) => ONE,
-                // Nodes of standalone mode report no capacity.
-                None if self.allocatable.is_empty() => i128::MAX,
-                None => 0,
-            };
-            used.copied().fold(**amount, i128::saturating_add) > all
-        });
-        short.map(|(name, _)| name.clone())
-    }
 }
 
-fn priority(pod: &Pod) -> i32 {
-    pod.spec
-        .as_ref()
-        .and_then(|spec| spec.priority)
-        .unwrap_or_default()
-}
+/// Pods, each with its node.
+type Placed<'p> = Vec<(&'p ObjectMeta, &'p Node)>;
 
 fn constraints(pod: &Pod) -> Constraints {
     pod.spec.as_ref().map(Constraints::of).unwrap_or_default()
 }
 
-/// The cluster as the drain changes it.
+/// What [`Placement::fits`] reads of a pod's replacement. Pods move, so anti-affinity is checked apart from it.
+fn replacement(pod: &Pod) -> Pod {
+    let spec = pod.spec.as_ref().map(|spec| {
+        let volumes = spec.volumes.iter().flatten();
+        let claimed = volumes.filter(|one| one.persistent_volume_claim.is_some());
+        PodSpec {
+            node_selector: spec.node_selector.clone(),
+            affinity: spec.affinity.as_ref().map(|all| Affinity {
+                node_affinity: all.node_affinity.clone(),
+                ..Affinity::default()
+            }),
+            tolerations: spec.tolerations.clone(),
+            volumes: Some(claimed.cloned().collect()),
+            ..PodSpec::default()
+        }
+    });
+    Pod {
+        metadata: ObjectMeta {
+            namespace: pod.metadata.namespace.clone(),
+            ..ObjectMeta::default()
+        },
+        spec: Some(spec.unwrap_or_default()),
+        status: None,
+    }
+}
+
+/// The selectors of the pod's required anti-affinity and of its hard topology spread constraints.
+fn selectors(pod: &Pod) -> impl Iterator<Item = &LabelSelector> {
+    let terms = pod.spec.iter().filter_map(|spec| {
+        let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
+        rules.required_during_scheduling_ignored_during_execution.as_ref()
+    });
+    let spreads = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
+    let spreads = spreads.filter(|one| one.when_unsatisfiable == "DoNotSchedule");
+    let of_terms = terms.flatten().filter_map(|term| term.label_selector.as_ref());
+    of_terms.chain(spreads.filter_map(|one| one.label_selector.as_ref()))
+}
+
+/// The most topology domains that one of the pod's constraints asks for.
+fn min_domains(pod: &Pod) -> usize {
+    let spreads = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
+    let counts = spreads.filter_map(|one| usize::try_from(one.min_domains?).ok());
+    counts.fold(1, usize::max)
+}
+
+/// What the drain changes of the [`Capacity`].
 pub(super) struct Room<'a> {
-    /// Without pods: they move, so anti-affinity is checked here.
-    placement: &'a Placement<'a>,
-    namespaces: &'a BTreeMap<String, Namespace>,
-    open: BTreeMap<&'a str, OpenNode<'a>>,
-    /// Where each pod or its replacement runs, by namespace and name.
-    located: BTreeMap<&'a str, BTreeMap<&'a str, (&'a Pod, &'a Node)>>,
+    capacity: &'a Capacity<'a>,
+    drain: &'a Drain<'a>,
+    spares: Vec<OpenNode<'a>>,
+    /// By node, the pods whose replacements run there, with their requests.
+    added: BTreeMap<&'a str, Vec<(&'a Pod, Amounts)>>,
+    /// Where the replacements of evicted pods run, by namespace and name.
+    moved: BTreeMap<(&'a str, &'a str), Option<&'a Node>>,
+    pub(super) scarce: RefCell<Scarce>,
 }
 
 impl<'a> Room<'a> {
-    pub(super) fn new(placement: &'a Placement<'a>, facts: &'a Facts) -> Self {
-        let mut room = Self {
-            placement,
-            namespaces: &facts.namespaces,
-            open: BTreeMap::new(),
-            located: BTreeMap::new(),
-        };
-        for (&name, &node) in &placement.nodes {
-            let is_cordoned = node.spec.iter().any(|spec| spec.unschedulable == Some(true));
-            if is_node_ready(node) && !is_cordoned && !placement.closing.contains(name) {
-                room.open.insert(name, OpenNode::new(node));
+    pub(super) fn new(capacity: &'a Capacity<'a>, drain: &'a Drain<'a>) -> Self {
+        let mut spares: Vec<_> = drain
+            .spares
+            .iter()
+            .map(|node| OpenNode::new(node, None))
+            .collect();
+        for spare in &mut spares {
+            for pod in drain.pods.iter().map(|found| &found.pod) {
+                if pods::is_daemon_set_pod(&pod.metadata) && !pod_fields::is_terminal(pod) {
+                    spare.add(pod);
+                }
             }
         }
-        for pod in &facts.all_pods {
-            if !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none() {
-                room.put(pod, pod_fields::node(pod));
-            }
+        Self {
+            capacity,
+            drain,
+            spares,
+            added: BTreeMap::new(),
+            moved: BTreeMap::new(),
+            scarce: RefCell::default(),
         }
-        room
     }
 
     pub(super) fn has_schedulable_node(&self, pod: &Pod) -> bool {
-        let open = self.open.values().map(|open| open.node);
-        self.placement.nodes.is_empty() || constraints(pod).allow_any(open, self.placement.node_of(pod))
+        let nodes = self.stand_ins(pod, &Placed::new()).into_iter();
+        let open = nodes.filter_map(|(node, is_open)| is_open.then_some(node));
+        self.capacity.nodes.is_empty() || constraints(pod).allow_any(open, self.capacity.node_of(pod))
     }
 
     /// What the scheduling rules have against a surge of the pod.
     pub(super) fn obstacle(&self, pod: &Pod) -> Option<Obstacle> {
-        self.topology(pod, true).obstacle(self.placement.node_of(pod)?)
+        let host = self.capacity.node_of(pod)?;
+        self.topology(pod, self.others(pod, true)).obstacle(host)
     }
 
-    fn topology(&self, pod: &Pod, is_surge: bool) -> Topology {
+    /// Nodes among which the scheduler's rules decide for the pod as among all nodes, and whether each is open.
+    fn stand_ins(&self, pod: &Pod, others: &Placed<'_>) -> Vec<(&'a Node, bool)> {
+        let capacity = self.capacity;
+        let mut special: BTreeSet<&str> = capacity.alike.named(pod, &capacity.volumes);
+        special.extend(others.iter().map(|(_, node)| name(node)));
+        special.extend(self.drain.nodes.iter().copied());
+        let nodes = special
+            .iter()
+            .filter_map(|name| capacity.nodes.get(*name).copied());
+        let nodes = nodes.chain(capacity.alike.sample(&special, min_domains(pod)));
+        let is_open = |name: &str| capacity.open.contains_key(name) && !self.drain.nodes.contains(name);
+        let spares = self.spares.iter().map(|spare| (spare.node, true));
+        nodes
+            .map(|node| (node, is_open(name(node))))
+            .chain(spares)
+            .collect()
+    }
+
+    fn topology(&self, pod: &Pod, others: Placed<'_>) -> Topology {
         let constraints = constraints(pod);
         if !constraints.depend_on_pods() {
             return Topology::default();
         }
-        let nodes = self.placement.nodes.iter();
-        let namespaces = self.namespaces.iter();
+        let namespaces = others.iter().filter_map(|(other, _)| {
+            let (name, found) = self.capacity.namespaces.get_key_value(namespace(other))?;
+            Some((name.as_str(), found))
+        });
         let layout = Layout {
-            nodes: nodes
-                .map(|(name, node)| (*node, self.open.contains_key(name)))
-                .collect(),
-            pods: self.others(pod, is_surge).collect(),
-            namespaces: namespaces
-                .map(|(name, namespace)| (name.as_str(), namespace))
-                .collect(),
+            nodes: self.stand_ins(pod, &others),
+            namespaces: namespaces.collect(),
+            pods: others,
         };
         Topology::new(&constraints, &pod.metadata, &layout)
     }
 
     /// Records that the pod is evicted, and that no replacement runs.
-    pub(super) fn remove(&mut self, pod: &Pod) {
-        if let Some(namespace) = self.located.get_mut(pod_fields::namespace(pod)) {
-            namespace.remove(pod_fields::name(pod));
-        }
+    pub(super) fn remove(&mut self, pod: &'a Pod) {
+        self.moved
+            .insert((pod_fields::namespace(pod), pod_fields::name(pod)), None);
     }
 
-    /// Records that the pod, or its replacement, runs on this node.
+    /// Records that the replacement of the pod runs on this node.
     pub(super) fn put(&mut self, pod: &'a Pod, node: &str) {
-        if let Some(open) = self.open.get_mut(node) {
-            open.add(pod);
-        }
-        if let Some(node) = self.placement.nodes.get(node) {
-            let namespace = self.located.entry(pod_fields::namespace(pod)).or_default();
-            namespace.insert(pod_fields::name(pod), (pod, node));
-        }
+        let spare = || self.spares.iter().find(|spare| spare.name == node);
+        let Some(node) = self.capacity.open.get(node).or_else(spare).map(|open| open.node) else {
+            return;
+        };
+        self.added
+            .entry(name(node))
+            .or_default()
+            .push((pod, requests(pod)));
+        self.moved
+            .insert((pod_fields::namespace(pod), pod_fields::name(pod)), Some(node));
     }
 
     /// A node for the replacement; an empty name if the nodes are unknown, or [`NEW_NODE`]. In a surge the pod itself is still there.
     pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<&'a str, NoRoom> {
-        if self.placement.nodes.is_empty() {
+        let capacity = self.capacity;
+        if capacity.nodes.is_empty() {
             return Ok("");
         }
-        let mut replacement = pod.clone();
-        let spec = replacement.spec.get_or_insert_default();
-        spec.node_name = None;
-        let preempts_below = if spec.preemption_policy.as_deref() == Some("Never") {
-            i32::MIN
-        } else {
-            priority(pod)
-        };
-        let needed = requests(pod);
-        let taken =
-            AntiAffinity::of(pod).taken_domains(self.others(pod, is_surge), |name| self.namespaces.get(name));
-        let topology = self.topology(pod, is_surge);
-        let mut closest = NoRoom::NoNode;
-        let next = self.placement.node_of(pod).and_then(next_of_pool);
-        let next = next.as_ref().map(OpenNode::new);
-        for (name, open) in self.open.iter().chain(next.iter().map(|next| (&NEW_NODE, next))) {
-            let cause = match self.placement.fits(&replacement, open.node) {
-                Err(Pinned::NoNode) => NoRoom::Constraints,
-                Err(Pinned::Volume(claim)) => NoRoom::Volume(claim),
-                _ if taken.contains(open.node) => NoRoom::AntiAffinity,
-                _ if !topology.spread_allows(open.node) => NoRoom::Spread,
-                _ => match open.lacks(&needed, preempts_below) {
-                    Some(resource) => NoRoom::Resource(resource),
-                    None => return Ok(name),
-                },
+        let (replacement, needed) = (replacement(pod), requests(pod));
+        let placement = Placement::new(&[], &[], &[], &capacity.volumes);
+        let others = self.others(pod, is_surge);
+        let taken = AntiAffinity::of(pod).taken_domains(others.clone(), |name| capacity.namespaces.get(name));
+        let topology = self.topology(pod, others);
+        let named = capacity.alike.named(pod, &capacity.volumes);
+        let next = capacity.node_of(pod).and_then(next_of_pool);
+        let next = next.as_ref().map(|node| OpenNode::new(node, None));
+        let open = capacity.open.values().chain(&self.spares);
+        let open = open
+            .filter(|one| !self.drain.nodes.contains(one.name))
+            .map(|one| (one.name, one));
+        let (mut closest, mut scarce) = (NoRoom::NoNode, Scarce::new());
+        // By group of nodes, whether its labels and taints suit the pod and its volumes.
+        let mut suits = BTreeMap::new();
+        for (name, open) in open.chain(next.iter().map(|next| (NEW_NODE, next))) {
+            let mut check = || {
+                let cause = match placement.fits(&replacement, open.node) {
+                    Err(Pinned::NoNode) => NoRoom::Constraints,
+                    Err(Pinned::Volume(claim)) => NoRoom::Volume(claim),
+                    _ => return true,
+                };
+                closest = cause.max(closest.clone());
+                false
+            };
+            let is_suitable = match open.group {
+                Some(group) if !named.contains(name) => *suits.entry(group).or_insert_with(check),
+                _ => check(),
+            };
+            if !is_suitable {
+                continue;
+            }
+            let cause = if taken.contains(open.node) {
+                NoRoom::AntiAffinity
+            } else if !topology.spread_allows(open.node) {
+                NoRoom::Spread
+            } else if let Some(resource) = self.lacks(open, pod, &needed, &mut scarce) {
+                NoRoom::Resource(resource.to_owned())
+            } else {
+                return Ok(name);
             };
             closest = closest.max(cause);
         }
+        self.scarce.borrow_mut().extend(scarce);
         Err(closest)
     }
 
-    /// The pods that can matter to where the replacement runs, each with its node. In a surge the pod itself is among them.
-    fn others<'p>(
-        &'p self,
-        pod: &'p Pod,
-        is_surge: bool,
-    ) -> impl Iterator<Item = (&'p ObjectMeta, &'p Node)> {
-        let own = pod_fields::namespace(pod);
-        let namespaces: Vec<_> = if AntiAffinity::of(pod).is_within_namespace() {
-            self.located.get(own).into_iter().collect()
-        } else {
-            self.located.values().collect()
+    /// A resource that the node lacks for the pod. Adds it to `scarce` if only other workloads' replacements have taken it.
+    fn lacks<'n>(
+        &self,
+        open: &OpenNode<'_>,
+        pod: &Pod,
+        needed: &'n Amounts,
+        scarce: &mut Scarce,
+    ) -> Option<&'n str> {
+        let preempts = pod
+            .spec
+            .iter()
+            .all(|spec| spec.preemption_policy.as_deref() != Some("Never"));
+        let lowest = if preempts { priority(pod) } else { i32::MIN };
+        let is_replica = |other: &Pod| {
+            other.metadata.namespace == pod.metadata.namespace
+                && pods::workload(&other.metadata) == pods::workload(&pod.metadata)
         };
-        let is_itself = move |other: &Pod| {
-            other.metadata.name == pod.metadata.name && pod_fields::namespace(other) == own
+        let short = |is_first: bool| {
+            let added = self.added.get(open.name).into_iter().flatten();
+            let added =
+                added.filter(|(other, _)| priority(other) >= lowest && (!is_first || is_replica(other)));
+            let added: Vec<&Amounts> = added.map(|(_, amounts)| amounts).collect();
+            open.lacks(needed, lowest, &added)
         };
-        let placed = namespaces.into_iter().flat_map(BTreeMap::values);
-        placed
-            .filter(move |(other, _)| is_surge || !is_itself(other))
-            .map(|(other, node)| (&other.metadata, *node))
+        match self.drain.luck {
+            Luck::First => short(true),
+            Luck::Last(taken) => {
+                short(true).or_else(|| Some(needed.get_key_value(taken.get(open.name)?)?.0.as_str()))
+            }
+            Luck::InTurn => {
+                let resource = short(false)?;
+                if self.added.contains_key(open.name) && short(true).is_none() {
+                    scarce.insert(open.name.to_owned(), resource.to_owned());
+                }
+                Some(resource)
+            }
+        }
+    }
+
+    /// The pods that can matter to where the replacement runs. In a surge the pod itself is among them.
+    fn others<'p>(&'p self, pod: &'p Pod, is_surge: bool) -> Placed<'p> {
+        if !constraints(pod).depend_on_pods() {
+            return Placed::new();
+        }
+        let key = |pod: &'p Pod| (pod_fields::namespace(pod), pod_fields::name(pod));
+        let within = AntiAffinity::of(pod)
+            .is_within_namespace()
+            .then(|| pod_fields::namespace(pod));
+        let all = &self.capacity.pods;
+        let selected = selectors(pod).flat_map(|selector| all.candidates(selector, within));
+        let mut others: Vec<&Pod> = selected.chain(all.replicas(pod).iter().copied()).collect();
+        others.sort_unstable_by_key(|other| std::ptr::from_ref::<Pod>(other));
+        others.dedup_by(|a, b| std::ptr::eq(*a, *b));
+        others.retain(|other| is_surge || key(other) != key(pod));
+        let placed = others.into_iter().filter_map(|other| {
+            let moved = self.moved.get(&key(other)).copied();
+            Some((
+                &other.metadata,
+                moved.unwrap_or_else(|| self.capacity.node_of(other))?,
+            ))
+        });
+        placed.collect()
     }
 }

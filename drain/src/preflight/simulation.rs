@@ -1,27 +1,26 @@
 //! Evicts pods one after another in a model of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use drydock_client::reason::Reason;
-use drydock_machinery::placement::Placement;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::admission::Admission;
 use super::availability::{Move, service};
+use super::cluster::Cluster;
 use super::disruptions::Disruptions;
-use super::facts::{Facts, FoundPod};
+use super::facts::FoundPod;
 use super::handover::{Handover, Moment, Replicas, invalid_annotations};
 use super::hooks::Hooks;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
-use super::requests::Requests;
 use super::room::{NoRoom, Room};
+use super::scope::Drain;
 use super::{losses, pools, termination};
 use crate::interceptors::Declared;
-use crate::plan::Rules;
 use crate::pods::{self, ComesBack};
-use crate::{pod_fields, shell, surge, wait_hooks};
+use crate::surge::Skip;
+use crate::{pod_fields, shell, wait_hooks};
 
 /// How the eviction of a pod ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,66 +32,37 @@ pub(super) enum End {
     Blocked,
 }
 
+/// What one drain changes of the [`Cluster`].
 pub(super) struct Simulation<'a> {
-    facts: &'a Facts,
-    rules: &'a Rules,
-    placement: &'a Placement<'a>,
-    room: Room<'a>,
+    cluster: &'a Cluster<'a>,
+    drain: &'a Drain<'a>,
+    pub(super) room: Room<'a>,
     admission: Admission<'a>,
-    /// By namespace and workload.
-    pub(super) replicas: BTreeMap<(&'a str, String), Replicas>,
+    /// By namespace and workload, for those that have lost a replica.
+    replicas: BTreeMap<(&'a str, String), Replicas>,
     disruptions: Disruptions<'a>,
     hooks: Hooks<'a>,
-    requests: Requests<'a>,
-    /// Namespace and name of the claims that only one node can mount.
-    exclusive: BTreeSet<(&'a str, &'a str)>,
     pub(super) moves: Vec<Move<'a>>,
-    now: Timestamp,
 }
 
 impl<'a> Simulation<'a> {
-    pub(super) fn new(
-        facts: &'a Facts,
-        rules: &'a Rules,
-        placement: &'a Placement<'a>,
-        now: Timestamp,
-    ) -> Self {
-        let exclusive = facts.claims.iter().filter(|one| surge::is_exclusive(one));
-        let mut replicas: BTreeMap<_, Replicas> = BTreeMap::new();
-        for key in facts.all_pods.iter().filter_map(service) {
-            replicas.entry(key).or_default().ready += 1;
-        }
+    pub(super) fn new(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Self {
         Self {
-            facts,
-            rules,
-            replicas,
-            hooks: Hooks::new(facts, placement, now),
-            admission: Admission::new(facts),
-            placement,
-            room: Room::new(placement, facts),
-            disruptions: Disruptions::new(facts, now),
-            requests: Requests::new(facts, now),
-            exclusive: exclusive
-                .filter_map(|one| {
-                    one.metadata
-                        .namespace
-                        .as_deref()
-                        .zip(one.metadata.name.as_deref())
-                })
-                .collect(),
+            cluster,
+            drain,
+            room: Room::new(&cluster.capacity, drain),
+            admission: Admission::new(&cluster.limits),
+            replicas: BTreeMap::new(),
+            disruptions: Disruptions::new(&cluster.budgets),
+            hooks: Hooks::new(&cluster.hooks, &cluster.capacity, drain, cluster.now),
             moves: Vec::new(),
-            now,
         }
     }
 
     pub(super) fn evict(&mut self, found: &'a FoundPod, declared: &Declared) -> (End, Vec<Finding>) {
-        let (facts, pod) = (self.facts, &found.pod);
-        let mut findings = Vec::from_iter(termination::check(
-            facts,
-            pod,
-            self.placement.node_of(pod),
-            self.now,
-        ));
+        let (cluster, drain, pod) = (self.cluster, self.drain, &found.pod);
+        let (facts, node) = (cluster.facts, cluster.capacity.node_of(pod));
+        let mut findings = Vec::from_iter(termination::check(drain, pod, node, cluster.now));
         let unless_blocked = |findings: &[Finding], end| {
             if findings.iter().any(|one| one.severity == Blocks) {
                 End::Blocked
@@ -112,7 +82,9 @@ impl<'a> Simulation<'a> {
         if is_doomed || pod.metadata.deletion_timestamp.is_some() {
             return (unless_blocked(&findings, End::Gone), findings);
         }
-        findings.extend(self.requests.check(pod, declared));
+        if !drain.is_plain {
+            findings.extend(cluster.requests.check(drain, pod, declared));
+        }
         if pods::is_static(&pod.metadata) {
             findings.push(Notes.finding(
                 "StaticPodStopped",
@@ -133,28 +105,24 @@ impl<'a> Simulation<'a> {
         findings.extend(by_hooks);
         let replacement = self.replace(pod, is_evicted, handover.is_surged());
         // The advice for applications does not fit own pods, which have their finding.
-        if !facts.is_own(pod) {
+        if drain.is_plain || !facts.is_own(pod) {
             findings.extend(replacement);
-            let awaited = self.hooks.awaited(found);
-            findings.extend(losses::check(
-                found,
-                &wait_hooks::profile(pod, &facts.hooks, &self.hooks.allowance),
-                self.rules,
-                awaited,
-                self.placement.volumes,
-                self.now,
-            ));
-            findings.extend(handover.findings(facts, pod));
-            findings.extend(invalid_annotations(facts, pod));
-            let is_ignored = facts
+            findings.extend(self.costs(found, &handover));
+            let is_ignored = drain
                 .escalation()
                 .ignore_budgets_after_seconds
                 .is_some_and(|after| after == 0 || by_budget.is_some());
             let budget = self.disruptions.of(pod).pop().filter(|_| !is_ignored);
+            let follows_mode = matches!(
+                handover,
+                Handover::Surged(_) | Handover::Skipped(Skip::NotAnnotated(_))
+            );
             self.moves.push(Move {
                 pod,
                 handover,
                 budget,
+                has_group: self.hooks.has_group(pod),
+                is_assumed: follows_mode && facts.assumes_surge_mode(found),
             });
         }
         let end = unless_blocked(&findings, end);
@@ -162,9 +130,25 @@ impl<'a> Simulation<'a> {
         (end, findings)
     }
 
+    /// What is lost with the pod, and what its handover costs.
+    fn costs(&self, found: &FoundPod, handover: &Handover) -> Vec<Finding> {
+        let (cluster, pod) = (self.cluster, &found.pod);
+        let mut profile = wait_hooks::profile(pod, &cluster.facts.hooks, &cluster.hooks.allowance);
+        if self.drain.is_plain {
+            profile.busy = None;
+        }
+        let (awaited, volumes) = (self.hooks.awaited(found), &cluster.capacity.volumes);
+        let mut findings = losses::check(found, &profile, self.drain.rules, awaited, volumes, cluster.now);
+        if !self.drain.is_plain {
+            findings.extend(handover.findings(pod, cluster.service_of(pod)));
+            findings.extend(invalid_annotations(cluster.facts, pod));
+        }
+        findings
+    }
+
     fn budget(&self, pod: &Pod, declared: &Declared, is_surged: bool) -> Option<Finding> {
         let mut finding = self.disruptions.check(pod, is_surged)?;
-        if let Some(seconds) = self.facts.escalation().ignore_budgets_after_seconds {
+        if let Some(seconds) = self.drain.escalation().ignore_budgets_after_seconds {
             return Some(
                 Warns
                     .finding(
@@ -177,7 +161,7 @@ impl<'a> Simulation<'a> {
                     .with_command(finding.command),
             );
         }
-        let skip = self.facts.escalation().skip_interceptors_after_seconds;
+        let skip = self.drain.escalation().skip_interceptors_after_seconds;
         if skip != Some(0)
             && let Some(own) = declared
                 .interceptors
@@ -200,7 +184,8 @@ impl<'a> Simulation<'a> {
         self.disruptions.lose(pod);
         self.hooks.lose(pod);
         self.room.remove(pod);
-        if let Some(replicas) = service(pod).and_then(|key| self.replicas.get_mut(&key)) {
+        if let Some(key) = service(pod) {
+            let replicas = self.replicas.entry(key).or_default();
             replicas.lost += 1;
             replicas.cause = cause;
         }
@@ -221,7 +206,11 @@ impl<'a> Simulation<'a> {
                 self.admission.free(pod);
                 self.lose(pod, cause);
             }
-            return Some(Warns.finding("NoRoom", message));
+            return Some(
+                Warns
+                    .finding("NoRoom", message)
+                    .because("a quota or LimitRange rejects its replacement"),
+            );
         }
         let (room, comes_back) = (self.room.find(pod, is_surged), pod_fields::comes_back(pod));
         match &room {
@@ -230,39 +219,51 @@ impl<'a> Simulation<'a> {
             _ => {}
         }
         Some(match (comes_back, room) {
-            (None, Ok(pools::NEW_NODE)) => pools::finding(pod, self.placement.node_of(pod)?)?,
+            (None, Ok(pools::NEW_NODE)) => pools::finding(pod, self.cluster.capacity.node_of(pod)?)?,
             (None, Ok(_)) => return None,
-            (Some(why @ ComesBack::NamesNode), _) | (Some(why), Err(_)) => Blocks.finding(
-                Reason::ComesBack.as_str(),
-                format!("{workload} recreates the pod on the cordoned node: {why}."),
-            ),
-            (Some(why), Ok(_)) => Warns.finding(
-                "ToleratesEverything",
-                format!("The scheduler may put {workload} back on the cordoned node: {why}."),
-            ),
+            (Some(why @ ComesBack::NamesNode), _) | (Some(why), Err(_)) => Blocks
+                .finding(
+                    Reason::ComesBack.as_str(),
+                    format!("{workload} recreates the pod on the cordoned node: {why}."),
+                )
+                .because(format!("it is recreated on the cordoned node: {why}")),
+            (Some(why), Ok(_)) => Warns
+                .finding(
+                    "ToleratesEverything",
+                    format!("The scheduler may put {workload} back on the cordoned node: {why}."),
+                )
+                .because("it tolerates the cordon, so the scheduler may put it back"),
             (None, Err(cause)) => {
                 let message = format!("A replacement for {workload} stays Pending: {cause}.");
-                match cause {
+                let pending = format!("its replacement stays Pending: {}", cause.cause());
+                let finding = match cause {
                     NoRoom::Volume(claim) => Warns.finding("PinnedVolume", message).with_command(format!(
                         "kubectl describe {}",
                         shell::object("pvc", &claim, pod_fields::namespace(pod))
                     )),
                     _ => Warns.finding("NoRoom", message),
-                }
+                };
+                finding.because(pending)
             }
         })
     }
 
     fn handover(&self, found: &FoundPod, declared: &Declared) -> Handover {
-        let replicas = service(&found.pod).and_then(|key| self.replicas.get(&key).cloned());
+        let (cluster, key) = (self.cluster, service(&found.pod));
+        let lost = key.as_ref().and_then(|key| self.replicas.get(key).cloned());
+        let ready = key.and_then(|key| cluster.ready.get(&key).copied());
         let moment = Moment {
-            facts: self.facts,
+            facts: cluster.facts,
+            drain: self.drain,
             room: &self.room,
             admission: &self.admission,
             disruptions: &self.disruptions,
-            exclusive: &self.exclusive,
-            replicas: replicas.unwrap_or_default(),
-            node: self.placement.node_of(&found.pod),
+            exclusive: &cluster.exclusive,
+            replicas: Replicas {
+                ready: ready.unwrap_or_default(),
+                ..lost.unwrap_or_default()
+            },
+            node: cluster.capacity.node_of(&found.pod),
         };
         moment.handover(found, declared)
     }

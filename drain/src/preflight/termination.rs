@@ -5,9 +5,9 @@ use drydock_machinery::placement::is_node_ready;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::facts::Facts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
+use super::scope::Drain;
 use crate::{pod_fields, pods, times};
 
 /// A grace period above this many seconds is worth a warning.
@@ -15,15 +15,16 @@ const LONG_GRACE: u64 = 600;
 /// The Job controller removes this finalizer as soon as the pod has ended.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
-pub(super) fn check(facts: &Facts, pod: &Pod, node: Option<&Node>, now: Timestamp) -> Option<Finding> {
-    let (severity, outlook) = match facts.escalation().ignore_terminating_after_seconds {
+pub(super) fn check(drain: &Drain<'_>, pod: &Pod, node: Option<&Node>, now: Timestamp) -> Option<Finding> {
+    let (severity, outlook) = match drain.escalation().ignore_terminating_after_seconds {
         Some(seconds) => (
             Warns,
             format!("The drain stops waiting {seconds} s after the grace period."),
         ),
         None => (Blocks, "--ignore-terminating-after limits the wait.".to_owned()),
     };
-    let grace = facts
+    let grace = drain
+        .rules
         .spec
         .grace_period_seconds
         .or(pod.spec.as_ref()?.termination_grace_period_seconds);

@@ -3,14 +3,17 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::pods;
 use crate::surge::{Mode, SURGE_ANNOTATION};
 use crate::workloads::Workloads;
 
 mod argo;
+mod check;
 mod hooks;
 mod surges;
 
 const PAST: &str = "2026-01-01T00:00:00Z";
+const NOW: &str = "2026-01-01T01:00:00Z";
 
 fn typed<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
@@ -93,6 +96,10 @@ impl Scene {
     }
 
     fn predict(&self) -> Prediction {
+        predict(&self.facts(), NOW.parse().unwrap())
+    }
+
+    fn facts(&self) -> Facts {
         let part = |name: &str| self.0[name].clone();
         let nodes: Vec<String> = typed(part("drain"));
         let pods = typed::<Vec<Value>>(part("pods"))
@@ -101,7 +108,8 @@ impl Scene {
                 pod: typed(object.clone()),
                 object,
             });
-        let facts = Facts {
+        Facts {
+            is_surge_assumed: part("assumed") == true,
             has_gate: part("gate") == true,
             spec: typed(part("spec")),
             pods: pods
@@ -131,8 +139,7 @@ impl Scene {
             own: typed(part("own")),
             surge: part("surge").as_str().unwrap().parse::<Mode>().unwrap(),
             controller_down: typed(part("down")),
-        };
-        predict(&facts, "2026-01-01T01:00:00Z".parse().unwrap())
+        }
     }
 
     /// The checks, with `!` before those that block and `?` before warnings.

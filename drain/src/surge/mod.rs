@@ -32,7 +32,7 @@ pub use self::deployment::{
 pub use self::double_count::DoubleCount;
 pub use self::raise::{RAISE_ANNOTATION, Raise};
 pub use self::release::{RELEASE_MARK, Release, controller_of, is_marked, undo_release};
-pub use self::serving::{is_backend, lacks_pre_stop};
+pub use self::serving::{is_backend, lacks_pre_stop, lacks_readiness_probe};
 pub(crate) use self::settings::switch;
 pub use self::settings::{
     DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION, MaxSurge,

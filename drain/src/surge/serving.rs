@@ -8,14 +8,29 @@ use k8s_openapi::api::core::v1::{Container, Pod, Service};
 /// The hook of a sidecar does not keep the application listening.
 #[must_use]
 pub fn lacks_pre_stop(pod: &Pod) -> bool {
+    is_uncovered(pod, |one| {
+        one.lifecycle.iter().any(|hooks| hooks.pre_stop.is_some())
+    })
+}
+
+/// Whether the pod counts as ready as soon as its containers start. The probe of a sidecar does not cover the application.
+#[must_use]
+pub fn lacks_readiness_probe(pod: &Pod) -> bool {
+    let has_gate = pod
+        .spec
+        .iter()
+        .any(|spec| spec.readiness_gates.iter().flatten().next().is_some());
+    !has_gate
+        && is_uncovered(pod, |one| {
+            one.readiness_probe.is_some() || one.startup_probe.is_some()
+        })
+}
+
+/// Whether no container has something, or one with ports lacks it.
+fn is_uncovered(pod: &Pod, has: fn(&Container) -> bool) -> bool {
     let containers = || pod.spec.iter().flat_map(|spec| &spec.containers);
-    let has_hook = |one: &Container| {
-        one.lifecycle
-            .as_ref()
-            .is_some_and(|hooks| hooks.pre_stop.is_some())
-    };
     let has_ports = |one: &Container| one.ports.as_ref().is_some_and(|ports| !ports.is_empty());
-    !containers().any(has_hook) || containers().any(|one| has_ports(one) && !has_hook(one))
+    !containers().any(has) || containers().any(|one| has_ports(one) && !has(one))
 }
 
 /// Whether the Service selects a pod of its namespace with these labels.

@@ -21,7 +21,7 @@ use crate::args::{Format, StartFlags};
 use crate::commands::drain::own_entries;
 use crate::commands::interrupt::interruptible;
 use crate::commands::maintenance::{hashed_name, until};
-use crate::commands::read;
+use crate::commands::{check, read};
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview::Preview;
@@ -33,6 +33,14 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
     Gates::compile(&given.gates).map_err(|errors| Error::Usage(errors.to_string()))?;
     let nodes = read::nodes(session, &flags.nodes).await?;
+    Box::pin(check::before_rollout(
+        session,
+        &nodes,
+        &given,
+        flags.default_busy_pod_timeout(),
+        clock,
+    ))
+    .await;
     let (object, done) = start(session, flags, &name, &given, &nodes).await?;
     let rollout: NodeRollout = typed(&object)?;
     let is_text = !print_as(output, &object)?;

@@ -316,7 +316,7 @@ async fn others_see(plugin: &Plugin, node: &str, maintenance: &str) -> Result<()
         "database-0",
         "blocked",
         "Budget",
-        "kubectl scale statefulset/database",
+        "kubectl patch pdb database",
         "replace a disk",
     ] {
         ensure!(explained.contains(word), "{word}: {explained}");

@@ -1,0 +1,385 @@
+//! The prediction of an upgrade, and its summary for the terminal and the web page.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_drain::preflight::check::{Drainer, Effect, NEVER_BEGUN, Outcome, Upgrade, Workload};
+use drydock_drain::preflight::{Severity, remedy};
+use serde::Serialize;
+
+use crate::output::{abridged, by_namespace, counted};
+use crate::preflight::lacks_budgets;
+use crate::table::table;
+use crate::terminal::{Colour, Meaning, printable, wrap};
+
+/// How many causes a section names.
+const MOST_CAUSES: usize = 8;
+/// What a table and its headings say that workloads do.
+const OUTCOMES: [(Outcome, &str, &str); 4] = [
+    (Outcome::Blocks, "block it", "Block the upgrade"),
+    (Outcome::MayBlock, "may block it", "May block the upgrade"),
+    (Outcome::Down, "go down", "Go down"),
+    (Outcome::MayGoDown, "may go down", "May go down"),
+];
+
+/// Whether the cluster has Drydock, and whether plain evictions wait for it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(crate) enum Installation {
+    #[default]
+    NotInstalled,
+    /// Without a working eviction bridge.
+    Installed,
+    Bridged,
+    /// It is installed, and the user may not read whether it has the bridge.
+    Unknown,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Forecast {
+    pub(crate) installation: Installation,
+    /// The namespaces of workloads that the bridge leaves out.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unbridged_namespaces: BTreeSet<String>,
+    #[serde(flatten)]
+    pub(crate) upgrade: Upgrade,
+    /// What could not be read.
+    pub(crate) not_checked: Vec<String>,
+}
+
+/// How much a summary says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// Only the workloads that suffer with Drydock.
+    Rollout,
+    /// About one screen.
+    Brief,
+    /// Every workload and every finding.
+    Wide,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Summary {
+    heading: String,
+    /// A label, and the counts for plain evictions and for Drydock.
+    rows: Vec<Vec<String>>,
+    sections: Vec<Section>,
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Section {
+    title: String,
+    outcome: Outcome,
+    groups: Vec<Group>,
+    advice: Vec<&'static str>,
+}
+
+/// The workloads with one cause.
+#[derive(Debug, Serialize)]
+struct Group {
+    cause: String,
+    names: String,
+    remedy: Option<&'static str>,
+    /// Messages, each with its command.
+    #[serde(skip)]
+    details: Vec<(String, Option<String>)>,
+}
+
+type Member<'a> = (&'a Workload, &'a Effect);
+
+impl Forecast {
+    /// Whether a drain by another program, such as a managed upgrade, would hang.
+    pub(crate) fn hangs(&self) -> bool {
+        self.upgrade.workloads.iter().any(|one| {
+            let is_bridged = self.installation == Installation::Bridged
+                && !self.unbridged_namespaces.contains(&one.namespace);
+            Outcome::Blocks
+                == if is_bridged {
+                    one.drydock
+                } else {
+                    one.kubectl_drain
+                }
+        })
+    }
+
+    pub(crate) fn summary(&self, detail: Detail) -> Summary {
+        let mut sections = Vec::new();
+        for (outcome, _, title) in OUTCOMES {
+            for (plain, ours, who) in [
+                (true, false, "with kubectl drain"),
+                (true, true, "with kubectl drain and with Drydock"),
+                (false, true, "with Drydock"),
+            ] {
+                if ours || detail != Detail::Rollout {
+                    let with = if ours {
+                        Drainer::Drydock
+                    } else {
+                        Drainer::KubectlDrain
+                    };
+                    let all = self.upgrade.workloads.iter();
+                    let all = all.filter(|one| {
+                        (one.kubectl_drain == outcome, one.drydock == outcome) == (plain, ours)
+                    });
+                    let members = members(all, |one| one.with == with && one.outcome == outcome);
+                    let mut section = section(format!("{title} {who}"), outcome, members.clone(), detail);
+                    section.advice = advice(&members, detail);
+                    sections.push(section);
+                }
+            }
+        }
+        let others = |title: &str, is_warning| {
+            let is_other = |one: &Effect| {
+                one.with == Drainer::Drydock
+                    && one.outcome == Outcome::Unharmed
+                    && one.is_warning == is_warning
+            };
+            let members = members(self.upgrade.workloads.iter(), is_other);
+            section(title.to_owned(), Outcome::Unharmed, members, detail)
+        };
+        sections.push(others("Warnings", true));
+        if detail == Detail::Wide {
+            sections.push(others("Notes on drains by Drydock", false));
+        }
+        sections.retain(|section| !section.groups.is_empty());
+        Summary {
+            heading: self.heading(detail),
+            rows: self.rows(),
+            sections,
+            notes: self.notes(),
+        }
+    }
+
+    fn heading(&self, detail: Detail) -> String {
+        let upgrade = &self.upgrade;
+        let spares = match upgrade.spare_nodes {
+            0 => String::new(),
+            count => format!(", assuming {}", counted(count, "spare node")),
+        };
+        let installation = match self.installation {
+            _ if detail == Detail::Rollout => String::new(),
+            Installation::NotInstalled => {
+                " Drydock is not installed; its column assumes the chart's defaults.".to_owned()
+            }
+            Installation::Installed => {
+                " Drydock is installed, but other drainers are not bridged.".to_owned()
+            }
+            Installation::Unknown => {
+                " Drydock is installed; it is unknown whether other drainers are bridged.".to_owned()
+            }
+            Installation::Bridged => {
+                let except = Vec::from_iter(self.unbridged_namespaces.iter().cloned());
+                let except = if except.is_empty() {
+                    String::new()
+                } else {
+                    format!(", except in {}", abridged(&except))
+                };
+                format!(
+                    " Drydock is installed, and other drainers are bridged: its column applies to them too{except}."
+                )
+            }
+        };
+        format!(
+            "{} and {}, one node at a time{spares}.{installation}",
+            counted(upgrade.nodes, "node"),
+            counted(upgrade.workloads.len(), "workload")
+        )
+    }
+
+    fn rows(&self) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
+        for (outcome, label, _) in OUTCOMES {
+            let count = |of: fn(&Workload) -> Outcome| {
+                self.upgrade
+                    .workloads
+                    .iter()
+                    .filter(|one| of(one) == outcome)
+                    .count()
+            };
+            let counts = [count(|one| one.kubectl_drain), count(|one| one.drydock)];
+            if counts != [0, 0] || matches!(outcome, Outcome::Blocks | Outcome::Down) {
+                let is_unknown = outcome == Outcome::Blocks && lacks_budgets(&self.not_checked);
+                let [plain, ours] = counts.map(|count| {
+                    if is_unknown {
+                        "unknown".to_owned()
+                    } else {
+                        count.to_string()
+                    }
+                });
+                rows.push(vec![format!("workloads that {label}"), plain, ours]);
+            }
+        }
+        rows
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for one in self
+            .upgrade
+            .node_findings
+            .iter()
+            .filter(|one| one.severity != Severity::Notes)
+        {
+            nodes.entry(&one.message).or_default().push(one.node.clone());
+        }
+        let mut notes: Vec<_> = nodes
+            .iter()
+            .map(|(message, nodes)| format!("{message} ({})", abridged(nodes)))
+            .collect();
+        if !self.not_checked.is_empty() {
+            notes.push(format!("not checked: {}", self.not_checked.join(", ")));
+        }
+        notes
+    }
+}
+
+fn members<'a>(
+    workloads: impl Iterator<Item = &'a Workload>,
+    is_member: impl Fn(&Effect) -> bool,
+) -> Vec<Member<'a>> {
+    let all = workloads.flat_map(|workload| workload.findings.iter().map(move |effect| (workload, effect)));
+    all.filter(|(_, effect)| is_member(effect)).collect()
+}
+
+fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
+    let is_surged = |(workload, effect): &Member<'_>| {
+        effect.with == Drainer::KubectlDrain
+            && workload.drydock == Outcome::Unharmed
+            && workload.findings.iter().any(|one| one.check == "Surged")
+    };
+    let is_closed = |(_, effect): &Member<'_>| {
+        detail != Detail::Rollout && ["BudgetNever", "BudgetExhausted"].contains(&effect.check)
+    };
+    let surge = members
+        .iter()
+        .all(is_surged)
+        .then_some("Drydock starts a replacement first.");
+    surge
+        .into_iter()
+        .chain(members.iter().any(is_closed).then_some(NEVER_BEGUN))
+        .collect()
+}
+
+/// The largest group comes first.
+fn section(title: String, outcome: Outcome, members: Vec<Member<'_>>, detail: Detail) -> Section {
+    let mut causes: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
+    for member in members {
+        causes.entry(&member.1.cause).or_default().push(member);
+    }
+    let mut groups: Vec<_> = causes
+        .iter()
+        .map(|(cause, members)| group(cause, members, detail))
+        .collect();
+    groups.sort_by_key(|(count, _)| Reverse(*count));
+    let mut groups: Vec<Group> = groups.into_iter().map(|(_, group)| group).collect();
+    // No cause of a blocked upgrade is left out.
+    if detail != Detail::Wide && outcome != Outcome::Blocks && groups.len() > MOST_CAUSES {
+        let rest = groups.split_off(MOST_CAUSES).len();
+        groups.push(Group {
+            cause: counted(rest, "more cause"),
+            names: "kubectl drydock check -o wide lists all".to_owned(),
+            remedy: None,
+            details: Vec::new(),
+        });
+    }
+    Section {
+        title,
+        outcome,
+        groups,
+        advice: Vec::new(),
+    }
+}
+
+/// The group, and how many workloads it has.
+fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) {
+    let mut workloads: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
+    for (workload, effect) in members {
+        let pdbs = workloads
+            .entry((&workload.namespace, &workload.name))
+            .or_default();
+        pdbs.extend(effect.pdbs.iter().map(String::as_str));
+    }
+    let names: Vec<String> = workloads
+        .iter()
+        .map(|((namespace, name), pdbs)| {
+            let name = name.split_once('/').map_or(*name, |(_, name)| name);
+            match Vec::from_iter(pdbs.iter().copied()).as_slice() {
+                [] => format!("{namespace}/{name}"),
+                [pdb] => format!("{namespace}/{name} (PDB {pdb})"),
+                pdbs => format!("{namespace}/{name} (PDBs {})", pdbs.join(", ")),
+            }
+        })
+        .collect();
+    let has_pdbs = workloads.values().any(|pdbs| !pdbs.is_empty());
+    let details = members
+        .iter()
+        .filter(|_| detail == Detail::Wide)
+        .map(|(workload, effect)| {
+            let nodes = Vec::from_iter(effect.nodes.iter().map(String::as_str)).join(", ");
+            let message = effect.message.trim_end_matches(NEVER_BEGUN).trim_end();
+            (
+                format!("{}/{} on {nodes}: {message}", workload.namespace, workload.name),
+                effect.command.clone(),
+            )
+        });
+    let group = Group {
+        cause: format!("{cause} ({})", names.len()),
+        names: if has_pdbs {
+            abridged(&names)
+        } else {
+            by_namespace(&names)
+        },
+        remedy: remedy(cause),
+        details: details.collect(),
+    };
+    (names.len(), group)
+}
+
+impl Summary {
+    pub(crate) fn render(&self, columns: usize, colour: Colour) -> String {
+        let mut lines = wrap(&self.heading, columns);
+        let counts = table(&["", "kubectl drain", "with Drydock"], &self.rows);
+        lines.push(format!("\n{}", counts.trim_end()));
+        for section in &self.sections {
+            let meaning = match section.outcome {
+                Outcome::Blocks | Outcome::Down => Meaning::Bad,
+                Outcome::MayBlock | Outcome::MayGoDown => Meaning::Warning,
+                Outcome::Unharmed => Meaning::Heading,
+            };
+            lines.push(format!("\n{}", colour.paint(meaning, &section.title)));
+            for group in &section.groups {
+                if group.details.is_empty() {
+                    lines.extend(indented(&format!("{}: {}", group.cause, group.names), 2, columns));
+                } else {
+                    lines.extend(indented(&group.cause, 2, columns));
+                }
+                for (message, command) in &group.details {
+                    lines.extend(indented(message, 4, columns));
+                    lines.extend(
+                        command
+                            .iter()
+                            .map(|command| format!("      {}", printable(command))),
+                    );
+                }
+                lines.extend(group.remedy.iter().flat_map(|text| indented(text, 4, columns)));
+            }
+            lines.extend(section.advice.iter().flat_map(|text| indented(text, 2, columns)));
+        }
+        if !self.notes.is_empty() {
+            lines.push(String::new());
+            lines.extend(self.notes.iter().flat_map(|note| indented(note, 0, columns)));
+        }
+        lines.join("\n") + "\n"
+    }
+}
+
+/// Continued lines are marked, so that the text of users cannot pass for a command.
+fn indented(text: &str, indent: usize, columns: usize) -> Vec<String> {
+    let lines = wrap(text, columns.saturating_sub(indent + 2))
+        .into_iter()
+        .enumerate();
+    let mark = |index| if index == 0 { "" } else { "| " };
+    lines
+        .map(|(index, line)| format!("{:indent$}{}{line}", "", mark(index)))
+        .collect()
+}

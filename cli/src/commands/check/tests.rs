@@ -1,0 +1,261 @@
+use drydock_machinery::clock::SystemClock;
+use serde_json::json;
+
+use super::*;
+use crate::api::DRYDOCK;
+use crate::error::ExitStatus;
+use crate::{golden, mock};
+
+/// The objects of a cluster, by resource.
+#[derive(Clone)]
+struct Objects(Value);
+
+impl Objects {
+    fn add(&mut self, resource: &str, object: Value) {
+        self.0
+            .as_object_mut()
+            .unwrap()
+            .entry(resource)
+            .or_insert(json!([]))
+            .as_array_mut()
+            .unwrap()
+            .push(object);
+    }
+
+    /// Adds a workload with a ready pod on each of these nodes. `spec` is its own, and `pod` that of its pods.
+    fn workload(&mut self, kind: &str, full_name: &str, nodes: &str, mut spec: Value, pod: &Value) {
+        let (namespace, name) = full_name.split_once('/').unwrap();
+        let owner = match kind {
+            "Deployment" => json!([{"kind": "ReplicaSet", "name": format!("{name}-h"), "controller": true}]),
+            "Pod" => json!([]),
+            _ => json!([{"kind": kind, "name": name, "controller": true}]),
+        };
+        for (index, node) in nodes.chars().enumerate() {
+            let mut pod = pod.clone();
+            pod["nodeName"] = json!(format!("node-{node}"));
+            let metadata = json!({
+                "name": format!("{name}-{index}"), "namespace": namespace, "ownerReferences": owner,
+                "labels": {"app": name, "pod-template-hash": "h"},
+            });
+            let status = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
+            self.add(
+                "pods",
+                json!({"metadata": metadata, "spec": pod, "status": status}),
+            );
+        }
+        spec["replicas"] = json!(nodes.len());
+        let object = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
+        self.add(&format!("{}s", kind.to_lowercase()), object);
+    }
+
+    fn pdb(&mut self, full_name: &str, pods: i32, wanted: i32) {
+        let (namespace, name) = full_name.split_once('/').unwrap();
+        let budget = json!({
+            "metadata": {"name": name, "namespace": namespace},
+            "spec": {"minAvailable": wanted, "selector": {"matchLabels": {"app": name}}},
+            "status": {"currentHealthy": pods, "expectedPods": pods, "desiredHealthy": wanted, "disruptionsAllowed": pods - wanted},
+        });
+        self.add("poddisruptionbudgets", budget);
+    }
+
+    /// A session that may not read the paths that `is_forbidden` names. A path as a key is one object.
+    fn session(&self, is_forbidden: fn(&str) -> bool) -> Session {
+        let objects = self.0.clone();
+        mock::session(move |path| {
+            let words: Vec<&str> = path.split('/').collect();
+            let namespace = words
+                .iter()
+                .position(|word| *word == "namespaces")
+                .and_then(|at| words.get(at + 1));
+            let resource = *words.last().unwrap();
+            if is_forbidden(path) {
+                (403, json!({"code": 403, "message": "forbidden"}))
+            } else if let Some(object) = objects.get(path) {
+                (200, object.clone())
+            } else if path == DRYDOCK || path.contains("drydock-") || path.contains("apiservices") {
+                (404, json!({"code": 404, "message": "not found"}))
+            } else {
+                let mut items = objects[resource].as_array().cloned().unwrap_or_default();
+                items.retain(|one| namespace.is_none_or(|name| one["metadata"]["namespace"] == *name));
+                (200, json!({"items": items}))
+            }
+        })
+    }
+
+    async fn check(
+        &self,
+        namespace: Option<&str>,
+        is_forbidden: fn(&str) -> bool,
+    ) -> Result<Forecast, Error> {
+        Box::pin(of_cluster(
+            &self.session(is_forbidden),
+            namespace,
+            None,
+            0,
+            &SystemClock,
+        ))
+        .await
+    }
+}
+
+fn three_nodes() -> Objects {
+    let mut objects = Objects(json!({}));
+    for name in ["node-a", "node-b", "node-c"] {
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        objects.add("nodes", json!({"metadata": {"name": name}, "status": status}));
+    }
+    objects
+}
+
+/// The workloads that charts usually install.
+fn ordinary() -> Objects {
+    let (mut all, none) = (three_nodes(), json!({}));
+    for (index, node) in "abc".chars().cycle().take(24).enumerate() {
+        let name = format!("{}/service-{index}", ["bank", "ci", "shop", "wiki"][index % 4]);
+        all.workload("Deployment", &name, &node.to_string(), json!({}), &none);
+    }
+    all.workload("Deployment", "serving/webhook", "a", json!({}), &none);
+    all.pdb("serving/webhook", 1, 1);
+    all.workload("Deployment", "shop/web", "ab", json!({}), &none);
+    let service =
+        json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": {"selector": {"app": "web"}}});
+    all.add("services", service);
+    all.workload(
+        "Deployment",
+        "wiki/files",
+        "c",
+        json!({"strategy": {"type": "Recreate"}}),
+        &none,
+    );
+    all.workload("StatefulSet", "bank/ledger", "b", json!({}), &none);
+    all.workload("StatefulSet", "shop/queue", "abc", json!({}), &none);
+    all.pdb("shop/queue", 3, 2);
+    all.workload("StatefulSet", "shop/database", "c", json!({}), &none);
+    all.pdb("shop/database", 1, 1);
+    all.workload(
+        "Job",
+        "ci/build",
+        "a",
+        json!({}),
+        &json!({"volumes": [{"emptyDir": {}}]}),
+    );
+    all.workload("Pod", "ci/debug", "b", json!({}), &none);
+    all.workload("DaemonSet", "ci/agent", "abc", json!({}), &none);
+    all
+}
+
+fn exit_status(forecast: &Forecast) -> ExitStatus {
+    verdict(forecast).map_or_else(|error| error.exit_status(), |()| ExitStatus::Success)
+}
+
+fn is_beyond_shop(path: &str) -> bool {
+    path != DRYDOCK && !path.contains("/namespaces/shop")
+}
+
+#[tokio::test]
+async fn an_ordinary_cluster_without_drydock_fits_on_a_screen() {
+    let forecast = ordinary().check(None, |_| false).await.unwrap();
+    assert_eq!(exit_status(&forecast), ExitStatus::Blocked);
+    assert_eq!(forecast.not_checked, [""; 0]);
+    let render = |detail| forecast.summary(detail).render(120, Colour::Off);
+    golden::check("check/brief.txt", &render(Detail::Brief));
+    golden::check("check/rollout.txt", &render(Detail::Rollout));
+    let wide = render(Detail::Wide);
+    for one in &forecast.upgrade.workloads {
+        assert!(
+            wide.contains(&format!("{}/{} on ", one.namespace, one.name)),
+            "{}: {wide}",
+            one.name
+        );
+    }
+    assert!(
+        !wide.contains("scale statefulset") && !wide.contains("scale deployment/files"),
+        "{wide}"
+    );
+}
+
+#[tokio::test]
+async fn the_role_view_in_one_namespace_gets_the_findings_that_need_no_nodes() {
+    let mut objects = three_nodes();
+    objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
+    objects.pdb("shop/web", 1, 1);
+    objects.workload("Deployment", "bank/api", "b", json!({}), &json!({}));
+    let forecast = objects.check(Some("shop"), is_beyond_shop).await.unwrap();
+    golden::check(
+        "check/namespace.json",
+        &(serde_json::to_string_pretty(&forecast).unwrap() + "\n"),
+    );
+    golden::check(
+        "check/wide.txt",
+        &forecast.summary(Detail::Wide).render(120, Colour::Off),
+    );
+    assert!(
+        objects
+            .check(None, is_beyond_shop)
+            .await
+            .unwrap_err()
+            .is_forbidden()
+    );
+    objects.add("namespaces", json!({"metadata": {"name": "shop"}}));
+    assert!(
+        objects
+            .check(Some("typo"), |_| false)
+            .await
+            .unwrap_err()
+            .is_not_found()
+    );
+}
+
+#[tokio::test]
+async fn unread_pdbs_are_never_a_success() {
+    let forecast = ordinary()
+        .check(None, |path| path.ends_with("poddisruptionbudgets"))
+        .await
+        .unwrap();
+    assert_eq!(exit_status(&forecast), ExitStatus::Forbidden);
+    let text = forecast.summary(Detail::Brief).render(120, Colour::Off);
+    assert_eq!(text.matches("PDBs (forbidden)").count(), 1, "{text}");
+    assert!(text.contains("unknown"), "{text}");
+}
+
+#[tokio::test]
+async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
+    const WEBHOOK: &str =
+        "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
+    let except = json!({"matchExpressions": [{"key": NAMESPACE_LABEL, "operator": "NotIn", "values": ["kube-system"]}]});
+    for (name, has_webhook, installation, status) in [
+        ("shop/web", false, Installation::Installed, ExitStatus::Blocked),
+        ("shop/web", true, Installation::Bridged, ExitStatus::Success),
+        (
+            "kube-system/dns",
+            true,
+            Installation::Bridged,
+            ExitStatus::Blocked,
+        ),
+    ] {
+        let mut objects = three_nodes();
+        objects.0[DRYDOCK] = json!({"resources": []});
+        if has_webhook {
+            objects.0[WEBHOOK] = json!({"webhooks": [{"namespaceSelector": except}]});
+        }
+        objects.workload("Deployment", name, "a", json!({}), &json!({}));
+        objects.pdb(name, 1, 1);
+        let forecast = objects
+            .check(None, |path| path.contains("/drydock-system/"))
+            .await
+            .unwrap();
+        assert_eq!(
+            (forecast.installation, exit_status(&forecast)),
+            (installation, status),
+            "{name}"
+        );
+        let forecast = objects
+            .check(None, |path| path.contains("drydock-"))
+            .await
+            .unwrap();
+        assert_eq!(
+            (forecast.installation, exit_status(&forecast)),
+            (Installation::Unknown, ExitStatus::Blocked)
+        );
+    }
+}

@@ -1,0 +1,64 @@
+// The summary of `kubectl drydock check`.
+
+import { useCheck } from "./api";
+import type { Summary } from "./types";
+import { Card } from "./widgets";
+
+function Result({ heading, rows, sections, notes }: Summary) {
+  return (
+    <>
+      <p>{heading}</p>
+      <table>
+        <thead>
+          <tr>
+            <td />
+            <th scope="col">kubectl drain</th>
+            <th scope="col">with Drydock</th>
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map(([label, kubectlDrain, drydock]) => (
+            <tr key={label}>
+              <th scope="row">{label}</th>
+              <td>{kubectlDrain}</td>
+              <td>{drydock}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {sections.map(({ title, groups, advice }) => (
+        <div key={title}>
+          <h3>{title}</h3>
+          {groups.map(({ cause, names, remedy }) => (
+            <p key={cause}>
+              <b>{cause}:</b> {names} {remedy && <span class="muted">{remedy}</span>}
+            </p>
+          ))}
+          {advice.length > 0 && <p class="muted">{advice.join(" ")}</p>}
+        </div>
+      ))}
+      {notes.map((note) => (
+        <p key={note} class="muted">
+          {note}
+        </p>
+      ))}
+    </>
+  );
+}
+
+export function Check() {
+  const [{ data, error, isRunning }, run] = useCheck();
+  const button = (
+    <button type="button" disabled={isRunning} onClick={run}>
+      {data ? "Check again" : "Check"}
+    </button>
+  );
+  const idle = "What will block, and what will go down, when each node is drained in turn?";
+  return (
+    <Card title="Next upgrade" total={0} tools={button}>
+      <div class="check" aria-live="polite">
+        {data ? <Result {...data} /> : <p class="muted">{isRunning ? "Checking…" : (error ?? idle)}</p>}
+      </div>
+    </Card>
+  );
+}

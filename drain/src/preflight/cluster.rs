@@ -1,0 +1,69 @@
+//! The cluster before any drain, indexed once for all the drains that are simulated over it.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Service};
+
+use super::admission::Limits;
+use super::availability::{Ready, service};
+use super::capacity::Capacity;
+use super::disruptions::Budgets;
+use super::facts::Facts;
+use super::hooks::AllHooks;
+use super::index::{Selecting, namespace};
+use super::requests::Requests;
+use crate::surge;
+
+pub(super) struct Cluster<'a> {
+    pub(super) facts: &'a Facts,
+    pub(super) capacity: Capacity<'a>,
+    pub(super) limits: Limits<'a>,
+    pub(super) budgets: Budgets<'a>,
+    pub(super) hooks: AllHooks<'a>,
+    pub(super) requests: Requests<'a>,
+    pub(super) ready: Ready<'a>,
+    /// Namespace and name of the claims that only one node can mount.
+    pub(super) exclusive: BTreeSet<(&'a str, &'a str)>,
+    services: Selecting<'a>,
+    pub(super) now: Timestamp,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn new(facts: &'a Facts, now: Timestamp) -> Self {
+        let pods = facts.every_pod();
+        let mut ready = Ready::new();
+        for key in pods.iter().copied().filter_map(service) {
+            *ready.entry(key).or_default() += 1;
+        }
+        let exclusive = facts.claims.iter().filter(|one| surge::is_exclusive(one));
+        let exclusive =
+            exclusive.filter_map(|one| Some((namespace(&one.metadata), one.metadata.name.as_deref()?)));
+        let services = facts.services.iter().map(|one| {
+            (
+                namespace(&one.metadata),
+                one.spec.as_ref().and_then(|spec| spec.selector.as_ref()),
+            )
+        });
+        Self {
+            facts,
+            capacity: Capacity::new(facts, &pods),
+            limits: Limits::new(facts),
+            budgets: Budgets::new(facts, &pods, now),
+            hooks: AllHooks::new(facts, &pods),
+            requests: Requests::new(facts, now),
+            ready,
+            exclusive: exclusive.collect(),
+            services: Selecting::new(&services.collect::<Vec<_>>()),
+            now,
+        }
+    }
+
+    /// The first Service that selects the pod.
+    pub(super) fn service_of(&self, pod: &Pod) -> Option<&'a Service> {
+        let labels = pod.metadata.labels.as_ref()?;
+        let positions = self.services.candidates(pod).into_iter();
+        let mut services = positions.filter_map(|position| self.facts.services.get(position));
+        services.find(|one| surge::is_backend(one, labels))
+    }
+}

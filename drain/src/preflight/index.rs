@@ -1,0 +1,116 @@
+//! Lookups that are built once, so that a prediction does not scan the cluster for each pod.
+
+use std::collections::{BTreeMap, HashMap};
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+
+use crate::{pod_fields, pods};
+
+type Labels = BTreeMap<String, String>;
+/// The key and the value of a label.
+type Label<'a> = (&'a str, &'a str);
+pub(super) type ByNamespace<'a, T> = BTreeMap<&'a str, Vec<&'a T>>;
+
+pub(super) fn namespace(object: &ObjectMeta) -> &str {
+    object.namespace.as_deref().unwrap_or_default()
+}
+
+pub(super) fn by_namespace<'a, T>(
+    objects: impl IntoIterator<Item = &'a T>,
+    metadata: fn(&T) -> &ObjectMeta,
+) -> ByNamespace<'a, T> {
+    let mut all = ByNamespace::new();
+    for object in objects {
+        all.entry(namespace(metadata(object))).or_default().push(object);
+    }
+    all
+}
+
+pub(super) fn pairs(labels: Option<&Labels>) -> impl Iterator<Item = Label<'_>> {
+    let all = labels.into_iter().flatten();
+    all.map(|(key, value)| (key.as_str(), value.as_str()))
+}
+
+/// Objects that select pods, each under the rarest of the labels that it requires.
+pub(super) struct Selecting<'a>(HashMap<(&'a str, Option<Label<'a>>), Vec<usize>>);
+
+impl<'a> Selecting<'a> {
+    /// From the namespace and the required labels of each object.
+    pub(super) fn new(objects: &[(&'a str, Option<&'a Labels>)]) -> Self {
+        let mut counts: HashMap<Label<'a>, usize> = HashMap::new();
+        for label in objects.iter().flat_map(|(_, labels)| pairs(*labels)) {
+            *counts.entry(label).or_default() += 1;
+        }
+        let mut all: HashMap<_, Vec<_>> = HashMap::new();
+        for (position, (namespace, labels)) in objects.iter().enumerate() {
+            let rarest = pairs(*labels).min_by_key(|label| counts.get(label).copied());
+            all.entry((*namespace, rarest)).or_default().push(position);
+        }
+        Self(all)
+    }
+
+    /// The positions of the objects that may select the pod, in order.
+    pub(super) fn candidates(&self, pod: &Pod) -> Vec<usize> {
+        let labels = pairs(pod.metadata.labels.as_ref()).map(Some).chain([None]);
+        let found = labels.filter_map(|label| self.0.get(&(pod_fields::namespace(pod), label)));
+        let mut positions: Vec<usize> = found.flatten().copied().collect();
+        positions.sort_unstable();
+        positions
+    }
+}
+
+/// Pods by their labels and their workloads.
+#[derive(Default)]
+pub(super) struct Labelled<'a> {
+    /// Every pod is also under `None`.
+    by_label: HashMap<Option<Label<'a>>, ByNamespace<'a, Pod>>,
+    /// By namespace, and the kind and name of the workload.
+    by_workload: HashMap<(&'a str, &'a str, &'a str), Vec<&'a Pod>>,
+}
+
+impl<'a> Labelled<'a> {
+    pub(super) fn add(&mut self, pod: &'a Pod) {
+        let namespace = pod_fields::namespace(pod);
+        for label in pairs(pod.metadata.labels.as_ref()).map(Some).chain([None]) {
+            let namespaces = self.by_label.entry(label).or_default();
+            namespaces.entry(namespace).or_default().push(pod);
+        }
+        if let Some((kind, name)) = pods::workload(&pod.metadata) {
+            self.by_workload
+                .entry((namespace, kind, name))
+                .or_default()
+                .push(pod);
+        }
+    }
+
+    /// The pods of the pod's workload.
+    pub(super) fn replicas(&'a self, pod: &'a Pod) -> &'a [&'a Pod] {
+        let key = pods::workload(&pod.metadata).map(|(kind, name)| (pod_fields::namespace(pod), kind, name));
+        let found = key.and_then(|key| self.by_workload.get(&key));
+        found.map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// At least the pods that the selector matches, in one namespace or in all.
+    pub(super) fn candidates(&'a self, selector: &'a LabelSelector, namespace: Option<&str>) -> Vec<&'a Pod> {
+        let with = |label: Option<Label<'a>>| -> Vec<&'a Vec<&'a Pod>> {
+            let found = self.by_label.get(&label).into_iter();
+            match namespace {
+                Some(namespace) => found.filter_map(|all| all.get(namespace)).collect(),
+                None => found.flat_map(BTreeMap::values).collect(),
+            }
+        };
+        let equal = pairs(selector.match_labels.as_ref()).map(|label| with(Some(label)));
+        let expressions = selector.match_expressions.iter().flatten();
+        let among = expressions.filter(|one| one.operator == "In").map(|one| {
+            let values = one.values.iter().flatten();
+            let lists = values.flat_map(|value| with(Some((one.key.as_str(), value.as_str()))));
+            lists.collect::<Vec<_>>()
+        });
+        let fewest = equal
+            .chain(among)
+            .min_by_key(|lists| lists.iter().map(|pods| pods.len()).sum::<usize>());
+        let lists = fewest.unwrap_or_else(|| with(None));
+        lists.into_iter().flatten().copied().collect()
+    }
+}

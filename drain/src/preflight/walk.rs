@@ -1,0 +1,175 @@
+//! Walks the plan of one drain.
+
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::{OWN_POD, PodType};
+use drydock_machinery::placement::Placement;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::availability::{self, Move};
+use super::cluster::Cluster;
+use super::facts::FoundPod;
+use super::nodes;
+use super::report::Finding;
+use super::report::Severity::{Blocks, Notes};
+use super::scope::{Drain, Scarce};
+use super::simulation::{End, Simulation};
+use crate::explain::why_it_stays;
+use crate::interceptors::Declared;
+use crate::plan::{Protection, Treatment};
+use crate::pod_fields;
+use crate::pods::{self, Profile};
+
+/// What a drain does to its pods.
+pub(super) struct Walk<'a> {
+    pub(super) findings: Vec<(&'a Pod, Finding)>,
+    /// The pods that count against `Drained`.
+    pub(super) leaving: Vec<&'a Pod>,
+    pub(super) moves: Vec<Move<'a>>,
+    pub(super) scarce: Scarce,
+}
+
+/// A pod that the plan takes.
+struct Target<'a> {
+    entry: usize,
+    found: &'a FoundPod,
+    declared: Declared,
+    protection: Option<Protection>,
+}
+
+pub(super) fn walk<'a>(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Walk<'a> {
+    let (facts, rules) = (cluster.facts, drain.rules);
+    let last_default = rules
+        .entries
+        .iter()
+        .rposition(|entry| entry.wire.pod_type == PodType::Default)
+        .unwrap_or_default();
+    let mut simulation = Simulation::new(cluster, drain);
+    let (mut report, mut leaving) = (Vec::new(), Vec::new());
+    // The last entry that the drain reaches.
+    let mut reached = usize::MAX;
+    for target in targets(cluster, drain, &mut report) {
+        let pod = &target.found.pod;
+        let (end, mut findings) = match target.protection {
+            Some(protection) => (End::Blocked, vec![protected(protection)]),
+            None => simulation.evict(target.found, &target.declared),
+        };
+        match end {
+            End::BlockedByBudget if rules.spec.entry_timeout_seconds.is_some() => {
+                reached = reached.min(target.entry.max(last_default));
+            }
+            End::BlockedByBudget | End::Blocked => reached = reached.min(target.entry),
+            End::Gone if target.entry > reached && !drain.is_plain && !facts.is_own(pod) => {
+                let way_out = if target.entry <= last_default {
+                    " If their PDB waits for these pods, use --entry-timeout."
+                } else {
+                    ""
+                };
+                findings.push(Notes.finding(
+                    "NotReached",
+                    format!("The drain evicts these pods only after the blocked ones.{way_out}"),
+                ));
+            }
+            End::Gone | End::Stays => {}
+        }
+        if end != End::Stays {
+            leaving.push(pod);
+        }
+        report.extend(findings.into_iter().map(|finding| (pod, finding)));
+    }
+    report.extend(availability::findings(facts, &simulation.moves, &cluster.ready));
+    Walk {
+        findings: report,
+        leaving,
+        scarce: simulation.room.scarce.take(),
+        moves: simulation.moves,
+    }
+}
+
+fn protected(protection: Protection) -> Finding {
+    let message = match protection {
+        Protection::Unmanaged => {
+            "The pod has no controller. --unmanaged-pods=evict evicts it, and nothing recreates it."
+        }
+        Protection::EmptyDir => {
+            "The pod has an emptyDir volume. --emptydir-pods=evict evicts it and deletes the data."
+        }
+    };
+    Blocks.finding(protection.reason().as_str(), message)
+}
+
+/// The pods that have to leave, in the order of the plan. Reports those that stay.
+fn targets<'a>(
+    cluster: &'a Cluster<'a>,
+    drain: &'a Drain<'a>,
+    report: &mut Vec<(&'a Pod, Finding)>,
+) -> Vec<Target<'a>> {
+    let (facts, rules) = (cluster.facts, drain.rules);
+    let own = || Placement {
+        nodes: cluster.capacity.nodes.clone(),
+        closing: drain.nodes.clone(),
+        pods: &facts.own,
+        volumes: &cluster.capacity.volumes,
+    };
+    let mut keep_agents = BTreeSet::new();
+    let mut targets = Vec::new();
+    for found in drain
+        .pods
+        .iter()
+        .copied()
+        .filter(|found| !pod_fields::is_terminal(&found.pod))
+    {
+        let pod = &found.pod;
+        let declared = if drain.is_plain {
+            Declared::default()
+        } else {
+            facts.interceptors(found)
+        };
+        let has_application_interceptor = declared
+            .interceptors
+            .iter()
+            .any(|one| pods::is_application_interceptor(&one.name));
+        let treatment = rules.treat(&Profile {
+            has_application_interceptor,
+            ..Profile::of(pod)
+        });
+        let mut stays = false;
+        if let Some((check, message)) = why_it_stays(pod, treatment, facts.agent_stops(pod)) {
+            stays = true;
+            report.push((pod, Notes.finding(check, message)));
+        } else if !drain.is_plain && facts.is_own(pod) {
+            let finding = nodes::own_pod(pod, &own());
+            stays = finding.check == OWN_POD;
+            report.push((pod, finding));
+        }
+        match treatment {
+            Treatment::Evict(entry) if !stays => targets.push(Target {
+                entry,
+                found,
+                declared,
+                protection: None,
+            }),
+            Treatment::Block(entry, why) if !stays => targets.push(Target {
+                entry,
+                found,
+                declared,
+                protection: Some(why),
+            }),
+            _ => keep_agents.extend(facts.is_own(pod).then(|| pod_fields::node(pod))),
+        }
+    }
+    targets.retain(|one| {
+        !(pods::is_daemon_set_pod(&one.found.pod.metadata)
+            && keep_agents.contains(pod_fields::node(&one.found.pod)))
+    });
+    let rankings = &cluster.hooks.rankings;
+    targets.sort_by_cached_key(|target| {
+        let pod = &target.found.pod;
+        let ranking = rankings.get(pod_fields::namespace(pod));
+        (
+            target.entry,
+            ranking.map(|ranking| ranking.rank(Profile::of(pod).labels)),
+        )
+    });
+    targets
+}
