@@ -31,6 +31,8 @@ pub const RESTORED: &str = Reason::Restored.as_str();
 pub const RELEASED: &str = Reason::Released.as_str();
 /// Kubernetes' label of a Node that load balancers send no traffic to.
 pub const EXCLUDE_FROM_LOAD_BALANCERS_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// The label of a Node whose [`EXCLUDE_FROM_LOAD_BALANCERS_LABEL`] a maintenance has set.
+pub const EXCLUDED_LABEL: &str = "nodemaintenance.coordination.k8s.io/excluded";
 /// The taint that keeps DaemonSet pods from being recreated on the node.
 pub const DRAIN_TAINT: &str = "nodemaintenance.coordination.k8s.io/drain";
 /// The effect of [`DRAIN_TAINT`].

@@ -1,7 +1,7 @@
 //! What drains and rollouts read of a Node.
 
-use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
-use drydock_machinery::node_release::EXCLUSION_VALUE;
+use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, HELD_LABEL};
+use drydock_machinery::node_release::is_excluded;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
@@ -72,6 +72,7 @@ pub fn bridge_removal(node: &Node) -> Option<Value> {
 #[must_use]
 pub fn selectable_label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     let value = node.metadata.labels.as_ref()?.get(key)?;
-    let is_ours = key == HELD_LABEL || (key == EXCLUDE_FROM_LOAD_BALANCERS_LABEL && value == EXCLUSION_VALUE);
+    let is_ours = [HELD_LABEL, EXCLUDED_LABEL].contains(&key)
+        || (key == EXCLUDE_FROM_LOAD_BALANCERS_LABEL && is_excluded(node));
     (!is_ours).then_some(value)
 }

@@ -1,16 +1,21 @@
 //! The patch that takes a node back from its maintenances. It needs the host's API only.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{
-    DRAIN_TAINT, EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
+    DRAIN_TAINT, EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL, HELD_LABEL, RELEASED_ANNOTATION,
+    STATUS_ANNOTATION,
 };
 use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// The value with which a maintenance sets [`EXCLUDE_FROM_LOAD_BALANCERS_LABEL`]. With any other the label is somebody else's.
-pub const EXCLUSION_VALUE: &str = "drydock";
+/// The value with which a maintenance sets [`EXCLUDE_FROM_LOAD_BALANCERS_LABEL`]. Calico honors no other.
+///
+/// Others use it too, so only [`is_excluded`] tells whose the label is.
+pub const EXCLUSION_VALUE: &str = "true";
+/// The value that release 0.2 used, without [`EXCLUDED_LABEL`].
+const FORMER_EXCLUSION_VALUE: &str = "drydock";
 
 /// What happens to the mark that keeps maintenances from taking the node again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +57,10 @@ fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     node.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
+fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
+    node.metadata.labels.as_ref()?.get(key).map(String::as_str)
+}
+
 /// The maintenances that the node was released from by force: UIDs, or names where the record had no UID.
 pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
     let mark = annotation(node, RELEASED_ANNOTATION).unwrap_or_default();
@@ -59,11 +68,28 @@ pub fn released_from(node: &Node) -> impl Iterator<Item = &str> {
 }
 
 /// Whether a maintenance has excluded the node from load balancers.
+///
+/// A second label says so, since people remove the node's record, and the exclusion must end then too.
 #[must_use]
 pub fn is_excluded(node: &Node) -> bool {
-    let labels = node.metadata.labels.as_ref();
-    let value = labels.and_then(|all| all.get(EXCLUDE_FROM_LOAD_BALANCERS_LABEL));
-    value.is_some_and(|value| value == EXCLUSION_VALUE)
+    match label(node, EXCLUDE_FROM_LOAD_BALANCERS_LABEL) {
+        Some(EXCLUSION_VALUE) => label(node, EXCLUDED_LABEL).is_some(),
+        value => value == Some(FORMER_EXCLUSION_VALUE),
+    }
+}
+
+/// The labels to set, or to remove for `None`, so that the node is excluded from load balancers or is not. An exclusion by
+/// somebody else stays as it is.
+#[must_use]
+pub fn exclusion_changes(node: &Node, excludes: bool) -> BTreeMap<&'static str, Option<&'static str>> {
+    let is_foreign = label(node, EXCLUDE_FROM_LOAD_BALANCERS_LABEL).is_some() && !is_excluded(node);
+    let value = (excludes && !is_foreign).then_some(EXCLUSION_VALUE);
+    let mut changes = BTreeMap::from([(EXCLUDED_LABEL, value)]);
+    if !is_foreign {
+        changes.insert(EXCLUDE_FROM_LOAD_BALANCERS_LABEL, value);
+    }
+    changes.retain(|key, value| label(node, key) != *value);
+    changes
 }
 
 /// Removes the record, Drydock's labels and the drain taint. `None` if there is nothing to remove.
@@ -72,13 +98,10 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
     let text = annotation(node, STATUS_ANNOTATION);
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let (ours, others): (Vec<_>, Vec<_>) = taints.partition(|taint| taint.key == DRAIN_TAINT);
-    let is_labeled = node
-        .metadata
-        .labels
-        .iter()
-        .any(|labels| labels.contains_key(HELD_LABEL));
+    let mut labels = exclusion_changes(node, false);
+    let is_labeled = label(node, HELD_LABEL).is_some() || !labels.is_empty();
     let unmarks = mark == Mark::Remove && annotation(node, RELEASED_ANNOTATION).is_some();
-    if text.is_none() && ours.is_empty() && !is_labeled && !unmarks && !is_excluded(node) {
+    if text.is_none() && ours.is_empty() && !is_labeled && !unmarks {
         return None;
     }
     let record: Record = text
@@ -109,10 +132,7 @@ pub fn release(node: &Node, mark: Mark) -> Option<Release> {
     if !ours.is_empty() {
         spec.insert("taints".to_owned(), json!((!others.is_empty()).then_some(others)));
     }
-    let mut labels = Map::from_iter([(HELD_LABEL.to_owned(), Value::Null)]);
-    if is_excluded(node) {
-        labels.insert(EXCLUDE_FROM_LOAD_BALANCERS_LABEL.to_owned(), Value::Null);
-    }
+    labels.insert(HELD_LABEL, None);
     Some(Release {
         patch: json!({
             "metadata": {
@@ -154,16 +174,45 @@ mod tests {
         assert_eq!(release(&Node::default(), Mark::Set), None);
     }
 
+    fn labeled(value: Option<&str>, is_marked: bool) -> Node {
+        let exclusion = value.map(|value| (EXCLUDE_FROM_LOAD_BALANCERS_LABEL, value));
+        let mark = is_marked.then_some((EXCLUDED_LABEL, "true"));
+        let labels: BTreeMap<_, _> = exclusion.into_iter().chain(mark).collect();
+        serde_json::from_value(json!({"metadata": {"labels": labels}})).unwrap()
+    }
+
     #[test]
     fn only_the_own_exclusion_from_load_balancers_is_removed() {
-        let labels = |value: &str| {
-            let node = json!({"metadata": {"labels": {EXCLUDE_FROM_LOAD_BALANCERS_LABEL: value}}});
-            let release = release(&serde_json::from_value(node).unwrap(), Mark::Keep)?;
-            Some(release.patch["metadata"]["labels"].clone())
-        };
-        let removed = json!({HELD_LABEL: null, EXCLUDE_FROM_LOAD_BALANCERS_LABEL: null});
-        assert_eq!(labels(EXCLUSION_VALUE), Some(removed));
-        assert_eq!(labels(""), None);
+        let (exclusion, mark) = (EXCLUDE_FROM_LOAD_BALANCERS_LABEL, EXCLUDED_LABEL);
+        for (value, is_marked, removed) in [
+            (
+                "true",
+                true,
+                Some(json!({HELD_LABEL: null, exclusion: null, mark: null})),
+            ),
+            ("drydock", false, Some(json!({HELD_LABEL: null, exclusion: null}))),
+            ("taken-over", true, Some(json!({HELD_LABEL: null, mark: null}))),
+            ("true", false, None),
+            ("", false, None),
+        ] {
+            let release = release(&labeled(Some(value), is_marked), Mark::Keep);
+            let labels = release.map(|one| one.patch["metadata"]["labels"].clone());
+            assert_eq!(labels, removed, "{value} {is_marked}");
+        }
+    }
+
+    #[test]
+    fn an_exclusion_has_the_value_true_and_never_adopts_that_of_others() {
+        let both = json!({EXCLUDE_FROM_LOAD_BALANCERS_LABEL: "true", EXCLUDED_LABEL: "true"});
+        for (value, is_marked, expected) in [
+            (None, false, both.clone()),
+            (Some("drydock"), false, both),
+            (Some("true"), true, json!({})),
+            (Some("true"), false, json!({})),
+        ] {
+            let changes = exclusion_changes(&labeled(value, is_marked), true);
+            assert_eq!(json!(changes), expected, "{value:?} {is_marked}");
+        }
     }
 
     #[test]

@@ -1,22 +1,19 @@
 //! What maintenances write on a node: an annotation with the state of its drain and its original schedulability, the
 //! taint that keeps pods of DaemonSets away, labels, and `spec.unschedulable`.
 
-use std::collections::BTreeMap;
-
 use drydock_client::nodemaintenance::{
-    DRAIN_TAINT, DRAIN_TAINT_EFFECT, EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL, RELEASED_ANNOTATION,
-    STATUS_ANNOTATION,
+    DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
 };
 pub use drydock_drain::node_record::{HoldingMaintenance, NodeRecord, is_under_maintenance, record};
 pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
-use drydock_machinery::node_release::{EXCLUSION_VALUE, is_excluded};
+use drydock_machinery::node_release::{exclusion_changes, is_excluded};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
 
 /// What is out of date in the metadata of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Untidy {
-    /// It has the label without a record, or a record without the label.
+    /// It has the label without a record, a record without the label, or outdated labels for load balancers.
     pub label: bool,
     /// The maintenances that it was released from by force have ended.
     pub mark: bool,
@@ -94,11 +91,13 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
     let (annotation, is_tainted, unschedulable) = match action {
         NodeAction::Tidy(untidy) => {
             let mark = untidy.mark.then(|| (RELEASED_ANNOTATION.to_owned(), Value::Null));
+            let mut labels = exclusion_changes(node, is_excluded(node));
+            labels.insert(HELD_LABEL, is_under_maintenance(node).then_some("true"));
             return json!({
                 "metadata": {
                     "resourceVersion": node.metadata.resource_version,
                     "annotations": Map::from_iter(mark),
-                    "labels": { HELD_LABEL: is_under_maintenance(node).then_some("true") },
+                    "labels": labels,
                 },
             });
         }
@@ -122,14 +121,9 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
     if is_tainted != self::is_tainted(node) {
         spec.insert("taints".to_owned(), patched_taints(node, is_tainted));
     }
-    let mut labels = BTreeMap::from([(HELD_LABEL, annotation.is_string().then_some("true"))]);
     let excludes = matches!(action, NodeAction::Hold { record, .. } if record.is_excluded);
-    if excludes != is_excluded(node) {
-        labels.insert(
-            EXCLUDE_FROM_LOAD_BALANCERS_LABEL,
-            excludes.then_some(EXCLUSION_VALUE),
-        );
-    }
+    let mut labels = exclusion_changes(node, excludes);
+    labels.insert(HELD_LABEL, annotation.is_string().then_some("true"));
     json!({
         "metadata": {
             "resourceVersion": node.metadata.resource_version,

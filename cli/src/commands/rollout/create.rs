@@ -85,19 +85,24 @@ fn reboots(action: &Action) -> bool {
         || action.external.iter().any(|one| one.until == Until::Rebooted)
 }
 
+/// The load balancer of an Ingress or a Gateway, or one outside the cluster, reaches nodes by a Service of type `NodePort`.
 async fn has_load_balancers(session: &Session) -> bool {
-    let query = ListParams::default().fields("spec.type=LoadBalancer");
-    match session.list::<Service>(None, &query).await {
-        Ok(found) => !found.is_empty(),
-        // Standalone mode before 0.3 has no Services.
-        Err(error) if error.is_not_found() => false,
-        Err(error) => {
-            note(&format!(
-                "Warning: Services cannot be listed. If one has the type LoadBalancer, repeat this command with {FLAG}: {error}"
-            ));
-            false
+    for type_ in ["LoadBalancer", "NodePort"] {
+        let query = ListParams::default().fields(&format!("spec.type={type_}"));
+        match session.list::<Service>(None, &query).await {
+            Ok(found) if found.is_empty() => {}
+            Ok(_) => return true,
+            // Standalone mode before 0.3 has no Services.
+            Err(error) if error.is_not_found() => break,
+            Err(error) => {
+                note(&format!(
+                    "Warning: Services cannot be listed. If one has the type LoadBalancer or NodePort, repeat this command with {FLAG}: {error}"
+                ));
+                break;
+            }
         }
     }
+    false
 }
 
 #[cfg(test)]
@@ -106,11 +111,12 @@ mod tests {
     use crate::api::{merged, typed};
     use crate::mock;
 
-    /// A server that drops the fields that it does not know, unless it is asked to validate strictly.
-    fn server(services: usize, unknown: &'static [&str]) -> Session {
+    /// A server that drops the fields that it does not know, unless it is asked to validate strictly. It has one Service.
+    fn server(service_type: &'static str, unknown: &'static [&str]) -> Session {
         mock::session_with_bodies(move |uri, mut object| {
             if uri.path().ends_with("/services") {
-                return (200, json!({"metadata": {}, "items": vec![json!({}); services]}));
+                let count = usize::from(uri.query().unwrap().contains(service_type));
+                return (200, json!({"metadata": {}, "items": vec![json!({}); count]}));
             }
             for field in unknown {
                 let parent = if field.starts_with("busy") {
@@ -136,27 +142,35 @@ mod tests {
     #[tokio::test]
     async fn only_reboots_in_a_cluster_with_load_balancers_exclude_nodes_by_default() {
         let external = |until: &str| json!({"action": {"reboot": null, "external": {"until": until}}});
-        for (services, changes, is_excluded) in [
-            (1, json!({}), true),
-            (1, external("Rebooted"), true),
-            (1, external("Completed"), false),
-            (1, json!({"loadBalancers": {"exclude": false}}), false),
-            (0, json!({}), false),
+        for (service_type, changes, is_excluded) in [
+            ("LoadBalancer", json!({}), true),
+            ("NodePort", json!({}), true),
+            ("LoadBalancer", external("Rebooted"), true),
+            ("LoadBalancer", external("Completed"), false),
+            (
+                "LoadBalancer",
+                json!({"loadBalancers": {"exclude": false}}),
+                false,
+            ),
+            ("ClusterIP", json!({}), false),
         ] {
-            let created = create(&server(services, &[]), "r", spec(&changes), None)
+            let created = create(&server(service_type, &[]), "r", spec(&changes), None)
                 .await
                 .unwrap();
             assert_eq!(
                 created["spec"]["loadBalancers"]["exclude"] == true,
                 is_excluded,
-                "{changes}"
+                "{service_type} {changes}"
             );
         }
     }
 
     #[tokio::test]
     async fn an_older_server_gets_no_rollout_without_a_field_that_was_asked_for() {
-        let old = server(1, &["loadBalancers", "trigger", "busyPodTimeoutSeconds"]);
+        let old = server(
+            "LoadBalancer",
+            &["loadBalancers", "trigger", "busyPodTimeoutSeconds"],
+        );
         create(&old, "r", spec(&json!({})), Some(60)).await.unwrap();
         for changes in [
             json!({"trigger": {"expression": "node.x"}}),

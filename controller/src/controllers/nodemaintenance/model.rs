@@ -207,7 +207,7 @@ pub enum LoadBalancing {
     Ineligible,
     /// It has the exclusion label of a maintenance.
     Excluded,
-    /// It has that label with another value, which maintenances leave alone.
+    /// Somebody else has set that label, so maintenances leave it alone.
     LabeledByOthers,
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
 use drydock_drain::nodes::{AUTOSCALER_TAINT, selectable_label};
-use drydock_machinery::node_release::{is_excluded, released_from};
+use drydock_machinery::node_release::{exclusion_changes, is_excluded, released_from};
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -124,10 +124,11 @@ fn facts_of(object: &Node) -> NodeFacts {
         .labels
         .iter()
         .any(|all| all.contains_key(HELD_LABEL));
+    let is_exclusion_outdated = !exclusion_changes(object, is_excluded(object)).is_empty();
     NodeFacts {
         released_from: released_from(object).map(str::to_owned).collect(),
         untidy: Untidy {
-            label: is_labeled != node_state::is_under_maintenance(object),
+            label: is_labeled != node_state::is_under_maintenance(object) || is_exclusion_outdated,
             mark: false,
         },
         record_source: if record.is_none() && node_state::is_under_maintenance(object) {

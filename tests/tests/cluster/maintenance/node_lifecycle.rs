@@ -22,7 +22,7 @@ async fn a_drained_node_is_excluded_from_load_balancers_until_its_maintenance_is
             .await?,
     );
     scope.until(&drain, |it| is_true(it, "Drained")).await?;
-    ensure!(scope.get(&drained).await?["metadata"]["labels"][LABEL] == "drydock");
+    ensure!(scope.get(&drained).await?["metadata"]["labels"][LABEL] == "true");
 
     scope.delete(&drain).await?;
     scope.gone(&drain).await?;

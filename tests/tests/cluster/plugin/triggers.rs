@@ -84,7 +84,7 @@ async fn gates_and_load_balancers_are_stored_as_the_flags_say() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let (plugin, scope) = (Plugin::new(&cluster).await?, cluster.scope("flags").await?);
     scope.add_node(node("flags-0")).await?;
-    let service = object("Service", "web").spec(json!({"type": "LoadBalancer", "ports": [{"port": 80}]}));
+    let service = object("Service", "web").spec(json!({"type": "NodePort", "ports": [{"port": 80}]}));
     scope.create(service).await?;
     let start = "rollout start --name flags -l pool=flags --until rebooted --paused";
     plugin

@@ -1,7 +1,7 @@
 //! The exclusion of drained nodes from external load balancers.
 
-use drydock_client::nodemaintenance::EXCLUDE_FROM_LOAD_BALANCERS_LABEL as LABEL;
-use drydock_machinery::node_release::{EXCLUSION_VALUE, Mark, release};
+use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL as LABEL, EXCLUDED_LABEL};
+use drydock_machinery::node_release::{Mark, release};
 use drydock_machinery::rollout::selector_of;
 
 use super::*;
@@ -22,7 +22,7 @@ impl World {
     }
 
     fn labeled<const N: usize>(&self, nodes: [&str; N]) -> [bool; N] {
-        nodes.map(|node| self.label(node).as_deref() == Some(EXCLUSION_VALUE))
+        nodes.map(|node| self.label(node).as_deref() == Some("true"))
     }
 
     fn set_ready(&self, node: &str, status: &str) {
@@ -101,6 +101,7 @@ async fn the_label_goes_however_the_maintenance_ends() {
         end(&world);
         world.settle().await;
         assert_eq!(world.label("one"), None, "{number}");
+        assert!(world.get(NODES, "one")["metadata"]["labels"][EXCLUDED_LABEL].is_null());
     }
 }
 
@@ -119,14 +120,45 @@ async fn the_label_stays_until_the_last_maintenance_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn a_label_of_others_stays() {
+    for value in ["", "true"] {
+        let mut world = World::with_nodes(&["one", "two"]);
+        world.write(NODES, "one", &json!({"metadata": {"labels": {LABEL: value}}}));
+        world.drain_with_delay("one", 0);
+        world.settle().await;
+        assert!(world.is_drained("one"));
+        world.write(MAINTENANCES, "one", &json!({"spec": {"stage": "Complete"}}));
+        world.settle().await;
+        assert_eq!(world.label("one").as_deref(), Some(value));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_label_that_others_overwrite_is_theirs() {
     let mut world = World::with_nodes(&["one", "two"]);
-    world.write(NODES, "one", &json!({"metadata": {"labels": {LABEL: ""}}}));
     world.drain_with_delay("one", 0);
-    world.settle().await;
-    assert!(world.is_drained("one"));
+    for value in ["mine", "true"] {
+        world.settle().await;
+        world.write(NODES, "one", &json!({"metadata": {"labels": {LABEL: value}}}));
+    }
     world.write(MAINTENANCES, "one", &json!({"spec": {"stage": "Complete"}}));
     world.settle().await;
-    assert_eq!(world.label("one").as_deref(), Some(""));
+    assert_eq!(world.label("one").as_deref(), Some("true"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_label_of_release_0_2_is_corrected_unless_others_have_overwritten_it() {
+    for (found, in_the_end) in [("drydock", None), ("true", Some("true"))] {
+        let mut world = World::with_nodes(&["one", "two"]);
+        world.drain_with_delay("one", 0);
+        world.settle().await;
+        let labels = json!({LABEL: found, EXCLUDED_LABEL: null});
+        world.write(NODES, "one", &json!({"metadata": {"labels": labels}}));
+        world.settle().await;
+        assert_eq!(world.label("one").as_deref(), Some("true"));
+        world.write(MAINTENANCES, "one", &json!({"spec": {"stage": "Complete"}}));
+        world.settle().await;
+        assert_eq!(world.label("one").as_deref(), in_the_end, "{found}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
