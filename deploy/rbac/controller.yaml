@@ -182,6 +182,10 @@ rules:
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [get, create, delete]
+# For a dry run of the Job's pod. Whoever creates Jobs can run any pod already.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [create]
 # Only an Event says why a Job has no pod.
 - apiGroups: [""]
   resources: [events]
@@ -200,6 +204,10 @@ rules:
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [list, create, delete]
+# For a dry run of the Job's pod. Whoever creates Jobs can run any pod already.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [create]
 # Only an Event says why a Job has no pod.
 - apiGroups: [""]
   resources: [events]

@@ -1,5 +1,6 @@
 //! Jobs that are copied from a suspended CronJob, for rollouts and hooks.
 
+mod admission;
 mod pod_security;
 
 use std::collections::BTreeMap;
@@ -8,18 +9,15 @@ use std::fmt::Write;
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_drain::rollout::phrases::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
-use http::header::WARNING;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{DeleteParams, ListParams, PostParams};
-use kube::client::Body;
-use kube::core::Request;
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::api::{DeleteParams, ListParams};
+use kube::{Api, Client};
 
-use crate::cache::context::Context;
+pub use self::admission::dry_run;
 use crate::cache::request_labels::{self, RequestLabels};
-use crate::runtime::api::{Error, call, error_status};
+use crate::runtime::api::{Error, call};
 
 /// The name of a Job is the value of a label on its pods.
 const MAX_NAME_LENGTH: usize = 63;
@@ -37,11 +35,17 @@ pub enum Unusable {
     NotSuspended,
     /// The API rejects the Job.
     Rejected(Error),
-    /// Pod Security admission would reject the pod, with this warning.
-    PodSecurity(String),
+    /// Admission would reject the pod, for this cause.
+    Pod(String),
 }
 
 impl Unusable {
+    /// Whether the pod only has to wait until others have ended.
+    #[must_use]
+    pub fn exceeds_quota(&self) -> bool {
+        matches!(self, Self::Pod(cause) if cause.contains("exceeded quota"))
+    }
+
     /// The message about the CronJob `NAMESPACE/NAME`. `remedy` is added if the controller lacks a permission.
     #[must_use]
     pub fn describe(&self, cron_job: &str, remedy: &str) -> String {
@@ -50,9 +54,9 @@ impl Unusable {
             Self::Unreadable(error) => describe(error, &format!("{name} cannot be read"), remedy),
             Self::NotSuspended => format!("{name} is not suspended. Set its spec.suspend."),
             Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
-            Self::PodSecurity(warning) => {
-                let warning = cut(warning, MAX_CAUSE_BYTES);
-                format!("The namespace {REJECTS_POD} of {name}: it {warning}.")
+            Self::Pod(cause) => {
+                let cause = cut(cause, MAX_CAUSE_BYTES);
+                format!("The namespace {REJECTS_POD} of {name}: {cause}.")
             }
         }
     }
@@ -146,42 +150,6 @@ pub async fn template(host: &Client, namespace: &str, name: &str) -> Result<JobT
         return Err(Unusable::NotSuspended);
     }
     Ok(spec.job_template)
-}
-
-/// Checks by a dry run that the Job and its pod would be accepted.
-///
-/// # Errors
-///
-/// [`Unusable`].
-pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
-    let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
-    let warnings = Box::pin(call(warnings(&context.clients.host, namespace, job))).await;
-    let warnings = warnings.map_err(Unusable::Rejected)?;
-    let namespace = context.stores.namespaces.get("", namespace);
-    let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
-    let rejection = warnings.iter().find_map(rejection);
-    rejection.map_or(Ok(()), |rejection| Err(Unusable::PodSecurity(rejection)))
-}
-
-/// `kube::Api` does not show the headers of a response.
-async fn warnings(host: &Client, namespace: &str, job: &Job) -> kube::Result<Vec<String>> {
-    let params = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
-    let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
-    let request = Request::new(Job::url_path(&(), Some(namespace))).create(&params, body);
-    let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
-    let (parts, body) = host.send(request).await?.into_parts();
-    let body = body.collect_bytes().await?;
-    if !parts.status.is_success() {
-        let status = error_status(parts.status.as_u16(), &body, None);
-        return Err(kube::Error::Api(Box::new(status)));
-    }
-    let warnings = parts.headers.get_all(WARNING).into_iter();
-    Ok(warnings
-        .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
-        .collect())
 }
 
 /// Why the pod of the Job with this UID is rejected. The Job has no condition for that, only Events. They improve a message,

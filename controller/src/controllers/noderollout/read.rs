@@ -229,7 +229,7 @@ impl Reader<'_> {
         } = action;
         let describe = |unusable: Unusable| {
             let cause = match unusable {
-                Unusable::PodSecurity(_) => Cause::PodRejected,
+                Unusable::Pod(_) => Cause::PodRejected,
                 _ => Cause::JobNotCreated,
             };
             Explanation::of_cause(

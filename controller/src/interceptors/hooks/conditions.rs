@@ -53,7 +53,7 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
             }
             Unusable::Unreadable(_) => AcceptedReason::CronJobNotFound,
             Unusable::NotSuspended => AcceptedReason::CronJobNotSuspended,
-            Unusable::Rejected(_) | Unusable::PodSecurity(_) => AcceptedReason::InvalidJobTemplate,
+            Unusable::Rejected(_) | Unusable::Pod(_) => AcceptedReason::InvalidJobTemplate,
         };
         Ok(Some((reason, explain(cause, hook)?)))
     };
@@ -82,9 +82,11 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
         );
         return Ok(Some((AcceptedReason::InvalidJobTemplate, message)));
     }
-    jobs::dry_run(context, &job)
-        .await
-        .map_or_else(fault, |()| Ok(None))
+    match jobs::dry_run(context, &job).await {
+        // The hook's own Jobs may use up a quota for a while.
+        Err(cause) if !cause.exceeds_quota() => fault(cause),
+        _ => Ok(None),
+    }
 }
 
 /// Which selector of the application matches these labels. One that matches any pod says nothing about them.

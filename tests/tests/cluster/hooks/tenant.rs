@@ -61,7 +61,10 @@ async fn a_job_needs_the_administrators_consent_and_obeys_pod_security() -> Resu
     let cluster = Cluster::shared().await?;
     let mut app = App::new(&cluster, cluster.scope("hook-consent").await?).await?;
     let pods = app.deploy(members(1)).await?;
-    let level = json!({}).label("pod-security.kubernetes.io/enforce", "baseline");
+    // As with a level that is the default of the cluster, the Job itself gets no warning.
+    let level = json!({})
+        .label("pod-security.kubernetes.io/enforce", "baseline")
+        .label("pod-security.kubernetes.io/warn", "privileged");
     app.patch(&app.path("Namespace", &app.name), level).await?;
     let host = json!({"jobTemplate": {"spec": {"template": {"spec": {"hostPID": true}}}}});
     app.own(app.cron_job("nobody").spec(host)).await?;

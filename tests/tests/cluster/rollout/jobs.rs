@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use drydock_tests::calls::MERGE_PATCH;
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::NAMESPACE;
+use drydock_tests::cluster::{NAMESPACE, Options};
 use drydock_tests::manual::block;
 use serde_json::{Value, json};
 
@@ -109,14 +109,55 @@ async fn a_rejected_pod_is_reported_and_pod_security_drains_no_node() -> Result<
     scope.until(&rollout, says("would violate PodSecurity")).await?;
     ensure!(scope.cordoned().await?.is_empty());
 
-    // A warning at a level that is not enforced blocks nothing.
+    // Without a warning about the Job, only the pod shows it. Its account is looked up first.
     scope
-        .patch(&namespace, levels("privileged", Some("restricted")))
+        .patch(&namespace, levels("baseline", Some("privileged")))
         .await?;
     scope
         .until(&rollout, says("error looking up service account"))
         .await?;
     scope.create(object("ServiceAccount", "upgrader")).await?;
+    scope.until(&rollout, says("violates PodSecurity")).await?;
+    ensure!(scope.cordoned().await?.is_empty());
+
+    // A warning at a level that is not enforced blocks nothing.
+    scope
+        .patch(&namespace, levels("privileged", Some("restricted")))
+        .await?;
     scope.becomes(&rollout, "Complete").await?;
     scope.remove().await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn pod_security_by_the_default_of_the_cluster_drains_no_node() -> Result<()> {
+    let file = tempfile::NamedTempFile::new()?;
+    let plugin = json!({"name": "PodSecurity", "configuration": {
+        "apiVersion": "pod-security.admission.config.k8s.io/v1", "kind": "PodSecurityConfiguration",
+        "defaults": {"enforce": "baseline", "warn": "restricted"},
+    }});
+    let admission = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration", "plugins": [plugin]});
+    std::fs::write(&file, admission.to_string())?;
+    let cluster = Cluster::start(Options {
+        apiserver_flags: vec![format!(
+            "--admission-control-config-file={}",
+            file.path().display()
+        )],
+        ..Options::default()
+    })
+    .await?;
+    let scope = prepare(&cluster, "default-level").await?;
+    let rollout = start_jobs(&scope).await?;
+    let blocked = scope
+        .until(&rollout, |it| {
+            it["status"].to_string().contains("violates PodSecurity")
+        })
+        .await?;
+    ensure!(
+        is_blocked_by(&blocked, "JobTemplate") && blocked["status"]["nodes"].is_null(),
+        "{blocked}"
+    );
+    let level = json!({}).label("pod-security.kubernetes.io/enforce", "privileged");
+    scope.patch(&scope.path("Namespace", &scope.name), level).await?;
+    scope.becomes(&rollout, "Complete").await.map(drop)
 }

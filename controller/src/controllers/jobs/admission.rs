@@ -1,0 +1,122 @@
+//! Whether a Job and its pod would be admitted. Most policies look only at the pod, which is created later.
+
+use http::header::WARNING;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::PostParams;
+use kube::client::Body;
+use kube::core::Request;
+use kube::{Api, Client, Resource, ResourceExt};
+
+use super::{Unusable, pod_security};
+use crate::cache::context::Context;
+use crate::runtime::api::{Error, call, error_status};
+
+const DRY_RUN: PostParams = PostParams {
+    dry_run: true,
+    field_manager: None,
+};
+
+/// Checks by dry runs that the Job and its pod would be accepted.
+///
+/// # Errors
+///
+/// [`Unusable`].
+pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
+    let (host, namespace) = (
+        &context.clients.host,
+        job.metadata.namespace.as_deref().unwrap_or_default(),
+    );
+    let admitted = Box::pin(call(admit(host, namespace, job))).await;
+    let (pod, warnings) = admitted.map_err(Unusable::Rejected)?;
+    let pods: Api<Pod> = Api::namespaced(host.clone(), namespace);
+    let Err(error) = Box::pin(call(pods.create(&DRY_RUN, &pod))).await else {
+        return Ok(());
+    };
+    // The error names only the first obstacle, or a permission that the controller lacks.
+    let namespace = context.stores.namespaces.get("", namespace);
+    let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
+    match warnings.iter().find_map(rejection) {
+        Some(rejection) => Err(Unusable::Pod(format!("it {rejection}"))),
+        None => conclusion(error),
+    }
+}
+
+/// What the failed dry run of a pod says about the real one.
+fn conclusion(error: Error) -> Result<(), Unusable> {
+    match error.status() {
+        // A role that somebody has written for an earlier release allows only Jobs.
+        Some(status) if status.code == 403 && status.message.contains("cannot create resource") => Ok(()),
+        Some(status) if matches!(status.code, 400 | 403 | 422) => Err(Unusable::Pod(status.message.clone())),
+        _ => Err(Unusable::Rejected(error)),
+    }
+}
+
+/// The pod of the Job as it would be stored, and the warnings about the Job, which `kube::Api` does not show.
+async fn admit(host: &Client, namespace: &str, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
+    let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
+    let request = Request::new(Job::url_path(&(), Some(namespace))).create(&DRY_RUN, body);
+    let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
+    let (parts, body) = host.send(request).await?.into_parts();
+    let body = body.collect_bytes().await?;
+    if !parts.status.is_success() {
+        let status = error_status(parts.status.as_u16(), &body, None);
+        return Err(kube::Error::Api(Box::new(status)));
+    }
+    let admitted = serde_json::from_slice(&body).map_err(kube::Error::SerdeError)?;
+    let warnings = parts.headers.get_all(WARNING).into_iter();
+    let warnings = warnings.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+    Ok((Box::new(pod_of(&admitted)), warnings.collect()))
+}
+
+/// The pod as the Job controller creates it. Some policies reject a pod without an owner. Its name is fixed, since a message
+/// that quotes it must not change with each try.
+fn pod_of(job: &Job) -> Pod {
+    let template = job.spec.clone().unwrap_or_default().template;
+    let metadata = template.metadata.unwrap_or_default();
+    Pod {
+        metadata: ObjectMeta {
+            name: job.metadata.name.clone(),
+            labels: metadata.labels,
+            annotations: metadata.annotations,
+            owner_references: job.controller_owner_ref(&()).map(|owner| vec![owner]),
+            ..ObjectMeta::default()
+        },
+        spec: template.spec,
+        status: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::typed;
+
+    #[test]
+    fn only_a_missing_permission_lets_a_failed_dry_run_pass() {
+        let conclude = |code: u16, message: &str| {
+            conclusion(Error::Status(typed(json!({"code": code, "message": message}))))
+        };
+        assert!(
+            conclude(
+                403,
+                r#"pods is forbidden: User "c" cannot create resource "pods""#
+            )
+            .is_ok()
+        );
+        for (code, message) in [
+            (403, "violates PodSecurity"),
+            (400, "webhook denied"),
+            (422, "policy denied"),
+        ] {
+            assert!(matches!(conclude(code, message), Err(Unusable::Pod(cause)) if cause == message));
+        }
+        assert!(matches!(
+            conclude(500, "failed calling webhook"),
+            Err(Unusable::Rejected(_))
+        ));
+    }
+}
