@@ -104,7 +104,7 @@ rollouts:
   # RBAC rules for the objects that gates read, each with apiGroups, resources and optionally resourceNames. ConfigMaps named change-freeze need none.
   gateRules: []
   prometheus:
-    # The servers that gates may query, by name: docs/guides/rollouts.md. Each has a url and optionally a caSecret, tokenSecret and clientCertificateSecret, or only a kubeconfigSecret.
+    # The servers that gates may query, by name: docs/guides/rollouts.md. Each has a url and optionally a caSecret, tokenSecret and clientCertificateSecret, or else a kubeconfigSecret. Either may have headers and a freshnessSelector.
     sources: {}
     # How long a Prometheus must have had data before a gate trusts an empty result.
     warmUpSeconds: 180

@@ -9,7 +9,7 @@ use crate::selectors;
 /// Any value but `false` freezes, so that a typo does not let nodes start.
 const NOT_FROZEN: &str = "!has(object.data) || !('frozen' in object.data) || object.data.frozen == 'false'";
 /// Drydock's alerts about rollouts fire because a rollout runs or waits, and would block it for ever.
-const OTHER_FIRING_ALERTS: &str = r#"alertstate="firing",alertname!~"DrydockRollout.*""#;
+const OTHER_ALERTS: &str = r#"alertname!~"DrydockRollout.*""#;
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Gates")]
@@ -27,7 +27,7 @@ pub(super) struct GateFlags {
     /// Start nodes only while this config map exists, and its key frozen is missing or false.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = freeze)]
     freeze_configmap: Option<Gate>,
-    /// Start no node while Prometheus has a firing alert with these labels, such as severity=critical,team=~"db|web".
+    /// Start no node while Prometheus has a firing or pending alert with these labels, such as severity=critical,team=~"db|web".
     #[arg(long, value_name = "MATCHERS", value_parser = alerts_query)]
     block_on_alerts: Option<String>,
     /// The Prometheus that --block-on-alerts asks, by its name in the controller's configuration.
@@ -116,7 +116,7 @@ fn freeze(text: &str) -> Result<Gate, String> {
     }
 }
 
-/// The query for the firing alerts that match. Values need no quotes, which a shell would often have removed.
+/// The query for the alerts that match. Values need no quotes, which a shell would often have removed.
 fn alerts_query(text: &str) -> Result<String, &'static str> {
     const EXPECTED: &str =
         r#"expected label matchers with =, !=, =~ or !~, such as severity=critical,team=~"db|web""#;
@@ -125,7 +125,7 @@ fn alerts_query(text: &str) -> Result<String, &'static str> {
         .strip_prefix('{')
         .and_then(|inner| inner.strip_suffix('}'))
         .unwrap_or(text);
-    let mut matchers = vec![OTHER_FIRING_ALERTS.to_owned()];
+    let mut matchers = vec![OTHER_ALERTS.to_owned()];
     loop {
         let (label, tail) = rest.split_at(rest.find(['=', '!']).ok_or(EXPECTED)?);
         let label = label.trim();
@@ -183,7 +183,7 @@ mod tests {
         ] {
             assert_eq!(
                 alerts_query(typed),
-                Ok(format!("ALERTS{{{OTHER_FIRING_ALERTS},{matchers}}}"))
+                Ok(format!("ALERTS{{{OTHER_ALERTS},{matchers}}}"))
             );
         }
         for typed in [

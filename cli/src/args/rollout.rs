@@ -210,7 +210,7 @@ fn for_rollouts(flag: Arg) -> Arg {
         "daemonset_pods" => flag.help("Whether DaemonSet pods are drained last or stay (the default)"),
         "complete_on_uncordon" => flag.help("Let kubectl uncordon end the work on a node, with --until completed"),
         "exclude_from_load_balancers" => flag.help(
-            "Take each drained node out of external load balancers before its action [default: true for reboots, if the cluster has a Service of type LoadBalancer]",
+            "Take each drained node out of external load balancers before its action [default: true for reboots, if the cluster has a Service of type LoadBalancer or NodePort]",
         ),
         "entry_timeout" => flag.help(
             "Start the next entry of the plan when only PDBs have blocked an entry for this long [default: 30s]",
@@ -404,7 +404,7 @@ mod tests {
             "--exclude-from-load-balancers=false": {"loadBalancers": {"exclude": false}},
             "--block-on-alerts a=b --prometheus-source p": {"gates": [{
                 "name": "alerts", "when": "Before",
-                "prometheus": {"source": "p", "query": r#"ALERTS{alertstate="firing",alertname!~"DrydockRollout.*",a="b"}"#},
+                "prometheus": {"source": "p", "query": r#"ALERTS{alertname!~"DrydockRollout.*",a="b"}"#},
             }]},
             "--busy-pod-timeout 1m": {"template": {"busyPodTimeoutSeconds": 60}},
             "--min-ready 1m --max-failed 3": {"minReadySeconds": 60, "maxFailed": 3},

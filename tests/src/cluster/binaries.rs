@@ -122,6 +122,18 @@ pub async fn prometheus() -> Result<PathBuf> {
         .context("build Prometheus")
 }
 
+/// A Prometheus server of any version: that of conda-forge, which need not be compiled, or else that of [`prometheus`].
+///
+/// # Errors
+/// The build failed; the script's message is on standard error.
+pub async fn any_prometheus() -> Result<PathBuf> {
+    let folder = match built_by(&repository().join(".ci/prebuilt.sh"), &["prometheus", "2.34.0"]).await {
+        Ok(folder) => folder,
+        Err(_) => prometheus().await?,
+    };
+    Ok(folder.join("prometheus"))
+}
+
 /// The folder with `drydock-apiserver`, `drydock-controller` and `kubectl-drydock`: `DRYDOCK_BIN_DIR`, or a fresh build by cargo.
 ///
 /// # Errors

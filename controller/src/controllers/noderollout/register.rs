@@ -1,11 +1,13 @@
 //! The flags, watches and workers of the noderollout controller.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use http::{HeaderName, HeaderValue};
+
 use super::Controller;
-use super::gates::{ClusterGates, Sources};
+use super::gates::{ClusterGates, Source, Sources};
 use super::metrics::{Named, RolloutMetrics, counts};
 use super::triggers::add_handlers;
 use crate::controllers::nodemaintenance::own_pods::inventory::Lookup;
@@ -18,6 +20,17 @@ pub struct Flags {
     /// A Prometheus that the gates of rollouts may name, and a file in kubeconfig format with its URL and credentials. Repeatable.
     #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_delimiter = ',', value_name = "NAME=FILE", value_parser = parse_source)]
     prometheus_sources: Vec<(String, PathBuf)>,
+    /// A header for the queries to that source, such as main=X-Scope-OrgID:TENANT for Mimir. Repeatable.
+    #[arg(
+        long = "prometheus-header",
+        env = "DRYDOCK_PROMETHEUS_HEADER",
+        hide_env_values = true,
+        value_name = "NAME=HEADER:VALUE"
+    )]
+    prometheus_headers: Vec<String>,
+    /// The series whose samples show that the data of that source is current, in place of up. Repeatable.
+    #[arg(long, env = "DRYDOCK_PROMETHEUS_FRESHNESS", value_name = "NAME=SELECTOR")]
+    prometheus_freshness: Vec<String>,
     /// How long a Prometheus must have had data before a gate trusts an empty result.
     #[arg(
         long,
@@ -35,20 +48,64 @@ fn parse_source(text: &str) -> Result<(String, PathBuf), &'static str> {
     }
 }
 
+impl Flags {
+    fn sources(&self) -> Result<Sources, InvalidFlag> {
+        let mut by_name = BTreeMap::new();
+        for (name, file) in &self.prometheus_sources {
+            let source = Source {
+                kubeconfig: file.clone(),
+                ..Source::default()
+            };
+            if by_name.insert(name.clone(), source).is_some() {
+                return Err(InvalidFlag::new(
+                    "prometheus-source",
+                    format!("{name} is given twice"),
+                ));
+            }
+        }
+        for text in &self.prometheus_headers {
+            // The message does not repeat the value, which may be a secret.
+            let invalid = |message| InvalidFlag::new("prometheus-header", message);
+            let (source, header) = setting_of(&mut by_name, text).map_err(invalid)?;
+            let (key, value) = parse_header(header).ok_or_else(|| invalid("expected NAME=HEADER:VALUE"))?;
+            source.headers.append(key, value);
+        }
+        for text in &self.prometheus_freshness {
+            let invalid = |message| InvalidFlag::new("prometheus-freshness", message);
+            let (source, selector) = setting_of(&mut by_name, text).map_err(invalid)?;
+            if source.freshness.replace(selector.to_owned()).is_some() {
+                return Err(invalid("a source can have only one selector"));
+            }
+        }
+        Ok(Sources {
+            by_name,
+            warm_up: self.prometheus_warm_up.0,
+        })
+    }
+}
+
+/// The source that `NAME=VALUE` is about, and the value.
+fn setting_of<'s, 't>(
+    sources: &'s mut BTreeMap<String, Source>,
+    text: &'t str,
+) -> Result<(&'s mut Source, &'t str), &'static str> {
+    const EXPECTED: &str = "expected the name of a --prometheus-source, = and a value";
+    match text.split_once('=') {
+        Some((name, value)) if !value.trim().is_empty() => {
+            Ok((sources.get_mut(name).ok_or(EXPECTED)?, value))
+        }
+        _ => Err(EXPECTED),
+    }
+}
+
+fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
+    let (key, value) = text.split_once(':')?;
+    Some((key.parse().ok()?, value.trim().parse().ok()?))
+}
+
 impl Register for Flags {
     fn validate(&self) -> Result<(), InvalidFlag> {
-        let mut names = BTreeSet::new();
-        match self
-            .prometheus_sources
-            .iter()
-            .find(|(name, _)| !names.insert(name.clone()))
-        {
-            Some((name, _)) => Err(InvalidFlag::new(
-                "prometheus-source",
-                format!("{name} is given twice"),
-            )),
-            None => Ok(()),
-        }
+        self.sources().map(drop)
     }
 
     fn register(self, registry: &mut Registry) {
@@ -70,10 +127,7 @@ impl Register for Flags {
             pods: registry.shared(),
             surges: registry.shared(),
             memory: std::sync::Mutex::default(),
-            cluster_gates: ClusterGates::new(Sources {
-                kubeconfigs: self.prometheus_sources.into_iter().collect(),
-                warm_up: self.prometheus_warm_up.0,
-            }),
+            cluster_gates: ClusterGates::new(self.sources().unwrap_or_default()),
             workloads,
             changes,
             context,
@@ -81,5 +135,45 @@ impl Register for Flags {
         registry.workers(1, queue, controller, |controller, ()| async move {
             Box::pin(controller.reconcile()).await
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Program {
+        #[command(flatten)]
+        flags: Flags,
+    }
+
+    fn sources(more: &[&str]) -> Option<Sources> {
+        let arguments = ["controller", "--prometheus-source=a=/a,b=/b"].iter().chain(more);
+        Program::try_parse_from(arguments).unwrap().flags.sources().ok()
+    }
+
+    #[test]
+    fn headers_and_selectors_belong_to_one_source() {
+        let freshness = r#"--prometheus-freshness=a=up{x="1",y="2"}"#;
+        let found = sources(&["--prometheus-header=a=X-Scope-OrgID: one|two", freshness])
+            .unwrap()
+            .by_name;
+        assert_eq!(found["a"].headers["x-scope-orgid"], "one|two");
+        assert_eq!(found["a"].freshness.as_deref(), Some(r#"up{x="1",y="2"}"#));
+        assert!(found["b"].headers.is_empty() && found["b"].freshness.is_none());
+        for faulty in [
+            "--prometheus-source=a=/c",
+            "--prometheus-header=c=X:1",
+            "--prometheus-header=a=X",
+            "--prometheus-header=a=X Y:1",
+            "--prometheus-header=a=X:1\n2",
+            "--prometheus-freshness=b=",
+            freshness,
+        ] {
+            assert!(sources(&[freshness, faulty]).is_none(), "{faulty}");
+        }
     }
 }

@@ -136,6 +136,12 @@ spec:
         {{- end }}
         {{- range $name, $source := $prometheus.sources }}
         - --prometheus-source={{ $name }}=/etc/drydock/{{ if $source.url }}config/prometheus-{{ $name }}.kubeconfig{{ else }}prometheus/{{ $name }}/kubeconfig{{ end }}
+        {{- range $header, $value := $source.headers }}
+        - {{ printf "--prometheus-header=%s=%s:%s" $name $header $value | quote }}
+        {{- end }}
+        {{- with $source.freshnessSelector }}
+        - {{ printf "--prometheus-freshness=%s=%s" $name . | quote }}
+        {{- end }}
         {{- end }}
         {{- if and $prometheus.sources (hasKey $prometheus "warmUpSeconds") }}
         - --prometheus-warm-up={{ int $prometheus.warmUpSeconds }}s
@@ -180,7 +186,7 @@ spec:
       {{- $secrets := list }}
       {{- $keys := dict "caSecret" (list "ca.crt") "tokenSecret" (list "token") "clientCertificateSecret" (list "tls.crt" "tls.key") "kubeconfigSecret" (list "kubeconfig") }}
       {{- range $name, $source := $prometheus.sources }}
-      {{- range $field, $secret := omit $source "url" }}
+      {{- range $field, $secret := omit $source "url" "headers" "freshnessSelector" }}
       {{- range get $keys $field }}
       {{- $secrets = append $secrets (dict "secret" (dict "name" $secret "optional" true "items" (list (dict "key" . "path" (printf "%s/%s" $name .))))) }}
       {{- end }}

@@ -44,6 +44,12 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["kind: StatefulSet", "--etcd-members", "- from:\n    ports:"],
     ),
     (
+        "{rollouts: {prometheus: {sources: {a: {url: 'http://mimir/prometheus', headers: {X-Scope-OrgID: shop}},
+          b: {kubeconfigSecret: thanos, freshnessSelector: 'up{cluster=\"here\"}'}}}}}",
+        &["--prometheus-header=a=X-Scope-OrgID:shop", "--prometheus-freshness=b=up{cluster=\\\"here\\\"}"],
+        &["--prometheus-header=b", "--prometheus-freshness=a"],
+    ),
+    (
         "{backup: {enabled: true}, restore: {id: 20260101, backup: 1000000}, monitoring: {enabled: true}}",
         &["kind: PersistentVolumeClaim", "--replace-once=20260101", "--backup=1000000", "DrydockBackupOverdue"],
         &["DrydockEtcdFull"],

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::{Lifetime, Part, Ports, Process, prometheus};
+use drydock_tests::cluster::{Lifetime, Part, Ports, Process, any_prometheus};
 use drydock_tests::manual::block;
 use serde_json::{Value, json};
 
@@ -76,10 +76,13 @@ async fn finish_node(scope: &Scope, rollout: &str) -> Result<()> {
     complete(scope, status(&acting)?.nodes.first().context("a node")?).await
 }
 
-/// A Prometheus with a new database that scrapes itself. Its alert `Trouble` fires if `is_firing`.
-async fn start_prometheus(directory: &Path, address: &str, is_firing: bool) -> Result<Process> {
-    let name = format!("prometheus-{is_firing}");
-    let rule = json!({"alert": "Trouble", "expr": format!("up == {}", u8::from(is_firing))});
+/// A Prometheus that scrapes itself, with the database of this name. Its alert `Trouble` is `firing`, `pending` or `inactive`.
+async fn start_prometheus(directory: &Path, address: &str, database: &str, state: &str) -> Result<Process> {
+    let name = format!("prometheus-{database}-{state}");
+    let rule = json!({
+        "alert": "Trouble", "expr": format!("vector(1) == {}", u8::from(state != "inactive")),
+        "for": if state == "pending" { "1h" } else { "0s" },
+    });
     let rules = directory.join(format!("{name}-rules.json"));
     std::fs::write(
         &rules,
@@ -92,9 +95,11 @@ async fn start_prometheus(directory: &Path, address: &str, is_firing: bool) -> R
     });
     let file = directory.join(format!("{name}.json"));
     std::fs::write(&file, configuration.to_string())?;
-    let mut command = std::process::Command::new(prometheus().await?.join("prometheus"));
+    let mut command = std::process::Command::new(any_prometheus().await?);
     command.arg("--config.file").arg(file);
-    command.arg("--storage.tsdb.path").arg(directory.join(&name));
+    command.arg("--storage.tsdb.path").arg(directory.join(database));
+    // It finds the alerts from before a restart for this long.
+    command.arg("--query.lookback-delta=15s");
     command.args(["--web.listen-address", address, "--web.route-prefix", "/prefix"]);
     Process::spawn(command, &name, directory, Lifetime::WithParent)
 }
@@ -114,7 +119,12 @@ async fn a_rollout_waits_while_prometheus_is_down_has_an_alert_or_has_just_start
     std::fs::write(&file, kubeconfig.to_string())?;
     cluster.drydock.stop_part(Part::Controller).await?;
     let source = format!("--prometheus-source=main={}", file.display());
-    let controller = cluster.controller("with-prometheus", &[&source, "--prometheus-warm-up=12s"])?;
+    let flags = [
+        source.as_str(),
+        "--prometheus-warm-up=12s",
+        r#"--prometheus-freshness=main=up{job="self"}"#,
+    ];
+    let controller = cluster.controller("with-prometheus", &flags)?;
     cluster.leads("with-prometheus").await?;
 
     let scope = cluster.scope("alerts").await?;
@@ -123,16 +133,22 @@ async fn a_rollout_waits_while_prometheus_is_down_has_an_alert_or_has_just_start
         |query: &str| json!({"gates": [{"name": "quiet", "prometheus": {"source": "main", "query": query}}]});
     let rollout = path_of(&start(&scope, "alerts", gates("ALERTS{")).await?);
     closed(&scope, &rollout, "the request failed").await?;
-    let firing = start_prometheus(directory.path(), &address, true).await?;
+    let mut server = start_prometheus(directory.path(), &address, "first", "firing").await?;
     closed(&scope, &rollout, "parse error").await?;
     scope
         .patch(&rollout, json!({"spec": gates("ALERTS{alertstate=\"firing\"}")}))
         .await?;
-    closed(&scope, &rollout, "is closed by alert Trouble").await?;
+    closed(&scope, &rollout, "is closed by alert Trouble.").await?;
 
-    // As after an eviction: the new Prometheus has lost its alerts with its volume.
-    firing.terminate(TIMEOUT).await?;
-    let _quiet = start_prometheus(directory.path(), &address, false).await?;
+    // After a restart an alert is pending for its whole `for`, whether or not the volume is lost.
+    for database in ["first", "second"] {
+        server.terminate(TIMEOUT).await?;
+        closed(&scope, &rollout, "the request failed").await?;
+        server = start_prometheus(directory.path(), &address, database, "pending").await?;
+        closed(&scope, &rollout, "is closed by alert Trouble (pending)").await?;
+    }
+    server.terminate(TIMEOUT).await?;
+    let _quiet = start_prometheus(directory.path(), &address, "third", "inactive").await?;
     closed(&scope, &rollout, "has had data for 12 s").await?;
     finish_node(&scope, &rollout).await?;
     scope.becomes(&rollout, "Complete").await?;

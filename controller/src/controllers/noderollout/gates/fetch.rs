@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drydock_connect::with_causes;
-use http::{Request, StatusCode};
+use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use kube::Client;
 use kube::client::Body;
@@ -28,12 +28,18 @@ pub(super) enum Error {
 }
 
 /// The JSON document at this path.
-pub(super) async fn get(client: &Client, path: &str, query: &[(&str, String)]) -> Result<Value, Error> {
+pub(super) async fn get(
+    client: &Client,
+    path: &str,
+    query: &[(&str, String)],
+    headers: &HeaderMap,
+) -> Result<Value, Error> {
     let query = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(query)
         .finish();
     let request = Request::get(format!("{path}?{query}")).body(Body::empty());
-    let request = request.map_err(|error| Error::Invalid(error.to_string()))?;
+    let mut request = request.map_err(|error| Error::Invalid(error.to_string()))?;
+    request.headers_mut().clone_from(headers);
     let response = client.send(request).await;
     let (parts, body) = response
         .map_err(|error| Error::Transport(with_causes(&error)))?

@@ -5,6 +5,7 @@
 
 mod fetch;
 mod objects;
+mod pending;
 mod prometheus;
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,7 @@ use jiff::Timestamp;
 use kube::Client;
 
 use self::fetch::Error;
-pub(super) use self::prometheus::Sources;
+pub(super) use self::prometheus::{Source, Sources};
 use super::model::{CompiledGates, Explanation, GateSet};
 use crate::runtime::sync::lock;
 

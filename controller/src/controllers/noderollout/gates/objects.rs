@@ -3,7 +3,7 @@
 use drydock_client::noderollout::GateObjects;
 pub(super) use drydock_drain::rollout::objects::check;
 use drydock_drain::rollout::objects::{describe, items, path, query};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use kube::Client;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use super::fetch::{Error, get};
 pub(super) async fn list(host: &Client, target: &GateObjects) -> Result<Vec<Value>, Error> {
     let query = query(target).map_err(Error::Invalid)?;
     let path = path(target).map_err(Error::Invalid)?;
-    let list = match get(host, &path, &query).await {
+    let list = match get(host, &path, &query, &HeaderMap::new()).await {
         Err(Error::Rejected(StatusCode::FORBIDDEN, _)) => {
             return Err(Error::Invalid(format!(
                 "the controller may not list {}. Add a rule to the chart value rollouts.gateRules",

@@ -6,34 +6,52 @@ use std::time::Duration;
 
 use drydock_client::noderollout::GatePrometheus;
 use drydock_connect::{Options, Target};
+use http::HeaderMap;
 use jiff::SignedDuration;
 use kube::Client;
 use serde::Deserialize;
 
 use super::fetch::{Error, get};
+use super::pending::including_pending;
 use crate::cache::request_labels::MANAGER;
 use crate::controllers::nodemaintenance::plan::first_names;
 
 /// How long Prometheus may go without a sample, in seconds. It allows for a scrape interval of one minute.
 ///
 /// Together with the default warm-up this is less than the five minutes for which Prometheus finds an old sample. So after a
-/// restart, either the alerts from before are still found, or the warm-up has not passed.
+/// restart, either the alerts from before are still found, or they are pending again, or the warm-up has not passed.
 const MAX_SAMPLE_GAP: u32 = 90;
 
 /// The Prometheus servers that gates may name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
-    /// The file with the address and the credentials of each, by name.
-    pub(crate) kubeconfigs: BTreeMap<String, PathBuf>,
+    pub(crate) by_name: BTreeMap<String, Source>,
     /// How long a server must have had data. One that has just started has no alerts yet.
     pub(crate) warm_up: Duration,
 }
 
+/// One server with the query API of Prometheus.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Source {
+    /// The file with its address and credentials.
+    pub(crate) kubeconfig: PathBuf,
+    /// Sent with each query, such as the tenant for Mimir.
+    pub(crate) headers: HeaderMap,
+    /// The series that show that its data is current; by default `up`. Thanos omits a store that is down without a warning,
+    /// and its other stores still have `up`.
+    pub(crate) freshness: Option<String>,
+}
+
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Response {
     data: Data,
+    /// Thanos and remote read report a store that fails here.
     #[serde(default)]
     warnings: Vec<String>,
+    /// `VictoriaMetrics` sets it while storage nodes are down.
+    #[serde(default)]
+    is_partial: bool,
 }
 
 #[derive(Deserialize)]
@@ -58,33 +76,41 @@ impl Sources {
         spec: &GatePrometheus,
         max_age: SignedDuration,
     ) -> Result<Option<String>, Error> {
-        let Some(kubeconfig) = self.kubeconfigs.get(&spec.source) else {
+        let Some(source) = self.by_name.get(&spec.source) else {
             return Err(Error::Invalid(format!(
                 "the controller has no Prometheus source {:?}. Add it to the chart value rollouts.prometheus.sources",
                 spec.source
             )));
         };
         // The file is read each time, so a Secret that is missing or rotated needs no restart.
-        let target = Target::load(Some(kubeconfig)).await;
+        let target = Target::load(Some(&source.kubeconfig)).await;
         let target = target.map_err(|error| Error::Invalid(format!("source {:?}: {error}", spec.source)))?;
-        self.check_with(&target.client(Options::new(MANAGER)), gate, spec, max_age)
+        self.check_with(&target.client(Options::new(MANAGER)), source, gate, spec, max_age)
             .await
     }
 
     pub(super) async fn check_with(
         &self,
         client: &Client,
+        source: &Source,
         gate: &str,
         spec: &GatePrometheus,
         max_age: SignedDuration,
     ) -> Result<Option<String>, Error> {
         // The age is read first, so the gate's query sees at least these samples.
-        let age = query(client, &self.age_query()).await?;
+        let age = source.query(client, &self.age_query(source)).await?;
         let age = age
             .first()
             .and_then(|series| series.value.as_ref()?.1.parse::<f64>().ok());
-        let found = query(client, &spec.query).await?;
-        let source = &spec.source;
+        let mut found = source.query(client, &spec.query).await?;
+        // Both queries must be empty: under `unless` or `absent`, more alerts give fewer series.
+        if found.is_empty()
+            && let Some(widened) = including_pending(&spec.query)
+        {
+            found = source.query(client, &widened).await?;
+        }
+        let of_series = source.freshness.as_ref().map(|series| format!(" for {series}"));
+        let source = format!("{:?}{}", spec.source, of_series.unwrap_or_default());
         let cause = match age {
             _ if !found.is_empty() => {
                 let mut names: Vec<String> = found.iter().map(Series::name).collect();
@@ -93,21 +119,29 @@ impl Sources {
                 format!("is closed by {}", first_names(names))
             }
             None => format!(
-                "waits until Prometheus {source:?} has had data for {} s",
+                "waits until Prometheus {source} has had data for {} s",
                 self.warm_up.as_secs()
             ),
             Some(age) if age <= max_age.as_secs_f64().min(MAX_SAMPLE_GAP.into()) => return Ok(None),
-            Some(_) => format!("waits for recent samples in Prometheus {source:?}"),
+            Some(_) => format!("waits for recent samples in Prometheus {source}"),
         };
         Ok(Some(format!("Gate {gate:?} {cause}.")))
     }
 
-    /// The age of the newest sample in seconds, by the clock of Prometheus. It returns nothing during the warm-up.
-    fn age_query(&self) -> String {
-        let age = "time() - max(timestamp(up))";
+    /// The age of the newest sample in seconds, by the clock of Prometheus. It returns nothing unless there were samples at the
+    /// start and in the middle of the warm-up.
+    fn age_query(&self, source: &Source) -> String {
+        let series = source.freshness.as_deref().unwrap_or("up");
+        let age = format!("time() - max(timestamp({series}))");
+        let had_data =
+            |ago: u64| format!("count(count_over_time({series}[{MAX_SAMPLE_GAP}s] offset {ago}s))");
         match self.warm_up.as_secs() {
-            0 => age.to_owned(),
-            seconds => format!("({age}) and count(count_over_time(up[{MAX_SAMPLE_GAP}s] offset {seconds}s))"),
+            0 => age,
+            seconds => format!(
+                "({age}) and {} and {}",
+                had_data(seconds),
+                had_data(seconds.div_ceil(2))
+            ),
         }
     }
 }
@@ -116,26 +150,44 @@ impl Series {
     /// The name of the alert, or else the labels.
     fn name(&self) -> String {
         if let Some(alert) = self.metric.get("alertname") {
-            return format!("alert {alert}");
+            let is_pending = self
+                .metric
+                .get("alertstate")
+                .is_some_and(|state| state == "pending");
+            return format!("alert {alert}{}", if is_pending { " (pending)" } else { "" });
         }
         let labels = self.metric.iter().map(|(key, value)| format!("{key}={value:?}"));
         format!("{{{}}}", labels.collect::<Vec<_>>().join(","))
     }
 }
 
-async fn query(client: &Client, query: &str) -> Result<Vec<Series>, Error> {
-    let response = get(client, "/api/v1/query", &[("query", query.to_owned())]).await?;
-    let Ok(Response { data, warnings }) = serde_json::from_value(response) else {
-        return Err(Error::Invalid(
-            "the response is not a vector of series".to_owned(),
-        ));
-    };
-    let (Data::Vector(series) | Data::Matrix(series)) = data;
-    match warnings.first() {
-        // Thanos and remote read report a missing store as a warning, and the series may be in that store.
-        Some(warning) if series.is_empty() => {
-            Err(Error::Invalid(format!("the result may be incomplete: {warning}")))
+impl Source {
+    async fn query(&self, client: &Client, query: &str) -> Result<Vec<Series>, Error> {
+        let response = get(
+            client,
+            "/api/v1/query",
+            &[("query", query.to_owned())],
+            &self.headers,
+        )
+        .await?;
+        let Ok(Response {
+            data,
+            warnings,
+            is_partial,
+        }) = serde_json::from_value(response)
+        else {
+            return Err(Error::Invalid(
+                "the response is not a vector of series".to_owned(),
+            ));
+        };
+        let (Data::Vector(series) | Data::Matrix(series)) = data;
+        let partial = is_partial.then_some("the server marks it with isPartial");
+        match warnings.first().map(String::as_str).or(partial) {
+            // The series may be in the part that is missing.
+            Some(cause) if series.is_empty() => {
+                Err(Error::Invalid(format!("the result may be incomplete: {cause}")))
+            }
+            _ => Ok(series),
         }
-        _ => Ok(series),
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::rollout::Gates;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::{ClusterGates, Round, Sources};
+use super::{ClusterGates, Round, Source, Sources};
 use crate::controllers::noderollout::model::{CompiledGates, GateSet};
 use crate::fixtures::typed;
 use crate::runtime::sync::lock;
@@ -198,6 +198,7 @@ async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_resul
     let alert = json!({"metric": {"alertname": "DiskFull"}, "value": [1.5, "1"]});
     let (none, mut partial) = (vector(json!([])), vector(json!([])));
     partial["warnings"] = json!(["store b is down"]);
+    let flagged = |is_partial: bool| json!({"isPartial": is_partial, "data": none["data"]});
     let scalar = json!({"data": {"resultType": "scalar", "result": [1.5, "0"]}});
     for (age, since_return, result, expected) in [
         (age("3"), 10, (200, none.clone()), ""),
@@ -212,6 +213,8 @@ async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_resul
         (age("NaN"), 10, (200, none.clone()), "waits for recent samples"),
         (none.clone(), 10, (200, none.clone()), "has had data for 180 s"),
         (age("3"), 10, (200, partial), "may be incomplete: store b is down"),
+        (age("3"), 10, (200, flagged(true)), "may be incomplete"),
+        (age("3"), 10, (200, flagged(false)), ""),
         (age("3"), 10, (200, scalar), "not a vector"),
         (
             age("3"),
@@ -233,7 +236,13 @@ async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_resul
         };
         let spec = typed(json!({"source": "main", "query": "ALERTS"}));
         let checked = sources
-            .check_with(&client, "quiet", &spec, SignedDuration::from_secs(since_return))
+            .check_with(
+                &client,
+                &Source::default(),
+                "quiet",
+                &spec,
+                SignedDuration::from_secs(since_return),
+            )
             .await;
         let message = checked.map_or_else(|error| error.to_string(), Option::unwrap_or_default);
         assert!(
@@ -241,6 +250,61 @@ async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_resul
             "{message}"
         );
     }
+}
+
+/// Why a gate with this query is closed, on a server that has a recent sample for each query of which `has_series` is true.
+async fn closed_by_query(source: &Source, query: &str, has_series: fn(&str, &HeaderMap) -> bool) -> String {
+    let service = tower::service_fn(move |request: Request<Body>| async move {
+        let mut parameters = form_urlencoded::parse(request.uri().query().unwrap().as_bytes());
+        let is_found = has_series(&parameters.next().unwrap().1, request.headers());
+        let series =
+            json!({"metric": {"alertname": "DiskFull", "alertstate": "pending"}, "value": [1.5, "1"]});
+        let body =
+            json!({"data": {"resultType": "vector", "result": Vec::from_iter(is_found.then_some(series))}});
+        Ok::<_, Infallible>(Response::new(Body::from(body.to_string().into_bytes())))
+    });
+    let (client, sources) = (Client::new(service, "default"), Sources::default());
+    let spec = typed(json!({"source": "main", "query": query}));
+    let checked = sources.check_with(&client, source, "quiet", &spec, SignedDuration::from_mins(1));
+    checked.await.unwrap().unwrap_or_default()
+}
+
+#[tokio::test]
+async fn a_query_for_firing_alerts_is_closed_by_a_pending_one() {
+    // As the plugin of release 0.2 stored it.
+    let query = r#"ALERTS{alertstate="firing",alertname!~"DrydockRollout.*",severity="critical"}"#;
+    let source = Source::default();
+    assert_eq!(
+        closed_by_query(&source, query, |asked, _| !asked.contains(r#"="firing""#)).await,
+        "Gate \"quiet\" is closed by alert DiskFull (pending)."
+    );
+    assert_eq!(
+        closed_by_query(&source, query, |asked, _| !asked.contains("ALERTS")).await,
+        ""
+    );
+    // A pending alert never opens a gate.
+    let absent = format!("absent({query})");
+    assert_ne!(
+        closed_by_query(&source, &absent, |asked, _| !asked.contains("pending")).await,
+        ""
+    );
+}
+
+#[tokio::test]
+async fn a_source_has_its_own_headers_and_its_own_proof_of_freshness() {
+    let mut source = Source::default();
+    source.headers.insert("x-scope-orgid", "shop".parse().unwrap());
+    let has_only_up: fn(&str, &HeaderMap) -> bool = |asked, headers| {
+        assert_eq!(headers["x-scope-orgid"], "shop");
+        asked.contains("(up)")
+    };
+    assert_eq!(closed_by_query(&source, "ALERTS", has_only_up).await, "");
+    source.freshness = Some(r#"up{cluster="here"}"#.to_owned());
+    let message = closed_by_query(&source, "ALERTS", has_only_up).await;
+    assert!(
+        message.contains(r#""main" for up{cluster="here"} has had data"#),
+        "{message}"
+    );
 }
 
 #[tokio::test]
@@ -251,9 +315,12 @@ async fn a_source_that_is_not_configured_or_lacks_its_file_closes_the_gate() {
         ("other", "has no Prometheus source \"other\""),
         ("main", "does not exist"),
     ] {
-        let kubeconfigs = [("main".to_owned(), directory.path().join("missing"))].into();
+        let main = Source {
+            kubeconfig: directory.path().join("missing"),
+            ..Source::default()
+        };
         let gates = ClusterGates::new(Sources {
-            kubeconfigs,
+            by_name: [("main".to_owned(), main)].into(),
             ..Sources::default()
         });
         let gate = json!({"name": "quiet", "prometheus": {"source": source, "query": "ALERTS"}});

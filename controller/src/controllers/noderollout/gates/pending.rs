@@ -1,0 +1,63 @@
+//! Makes a query for firing alerts find pending ones too. After a restart of Prometheus, an alert whose fault lasts is pending
+//! for its whole `for` again.
+
+const LABEL: &str = "alertstate";
+const QUOTES: [char; 3] = ['"', '\'', '`'];
+
+/// The query with `alertstate=~"firing|pending"` for each matcher that asks for `firing`; `None` if it has none.
+pub(super) fn including_pending(query: &str) -> Option<String> {
+    let (mut widened, mut rest) = (String::new(), query);
+    while let Some((before, after)) = rest.split_once(LABEL) {
+        widened.push_str(before);
+        widened.push_str(LABEL);
+        let is_whole_name = before.trim_end().ends_with(['{', ',']);
+        rest = match after_firing(after) {
+            Some(tail) if is_whole_name => {
+                widened.push_str(r#"=~"firing|pending""#);
+                tail
+            }
+            _ => after,
+        };
+    }
+    widened.push_str(rest);
+    (widened != query).then_some(widened)
+}
+
+/// What follows `="firing"` or `=~"firing"` at the start of the text.
+fn after_firing(text: &str) -> Option<&str> {
+    let value = text.trim_start().strip_prefix('=')?;
+    let value = value.strip_prefix('~').unwrap_or(value).trim_start();
+    value
+        .strip_prefix(QUOTES)?
+        .strip_prefix("firing")?
+        .strip_prefix(QUOTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_matcher_for_firing_is_widened_and_nothing_else() {
+        let both = r#"alertstate=~"firing|pending""#;
+        for matcher in [
+            r#"alertstate="firing""#,
+            "alertstate = 'firing'",
+            "alertstate=~`firing`",
+        ] {
+            let query =
+                |matcher: &str| format!(r#"sum by (alertstate) (A{{{matcher}}} or A{{a="b", {matcher}}})"#);
+            assert_eq!(including_pending(&query(matcher)), Some(query(both)));
+        }
+        for query in [
+            "ALERTS",
+            r#"ALERTS{alertstate!="pending"}"#,
+            r#"ALERTS{alertstate!="firing"}"#,
+            r#"ALERTS{alertstate=~"firing|pending"}"#,
+            r#"ALERTS{my_alertstate="firing"}"#,
+            "ALERTS{alertstate=",
+        ] {
+            assert_eq!(including_pending(query), None, "{query}");
+        }
+    }
+}
