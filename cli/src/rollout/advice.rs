@@ -27,6 +27,9 @@ const MOST_NODES: usize = 3;
 pub(crate) struct Explained {
     #[serde(flatten)]
     pub(crate) progress: Progress,
+    /// What an idle rollout waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    awaited: Option<String>,
     pub(crate) advice: Vec<Advice>,
 }
 
@@ -71,7 +74,11 @@ impl Explained {
         for command in advice.iter_mut().flat_map(|one| &mut one.command) {
             *command = printable(&same_cluster.command(command));
         }
-        Self { progress, advice }
+        Self {
+            awaited: progress.awaited(),
+            progress,
+            advice,
+        }
     }
 }
 
@@ -110,6 +117,8 @@ pub(crate) fn advise(rollout: &NodeRollout, progress: &Progress, skippable: &Ski
             .take(MOST_NODES)
             .flat_map(|node| adviser.verifying(node)),
     );
+    let uncured = progress.still_triggered_nodes.iter().take(MOST_NODES);
+    advice.extend(uncured.map(|name| still_triggered(name)));
     advice.dedup();
     advice
 }
@@ -131,6 +140,15 @@ fn look_at(node: &RolloutNode) -> Option<Advice> {
         format!("{text} {}:", node.name),
         format!("{command}{}", quoted(&node.name)),
     ))
+}
+
+fn still_triggered(name: &str) -> Advice {
+    does(
+        format!(
+            "{name} is back in service, and is not taken again until its trigger has been false. Find out why the action did not cure it:"
+        ),
+        format!("kubectl get node {} -o yaml", quoted(name)),
+    )
 }
 
 fn control_plane() -> Advice {
@@ -386,7 +404,7 @@ impl Adviser<'_> {
                 format!("kubectl get {} -o yaml", kubectl_arguments(objects)),
             ),
             (_, Some(_)) => says(format!(
-                "The gate {name} passes when its query returns nothing, and its Prometheus is in the chart value rollouts.prometheus.sources and has had data for a few minutes. Silences in Alertmanager have no effect on it."
+                "The gate {name} passes when its query returns nothing, and its Prometheus is in the chart value rollouts.prometheus.sources and has had data for a few minutes. Pending alerts count too, and silences in Alertmanager have no effect."
             )),
             _ => does(
                 format!("The gate {name} passes when the node meets its expression. See the gates:"),

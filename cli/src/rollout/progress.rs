@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::settings::{Setting, TRIGGER, settings};
 use crate::controller::{CONTROLLER_DOWN, Liveness};
+use crate::output::abridged;
 use crate::restored::is_restored;
 
 /// In the order of attention. These names are those of the JSON output; people see [`Progress::display_state`].
@@ -45,6 +46,9 @@ pub(crate) struct Progress {
     pub(crate) counts: Counts,
     /// The failed nodes, then the active ones.
     pub(crate) nodes: Vec<RolloutNode>,
+    /// The nodes that their action did not cure.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) still_triggered_nodes: Vec<String>,
     pub(crate) blocked: Option<Blocked>,
     pub(crate) next_window: Option<Timestamp>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -70,6 +74,7 @@ impl Progress {
             since: timestamp(rollout.metadata.creation_timestamp.as_ref()),
             counts: status.counts,
             nodes,
+            still_triggered_nodes: status.still_triggered_nodes,
             blocked,
             next_window: timestamp(status.next_window.as_ref()),
             settings: settings(&rollout.spec),
@@ -114,6 +119,12 @@ impl Progress {
                 |trigger| format!("the trigger {trigger}"),
             )
         })
+    }
+
+    /// Names the nodes that their action did not cure, if there are any.
+    pub(super) fn uncured(&self) -> Option<String> {
+        let names = &self.still_triggered_nodes;
+        (!names.is_empty()).then(|| format!("{} still triggered after the action", abridged(names)))
     }
 
     pub(crate) fn in_phase(&self, phase: Phase) -> impl Iterator<Item = &RolloutNode> {

@@ -180,12 +180,46 @@ fn an_idle_rollout_says_what_it_waits_for() {
                 text::screen(&one.progress, now(), (120, 24), Colour::Off).join("\n"),
                 text::changes(None, &one.progress, now()).join("\n"),
                 text::overview(std::slice::from_ref(&one.progress), now(), false),
+                json!(one)["awaited"].to_string(),
             ] {
                 assert_eq!(shown.contains(what), is_said, "{shown}");
             }
         }
         assert!(text::changes(Some(&idle.progress), &idle.progress, now()).is_empty());
     }
+}
+
+#[test]
+fn a_node_that_is_still_triggered_is_named_and_not_shown_as_done() {
+    let counts = json!({"total": 3, "done": 3, "pending": 0, "stillTriggered": 1});
+    let one = explained(&triggered(
+        &json!({"status": {"counts": counts, "stillTriggeredNodes": ["node-e"]}}),
+    ));
+    let progress = &one.progress;
+    let in_words = "2 of 3 nodes done, 1 still triggered";
+    for (shown, done) in [
+        (text::explanation(&one, now(), 120, Colour::Off), in_words),
+        (
+            text::screen(progress, now(), (120, 24), Colour::Off).join("\n"),
+            in_words,
+        ),
+        (text::changes(None, progress, now()).join("\n"), in_words),
+        (
+            text::overview(std::slice::from_ref(progress), now(), false),
+            "2/3",
+        ),
+    ] {
+        assert!(
+            shown.contains("node-e still triggered") && shown.contains(done),
+            "{shown}"
+        );
+    }
+    assert_eq!(json!(one)["stillTriggeredNodes"], json!(["node-e"]));
+    assert_eq!(
+        one.advice[0].command.as_deref(),
+        Some("kubectl get node node-e -o yaml")
+    );
+    assert!(text::changes(Some(progress), progress, now()).is_empty());
 }
 
 #[test]
@@ -477,7 +511,7 @@ fn the_nodes_that_use_up_the_limit_can_be_skipped() {
 fn a_restored_rollout_waits_whatever_the_status_of_the_backup_says() {
     let mut rollout = busy("stale");
     rollout.metadata.annotations = typed(json!({RESTORED_ANNOTATION: ""})).unwrap();
-    let Explained { progress, advice } = explained(&rollout);
+    let Explained { progress, advice, .. } = explained(&rollout);
     assert_eq!(
         (progress.state, progress.display_state.as_str()),
         (State::Waiting, "Blocked(Restored)")

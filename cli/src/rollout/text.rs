@@ -45,6 +45,11 @@ pub(crate) fn screen(
     let waits = progress.awaited().map(|what| format!("Waits: for {what}"));
     let trigger = waits.or_else(|| progress.trigger().map(|text| format!("Trigger: {text}")));
     lines.extend(trigger.map(|text| cut(&text, columns)));
+    lines.extend(
+        progress
+            .uncured()
+            .map(|text| line(Meaning::Warning, &format!("Not cured: {text}"))),
+    );
     let mut below = Vec::new();
     if let Some(blocked) = &progress.blocked {
         below.push(line(
@@ -131,6 +136,11 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
     {
         lines.push(format!("waits for {what}"));
     }
+    if let Some(text) = after.uncured()
+        && before.is_none_or(|one| one.still_triggered_nodes != after.still_triggered_nodes)
+    {
+        lines.push(format!("not cured: {text}"));
+    }
     if let Some(at) = after.next_window
         && before.and_then(|one| one.next_window) != Some(at)
     {
@@ -152,7 +162,7 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
 
 /// What `explain` prints.
 pub(crate) fn explanation(
-    Explained { progress, advice }: &Explained,
+    Explained { progress, advice, .. }: &Explained,
     now: Timestamp,
     columns: usize,
     colour: Colour,
@@ -172,6 +182,9 @@ pub(crate) fn explanation(
         text.wrapped(setting.name, &setting.text);
     }
     text.wrapped("Progress", &counts(&progress.counts));
+    if let Some(uncured) = progress.uncured() {
+        text.wrapped("Not cured", &uncured);
+    }
     if let Some(blocked) = &progress.blocked {
         text.wrapped("Waits", &blocked_for(blocked, now));
         text.quote(&blocked.message);
@@ -216,11 +229,11 @@ pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> Strin
     let columns = header.len() - if is_wide { 0 } else { 2 };
     let row = |one: &Progress| {
         let reason = one.blocked.as_ref().map(|blocked| blocked.reason.clone());
-        let waits = reason.or_else(|| one.awaited().map(|what| cut(&what, WIDEST_TRIGGER)));
+        let waits = reason.or_else(|| Some(cut(&one.uncured().or_else(|| one.awaited())?, WIDEST_TRIGGER)));
         let cells = [
             one.name.clone(),
             one.display_state.clone(),
-            format!("{}/{}", one.counts.done, one.counts.total),
+            format!("{}/{}", cured(&one.counts), one.counts.total),
             one.counts.active.to_string(),
             one.counts.failed.to_string(),
             waits.unwrap_or_else(|| "-".to_owned()),
@@ -242,10 +255,18 @@ pub(super) fn opening(at: Timestamp, now: Timestamp) -> String {
     format!("{}, {left}", at.strftime("%a %Y-%m-%d %H:%M UTC"))
 }
 
+/// A node that its action did not cure is not shown as done.
+fn cured(counts: &Counts) -> i32 {
+    counts
+        .done
+        .saturating_sub(counts.still_triggered.unwrap_or_default())
+}
+
 fn counts(counts: &Counts) -> String {
     let nodes = if counts.total == 1 { "node" } else { "nodes" };
-    let mut parts = vec![format!("{} of {} {nodes} done", counts.done, counts.total)];
+    let mut parts = vec![format!("{} of {} {nodes} done", cured(counts), counts.total)];
     let others = [
+        (counts.still_triggered.unwrap_or_default(), "still triggered"),
         (counts.active, "active"),
         (counts.failed, "failed"),
         (counts.pending, "pending"),
@@ -264,7 +285,7 @@ fn counts(counts: &Counts) -> String {
 /// Full only when nothing is left to do.
 fn bar(counts: &Counts) -> String {
     let size = |count: i32| usize::try_from(count).unwrap_or_default();
-    let finished = size(counts.done) + size(counts.skipped) + size(counts.gone);
+    let finished = size(cured(counts)) + size(counts.skipped) + size(counts.gone);
     let filled = (finished * BAR)
         .checked_div(size(counts.total))
         .unwrap_or_default();

@@ -7,6 +7,7 @@ import { Advices, Badge, Card, Rows, Time } from "./widgets";
 /** The parts of the bar from left to right, each with the class that colours it. */
 const PARTS: [keyof Counts, string][] = [
   ["done", "Done"],
+  ["stillTriggered", "Blocked"],
   ["skipped", "Skipped"],
   ["gone", "Gone"],
   ["failed", "Failed"],
@@ -14,6 +15,7 @@ const PARTS: [keyof Counts, string][] = [
   ["pending", "Pending"],
 ];
 const MAX_NODES_IN_LIST = 3;
+const MAX_UNCURED = 10;
 
 export function Rollouts({ state, onSearch }: { state: State; onSearch: (text: string) => void }) {
   if (state.rollouts.length === 0) return null;
@@ -78,11 +80,14 @@ export function RolloutDetails({ rollout }: { rollout?: Rollout }) {
   );
 }
 
-function Progress({ rollout: { counts, since } }: { rollout: Rollout }) {
+function Progress({ rollout: { counts: all, since } }: { rollout: Rollout }) {
+  // A node that its action did not cure is not shown as done.
+  const stillTriggered = all.stillTriggered ?? 0;
+  const counts = { ...all, stillTriggered, done: all.done - stillTriggered };
   const parts = PARTS.filter(([name]) => counts[name] > 0);
   const others = parts
     .filter(([name]) => name !== "done")
-    .map(([name]) => `${number(counts[name])}\u00a0${name}`);
+    .map(([name]) => `${number(counts[name])}\u00a0${name === "stillTriggered" ? "still triggered" : name}`);
   return (
     <>
       <div class="bar" aria-hidden="true">
@@ -98,9 +103,23 @@ function Progress({ rollout: { counts, since } }: { rollout: Rollout }) {
   );
 }
 
-function Waits({ rollout: { state, blocked, nextWindow } }: { rollout: Rollout }) {
+function Waits({ rollout }: { rollout: Rollout }) {
+  const { state, blocked, nextWindow, awaited, stillTriggeredNodes: uncured } = rollout;
   return (
     <>
+      {uncured && (
+        <p>
+          <b class="tone Blocked">Still triggered after the action:</b>
+          {uncured.slice(0, MAX_UNCURED).map((name) => (
+            <span key={name}>
+              {" "}
+              <a href={`#node/${name}`}>{name}</a>
+            </span>
+          ))}
+          {uncured.length > MAX_UNCURED && " and others"}
+        </p>
+      )}
+      {awaited && <p>Waits for {awaited}</p>}
       {blocked && !(nextWindow && blocked.reason === "Window") && (
         <p>
           <b class={`tone ${state}`}>{words(blocked.reason)}:</b> {blocked.message}

@@ -28,7 +28,10 @@ export type Maintenance = {
 };
 
 export type Advice = { text: string; command?: string };
-export type Counts = Record<"total" | "pending" | "active" | "done" | "failed" | "skipped" | "gone", number>;
+export type Counts = Record<
+  "total" | "pending" | "active" | "done" | "failed" | "skipped" | "gone",
+  number
+> & { stillTriggered?: number };
 export type RolloutNode = { name: string; phase: Phase; phaseTime?: string; message?: string };
 
 export type Rollout = {
@@ -41,6 +44,9 @@ export type Rollout = {
   since: string | null;
   counts: Counts;
   nodes: RolloutNode[];
+  stillTriggeredNodes?: string[];
+  /** What an idle rollout waits for. */
+  awaited?: string;
   blocked: { reason: string; message: string } | null;
   nextWindow: string | null;
   settings?: { name: string; text: string }[];

@@ -205,6 +205,18 @@ async function aRolloutShowsItsPhasesAndWhyItWaits() {
   await link("worker-b01: Drained").waitFor();
   await page.goto(ui.url);
   await shows(header, "3 rollouts");
+
+  await sh(
+    "kubectl drydock rollout start worker-c09 --name repairs --when reboot-required --until completed",
+  );
+  await page.evaluate(() => location.assign("#rollout/repairs"));
+  await shows(details, "Waits for the trigger reboot-required");
+  await sh(`kubectl label node worker-c09 nodemaintenance.coordination.k8s.io/reboot-required=true &&
+    kubectl wait nr/repairs --for='jsonpath={.status.nodes[0].phase}=Acting' &&
+    kubectl drydock complete nm/$(kubectl get nr/repairs -o 'jsonpath={.status.nodes[0].maintenance}')`);
+  await shows(details, /0 of 1 node done.*Still triggered after the action: worker-c09/);
+  await page.keyboard.press("Escape");
+  await sh("kubectl delete nr/repairs");
 }
 
 /** Prints how long a step took. Speed is not asserted. */

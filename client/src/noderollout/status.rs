@@ -172,13 +172,18 @@ pub struct NodeRolloutStatus {
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub blocked_gate: String,
+    /// The names of the nodes in counts.stillTriggered. At most 500.
+    #[cfg(feature = "v0_3")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub still_triggered_nodes: Vec<String>,
 }
 
 /// The number of members in each phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Counts {
-    /// All members: the sum of the others.
+    /// All members: the sum of the phases.
     #[serde(default)]
     pub total: i32,
     /// Members that have not started.
@@ -187,7 +192,7 @@ pub struct Counts {
     /// Members that are draining, acting or verifying.
     #[serde(default)]
     pub active: i32,
-    /// Members that are finished.
+    /// Members that are finished. A node that a continuous rollout has taken several times counts once.
     #[serde(default)]
     pub done: i32,
     /// Members that have failed.
@@ -199,6 +204,10 @@ pub struct Counts {
     /// Members whose Node was deleted.
     #[serde(default)]
     pub gone: i32,
+    /// How many of those that are done were not cured: their trigger has stayed true through their action.
+    #[cfg(feature = "v0_3")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub still_triggered: Option<i32>,
 }
 
 /// A node that has started and is not finished.

@@ -41,6 +41,12 @@ impl TriggerRecord {
         text(node, rollout).is_some_and(|text| text.contains("\"since\""))
     }
 
+    /// Whether the record has a recent action. The JSON is not parsed either.
+    #[must_use]
+    pub fn has_action(node: &Node, rollout: &str) -> bool {
+        text(node, rollout).is_some_and(|text| text.contains("\"done\""))
+    }
+
     /// The record after an evaluation of the trigger. `None` stands for one that failed, which changes nothing.
     #[must_use]
     pub fn observed(&self, is_true: Option<bool>, now: &Time) -> Self {

@@ -58,7 +58,12 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
     let status: NodeRolloutStatus = part(object, "status").unwrap_or_default();
     // Counts that the controller has not set yet are shown as empty, not as zero.
     let counts = status.observed_generation.map(|_| status.counts);
-    let done = counts.map(|counts| format!("{}/{}", counts.done.saturating_add(counts.gone), counts.total));
+    let done = counts.map(|counts| {
+        let cured = counts
+            .done
+            .saturating_sub(counts.still_triggered.unwrap_or_default());
+        format!("{}/{}", cured.saturating_add(counts.gone), counts.total)
+    });
     let condition = [COMPLETE, FAILED, BLOCKED].into_iter().find_map(|type_| {
         let mut conditions = status.conditions.iter();
         conditions.find(|condition| condition.type_ == type_ && condition.status == "True")

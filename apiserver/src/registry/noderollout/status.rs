@@ -27,6 +27,7 @@ pub(super) fn validate(status: &NodeRolloutStatus) -> ErrorList {
         ("failed", counts.failed),
         ("skipped", counts.skipped),
         ("gone", counts.gone),
+        ("stillTriggered", counts.still_triggered.unwrap_or_default()),
     ] {
         errors.extend(negative_error(&path.child("counts").child(name), count));
     }
@@ -42,6 +43,21 @@ pub(super) fn validate(status: &NodeRolloutStatus) -> ErrorList {
         &path.child("blockedCause"),
     ));
     errors.extend(gate_errors(&status.blocked_gate, &path.child("blockedGate")));
+    errors.extend(node_name_errors(
+        &status.still_triggered_nodes,
+        &path.child("stillTriggeredNodes"),
+    ));
+    errors
+}
+
+fn node_name_errors(names: &[String], path: &FieldPath) -> ErrorList {
+    if names.len() > MAX_LISTED_NODES {
+        return FieldError::too_many(path, names.len(), MAX_LISTED_NODES).into();
+    }
+    let mut errors = ErrorList::new();
+    for (index, name) in names.iter().enumerate() {
+        errors.extend(name_errors(name, dns_subdomain_errors, &path.index(index)));
+    }
     errors
 }
 

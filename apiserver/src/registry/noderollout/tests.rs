@@ -338,6 +338,10 @@ fn the_status_is_capped() {
             "",
         ),
         (
+            json!({"counts": {"stillTriggered": -1}, "stillTriggeredNodes": ["a", "a\""]}),
+            "status.counts.stillTriggered status.stillTriggeredNodes[1]",
+        ),
+        (
             json!({"blockedCause": "Fate", "blockedGate": "a b",
                 "nodes": [{"name": "a", "uid": "u", "phase": "Acting", "cause": "Fate", "gate": "a b"}]}),
             "status.nodes[0].cause status.nodes[0].gate status.blockedCause status.blockedGate",

@@ -1,6 +1,7 @@
 //! The metrics of rollouts.
 
 use std::fmt;
+use std::sync::Arc;
 
 use drydock_client::noderollout::{BLOCKED, FAILED, NodeRollout, Phase};
 use drydock_drain::rollout::{condition, entries, is_complete};
@@ -127,6 +128,7 @@ impl Collector for Named {
             ];
             states.encode_family(&labels)?.encode_gauge(&1_i64)?;
         }
+        encode_still_triggered(&rollouts, &mut encoder)?;
         if rollouts.iter().all(|rollout| entries(rollout).is_empty()) {
             return Ok(());
         }
@@ -146,6 +148,29 @@ impl Collector for Named {
     }
 }
 
+fn encode_still_triggered(rollouts: &[Arc<NodeRollout>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let mut samples = Vec::new();
+    for rollout in rollouts {
+        let nodes = rollout
+            .status
+            .iter()
+            .flat_map(|status| &status.still_triggered_nodes);
+        samples.extend(nodes.map(|node| [("rollout", name_of(&**rollout)), ("node", node.as_str())]));
+    }
+    if samples.is_empty() {
+        return Ok(());
+    }
+    let (name, help) = (
+        "noderollout_controller_still_triggered_node",
+        "1 for each node whose trigger has stayed true through its action",
+    );
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for labels in &samples {
+        family.encode_family(labels)?.encode_gauge(&1_i64)?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -158,7 +183,7 @@ mod tests {
         let blocked = json!({"type": "Blocked", "status": "True", "reason": "Budget", "message": "",
             "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let rollout = typed(json!({"metadata": {"name": "kernel"},
-            "status": {"nodes": [{"name": "n1", "phase": "Draining"}], "conditions": [blocked]}}));
+            "status": {"nodes": [{"name": "n1", "phase": "Draining"}], "conditions": [blocked], "stillTriggeredNodes": ["n2"]}}));
         let (mut registry, mut text) = (Registry::default(), String::new());
         registry.register_collector(Box::new(Named(Store::synced_with(vec![rollout]))));
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
@@ -167,6 +192,7 @@ mod tests {
             samples,
             [
                 r#"noderollout_controller_rollout_state{rollout="kernel",state="Blocked",reason="Budget"} 1"#,
+                r#"noderollout_controller_still_triggered_node{rollout="kernel",node="n2"} 1"#,
                 r#"noderollout_controller_rollout_node{rollout="kernel",node="n1",phase="Draining"} 1"#,
             ]
         );

@@ -16,6 +16,7 @@ mod attempt;
 mod breaker;
 mod budgets;
 mod confirm;
+mod counts;
 mod effects;
 mod health;
 mod index;
@@ -42,7 +43,7 @@ use serde_json::Value;
 
 use self::admit::Admission;
 use self::breaker::BreakerState;
-use self::index::Index;
+use self::index::{Index, owner_of};
 use self::limits::Limits;
 use self::pass::{NeedsRead, Pass};
 use self::report::Report;
@@ -171,7 +172,7 @@ fn run<'a>(
         .retain(|old| starts.iter().all(|new| new.uid != old.uid));
     status.nodes.extend(starts.iter().cloned());
     plan.events.extend(starts.iter().filter_map(report::event));
-    status.counts = report::counts(pool, &steps, starts, &status.nodes);
+    counts::update(pass.index, pool, &steps, starts, &mut status);
     let opening = admit::next_window(rollout, pass.now).ok().flatten();
     pass.wake(opening);
     status.next_window = opening.map(whole_seconds);
@@ -231,7 +232,10 @@ fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) ->
     let mut plan = unchanged(rollout);
     let is_marked = |node: &Node| {
         let marks = Marks::of(node);
-        marks.finished.contains(uid_of(rollout))
+        marks
+            .finished
+            .iter()
+            .any(|mark| owner_of(mark) == uid_of(rollout))
             || marks.triggers.contains_key(uid_of(rollout))
             || ((marks.is_pending || marks.is_protected) && pool.selection.contains(node))
     };

@@ -1,9 +1,10 @@
 //! Rollouts with a trigger and a breaker.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use drydock_client::noderollout::TRIGGER_GUARD;
 use serde_json::{Value, json};
 
+use super::operator::{complete, status};
 use crate::fixture::{Build as _, Cluster, Scope, node, path_of, rollout};
 
 /// Three nodes, and a rollout that keeps each drained while it has the label `broken`. Returns the path of the rollout.
@@ -69,6 +70,27 @@ async fn a_triggered_node_waits_while_another_node_of_the_pool_is_out() -> Resul
             "{node}"
         );
     }
+    scope.remove().await
+}
+
+#[tokio::test]
+async fn the_status_names_a_node_that_its_action_did_not_cure() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let scope = cluster.scope("uncured").await?;
+    let path = start(&scope, json!({"action": {"external": {"until": "Completed"}}})).await?;
+    set_broken(&scope, "uncured-1", true).await?;
+    let acting = scope.until(&path, |it| is_acting(it, "uncured-1")).await?;
+    complete(&scope, status(&acting)?.nodes.first().context("a node")?).await?;
+    let names = |it: &Value| it["status"]["stillTriggeredNodes"].clone();
+    scope.until(&path, |it| names(it) == json!(["uncured-1"])).await?;
+    let row = cluster.kubectl().ok(&["get", "nr", "uncured"]).await?;
+    ensure!(row.contains(" 0/1 "), "{row}");
+    set_broken(&scope, "uncured-1", false).await?;
+    let counts = status(&scope.until(&path, |it| names(it).is_null()).await?)?.counts;
+    ensure!(
+        (counts.done, counts.total, counts.still_triggered) == (1, 1, None),
+        "{counts:?}"
+    );
     scope.remove().await
 }
 

@@ -21,8 +21,29 @@ use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// The label of the server's pods, for when its Service is not known.
 const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
-/// Appended to the UID of a continuous rollout, it marks a node that stopped matching before it was done.
-pub(super) const UNMATCHED: &str = ".unmatched";
+
+/// The marks of a continuous rollout, besides its UID, that say how it is finished with a node. Each is the UID with a suffix.
+#[derive(Debug)]
+pub(super) struct ContinuousMarks {
+    /// The node stopped matching before it was done.
+    pub(super) unmatched: String,
+    /// The node was done, and may be taken again.
+    pub(super) earlier: String,
+}
+
+impl ContinuousMarks {
+    fn of(uid: &str) -> Self {
+        Self {
+            unmatched: format!("{uid}.unmatched"),
+            earlier: format!("{uid}.earlier"),
+        }
+    }
+}
+
+/// The UID of the rollout that a mark belongs to.
+pub(super) fn owner_of(mark: &str) -> &str {
+    mark.split_once('.').map_or(mark, |(uid, _)| uid)
+}
 
 /// The UID of a rollout, as the key of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -51,8 +72,7 @@ pub(super) struct Index<'a> {
     pub(super) stores: Vec<WorkloadKey>,
     nodes: HashMap<NodeName<'a>, &'a Node>,
     children: HashMap<RolloutUid<'a>, Children<'a>>,
-    /// The mark [`UNMATCHED`] of each continuous rollout.
-    unmatched_marks: HashMap<RolloutUid<'a>, String>,
+    continuous_marks: HashMap<RolloutUid<'a>, ContinuousMarks>,
 }
 
 impl<'a> Index<'a> {
@@ -71,8 +91,8 @@ impl<'a> Index<'a> {
         let nodes = cluster.nodes.iter().copied();
         Self {
             cluster,
-            unmatched_marks: continuous
-                .map(|one| (RolloutUid(uid_of(*one)), format!("{}{UNMATCHED}", uid_of(*one))))
+            continuous_marks: continuous
+                .map(|one| (RolloutUid(uid_of(*one)), ContinuousMarks::of(uid_of(*one))))
                 .collect(),
             pools: rollouts.iter().map(|one| Pool::of(one, &cluster.nodes)).collect(),
             activity: Activity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
@@ -111,10 +131,9 @@ impl<'a> Index<'a> {
         accepted.flat_map(|(_, all)| all).copied().collect()
     }
 
-    /// The rollout's mark [`UNMATCHED`]. Only a continuous rollout has one.
-    pub(super) fn unmatched_mark(&self, rollout: &'a NodeRollout) -> Option<&str> {
-        let mark = self.unmatched_marks.get(&RolloutUid(uid_of(rollout)));
-        mark.map(String::as_str)
+    /// `None` unless the rollout is continuous.
+    pub(super) fn continuous_marks(&self, rollout: &'a NodeRollout) -> Option<&ContinuousMarks> {
+        self.continuous_marks.get(&RolloutUid(uid_of(rollout)))
     }
 
     /// The cached pods of a node.

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::index::UNMATCHED;
+use super::index::{ContinuousMarks, owner_of};
 use super::pass::Pass;
 use super::trigger;
 use crate::controllers::noderollout::children::{name_of, uid_of};
@@ -39,7 +39,7 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
     let pending: HashSet<&str> = pending.map(|member| member.name).collect();
     let continuous: Vec<_> = pools
         .values()
-        .filter_map(|pool| Some((*pool, index.unmatched_mark(pool.rollout)?)))
+        .filter_map(|pool| Some((*pool, index.continuous_marks(pool.rollout)?)))
         .collect();
     let protected = protected_nodes(pools.values().copied());
     let mut patches = Vec::new();
@@ -47,14 +47,12 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
         let name = name_of(node);
         let mut marks = Marks::of(node);
         marks.is_pending = pending.contains(name);
-        marks
-            .finished
-            .retain(|id| pools.contains_key(id.strip_suffix(UNMATCHED).unwrap_or(id)));
+        marks.finished.retain(|id| pools.contains_key(owner_of(id)));
         marks.triggers.retain(|uid, _| pools.contains_key(uid));
-        for (pool, unmatched) in &continuous {
+        for (pool, names) in &continuous {
             let is_verified = verified.get(name) == Some(&uid_of(pool.rollout));
             let is_unwanted = trigger::remember(pass, pool, node, is_verified, &mut marks);
-            rearm(pool, unmatched, node, is_unwanted, &mut marks);
+            rearm(pool, names, node, is_unwanted, &mut marks);
         }
         marks.finished.extend(verified.get(name).copied());
         marks.is_protected = protected.get(name).is_some_and(|(rollout, entry)| {
@@ -82,16 +80,27 @@ fn protected_nodes<'a>(
     protected
 }
 
-/// A continuous rollout forgets a node that has stopped matching, or whose trigger is false, and so takes it when it matches
-/// again. If that happens while the node is still in the status, the mark `unmatched` remembers it.
-fn rearm<'a>(pool: &Pool<'_>, unmatched: &'a str, node: &Node, is_unwanted: bool, marks: &mut Marks<'a>) {
+/// A continuous rollout releases a node that has stopped matching, or whose trigger is false, and so takes it when it matches
+/// again. If that happens while the node is still in the status, the mark `unmatched` remembers it. The mark `earlier` keeps
+/// it counted as done.
+fn rearm<'a>(
+    pool: &Pool<'_>,
+    names: &'a ContinuousMarks,
+    node: &Node,
+    is_unwanted: bool,
+    marks: &mut Marks<'a>,
+) {
     let entry = entries(pool.rollout)
         .iter()
         .find(|entry| subject(entry) == name_of(node));
+    let unmatched = names.unmatched.as_str();
     let has_left = marks.finished.remove(unmatched) || is_unwanted;
     match entry.map(|entry| &entry.phase) {
         Some(Phase::Acting | Phase::Verifying) if has_left => drop(marks.finished.insert(unmatched)),
-        None if has_left => drop(marks.finished.remove(uid_of(pool.rollout))),
+        None if has_left && marks.finished.contains(uid_of(pool.rollout)) => {
+            marks.finished.remove(uid_of(pool.rollout));
+            marks.finished.insert(names.earlier.as_str());
+        }
         _ => {}
     }
 }

@@ -5,13 +5,11 @@ use drydock_client::noderollout::{
     BLOCKED, BlockedReason, CLEANING_UP, COMPLETE, Counts, FAILED, NodeReason, NodeRollout,
     NodeRolloutStatus, Phase, RolloutNode,
 };
-use drydock_drain::rollout::{Pool, entries, is_deleting, is_restored};
+use drydock_drain::rollout::{is_deleting, is_restored};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::admit::{Admission, describe_failures, failures, is_stopped};
-use super::attempt::Step;
-
 use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::Explanation;
 use crate::runtime::conditions::{set_condition, whole_seconds};
@@ -20,52 +18,6 @@ use crate::runtime::events::EventContent;
 /// The reason of a condition that is False because all is well.
 const PROGRESSING: &str = "Progressing";
 const NOT_BLOCKED: &str = "Nothing blocks the rollout.";
-
-fn as_count(count: usize) -> i32 {
-    i32::try_from(count).unwrap_or(i32::MAX)
-}
-
-/// Counts the members. Those that are done or gone are counted when they leave the status, since their Node may be deleted.
-pub(super) fn counts(
-    pool: &Pool<'_>,
-    steps: &[Step],
-    starts: &[RolloutNode],
-    nodes: &[RolloutNode],
-) -> Counts {
-    let rollout = pool.rollout;
-    let before = rollout
-        .status
-        .as_ref()
-        .map(|status| status.counts)
-        .unwrap_or_default();
-    let members = |phase: Phase| as_count(pool.members.iter().filter(|one| one.phase == phase).count());
-    let left = |phase: Phase| as_count(steps.iter().filter(|one| one.entry.phase == phase).count());
-    let is_first = |start: &&RolloutNode| entries(rollout).iter().all(|old| old.uid != start.uid);
-    let failed = as_count(nodes.iter().filter(|one| one.phase == Phase::Failed).count());
-    let mut counts = Counts {
-        total: 0,
-        pending: members(Phase::Pending) + left(Phase::Pending)
-            - as_count(starts.iter().filter(is_first).count()),
-        active: as_count(nodes.len()) - failed,
-        done: before.done.saturating_add(left(Phase::Done)),
-        failed,
-        skipped: members(Phase::Skipped) + left(Phase::Skipped),
-        gone: before.gone.saturating_add(left(Phase::Gone)),
-    };
-    let others = counts.pending + counts.active + counts.failed + counts.skipped;
-    if rollout.spec.continuous != Some(true) {
-        // After a restore, the annotations of the nodes are newer than the status. A member that has vanished is gone.
-        let counted = if is_restored(rollout) { 0 } else { counts.done };
-        counts.done = counted.max(members(Phase::Done));
-        counts.gone = before
-            .total
-            .saturating_sub(others)
-            .saturating_sub(counts.done)
-            .max(0);
-    }
-    counts.total = others.saturating_add(counts.done).saturating_add(counts.gone);
-    counts
-}
 
 /// Writes conditions.
 pub(super) struct Report<'a> {

@@ -251,7 +251,9 @@ fn a_continuous_rollout_takes_a_node_each_time_it_comes_to_match() {
     world.settle().label("young", "pool", Some("old"));
     assert_eq!(world.settle().state(), "young=Acting");
     assert_eq!(world.complete("young").condition(COMPLETE), "");
-    assert_eq!(world.rollouts["r"].status.as_ref().unwrap().counts.done, 2);
+    world.label("young", "pool", None);
+    let counts = world.settle().rollouts["r"].status.as_ref().unwrap().counts;
+    assert_eq!((counts.done, counts.total), (1, 1));
 }
 
 #[test]

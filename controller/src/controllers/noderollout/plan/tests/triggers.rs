@@ -1,11 +1,13 @@
 //! Rollouts with a trigger, and their breaker.
 
-use drydock_client::noderollout::TRIGGER_GUARD;
+use std::sync::Arc;
+
+use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, TRIGGER_GUARD};
 use drydock_drain::rollout::Marks;
 use serde_json::{Value, json};
 
 use super::world::World;
-use crate::fixtures::merge;
+use crate::fixtures::{merge, typed};
 
 /// A rollout that takes the nodes with the label `broken=true`. Another value cannot be evaluated.
 pub(super) fn triggered(nodes: usize, more: &Value) -> World {
@@ -29,6 +31,17 @@ impl World {
     fn repair(&mut self, name: &str) -> &mut Self {
         self.label(name, "broken", None);
         self.complete(name)
+    }
+
+    /// `DONE/TOTAL`, and the nodes that are still triggered.
+    fn tally(&self) -> String {
+        let status = self.rollouts["r"].status.as_ref().unwrap();
+        let (counts, names) = (status.counts, &status.still_triggered_nodes);
+        assert_eq!(
+            usize::try_from(counts.still_triggered.unwrap_or_default()),
+            Ok(names.len())
+        );
+        format!("{}/{} {names:?}", counts.done, counts.total)
     }
 
     pub(super) fn resume(&mut self) {
@@ -110,6 +123,44 @@ fn a_node_is_taken_again_only_after_it_was_false_and_after_its_backoff() {
     );
     assert_eq!(world.repair("n2").pass(590).state(), "");
     assert_eq!(world.pass(10).state(), "n1=Acting");
+}
+
+#[test]
+fn a_node_that_its_action_did_not_cure_is_named_and_each_node_counts_once() {
+    let mut world = triggered(3, &json!({}));
+    assert_eq!(world.break_nodes("n1 n2 n3").tally(), "0/3 []");
+    assert_eq!(world.complete("n1").tally(), r#"1/3 ["n1"]"#);
+    assert_eq!(world.repair("n2").repair("n3").tally(), r#"3/3 ["n1"]"#);
+    assert_eq!(world.break_nodes("n2").tally(), r#"2/3 ["n1"]"#);
+    assert_eq!(world.pass(400).state(), "n2=Acting");
+    assert_eq!(world.tally(), r#"2/3 ["n1"]"#);
+    assert_eq!(world.complete("n2").tally(), r#"3/3 ["n1", "n2"]"#);
+    world.label("n1", "broken", None);
+    assert_eq!(world.pass(1).pass(86_400).tally(), r#"3/3 ["n2"]"#);
+    world.delete_rollout("r");
+    assert_eq!(world.settle().leftovers(), [""; 0]);
+}
+
+#[test]
+fn the_count_of_actions_that_release_0_2_stored_becomes_one_of_nodes() {
+    let mut world = triggered(3, &json!({}));
+    world.break_nodes("n1 n2").repair("n1").complete("n2");
+    let mut node = world.nodes["n1"].as_ref().clone();
+    let annotations = node.metadata.annotations.as_mut().unwrap();
+    annotations.retain(|key, _| !key.starts_with(FINISHED_ANNOTATION_PREFIX));
+    world.nodes.insert("n1".to_owned(), node.into());
+    let mut rollout = json!(world.rollouts["r"]);
+    let stored =
+        json!({"counts": {"done": 7, "total": 7, "stillTriggered": null}, "stillTriggeredNodes": null});
+    merge(&mut rollout["status"], &stored);
+    world.rollouts.insert("r".to_owned(), Arc::new(typed(rollout)));
+    assert_eq!(world.pass(1).tally(), r#"2/2 ["n2"]"#);
+}
+
+#[test]
+fn a_retired_node_is_done_although_its_trigger_stays() {
+    let mut world = triggered(2, &json!({"action": {"external": {"until": "Drained"}}}));
+    assert_eq!(world.break_nodes("n1").pass(1).tally(), "1/1 []");
 }
 
 #[test]

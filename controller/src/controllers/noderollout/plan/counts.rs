@@ -1,0 +1,104 @@
+//! How many members of a rollout are in each phase. Each node counts once.
+
+use std::collections::HashSet;
+
+use drydock_client::noderollout::{Counts, MAX_LISTED_NODES, NodeRolloutStatus, Phase, RolloutNode, Until};
+use drydock_drain::rollout::{Marks, Pool, TriggerRecord, entries, is_restored, subject, until};
+use k8s_openapi::api::core::v1::Node;
+
+use super::attempt::Step;
+use super::index::{ContinuousMarks, Index};
+use crate::controllers::noderollout::children::{name_of, uid_of};
+
+fn as_count(count: usize) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
+}
+
+/// Updates the counts of a status that has its new nodes. Those that are gone are counted when they leave the status, and so are
+/// those that are done, since their Node may be deleted. A continuous rollout takes a node many times, so it counts Nodes.
+pub(super) fn update<'a>(
+    index: &Index<'a>,
+    pool: &Pool<'a>,
+    steps: &[Step],
+    starts: &[RolloutNode],
+    status: &mut NodeRolloutStatus,
+) {
+    let (rollout, before, nodes) = (pool.rollout, status.counts, &status.nodes);
+    let members = |phase: Phase| as_count(pool.members.iter().filter(|one| one.phase == phase).count());
+    let left = |phase: Phase| as_count(steps.iter().filter(|one| one.entry.phase == phase).count());
+    let is_first = |start: &&RolloutNode| entries(rollout).iter().all(|old| old.uid != start.uid);
+    let failed = as_count(nodes.iter().filter(|one| one.phase == Phase::Failed).count());
+    let mut counts = Counts {
+        total: 0,
+        pending: members(Phase::Pending) + left(Phase::Pending)
+            - as_count(starts.iter().filter(is_first).count()),
+        active: as_count(nodes.len()) - failed,
+        done: before.done.saturating_add(left(Phase::Done)),
+        failed,
+        skipped: members(Phase::Skipped) + left(Phase::Skipped),
+        gone: before.gone.saturating_add(left(Phase::Gone)),
+        still_triggered: None,
+    };
+    let others = counts.pending + counts.active + counts.failed + counts.skipped;
+    let mut uncured = Vec::new();
+    if let Some(marks) = index.continuous_marks(rollout) {
+        let done = done_nodes(&index.cluster.nodes, pool, steps, marks);
+        counts.done = as_count(done.len());
+        let triggered = done
+            .into_iter()
+            .filter(|node| is_still_triggered(pool, node, marks));
+        uncured.extend(triggered.map(|node| name_of(node).to_owned()));
+    } else {
+        // After a restore, the annotations of the nodes are newer than the status. A member that has vanished is gone.
+        let counted = if is_restored(rollout) { 0 } else { counts.done };
+        counts.done = counted.max(members(Phase::Done));
+        counts.gone = before
+            .total
+            .saturating_sub(others)
+            .saturating_sub(counts.done)
+            .max(0);
+    }
+    counts.total = others.saturating_add(counts.done).saturating_add(counts.gone);
+    counts.still_triggered = (!uncured.is_empty()).then(|| as_count(uncured.len()));
+    uncured.sort_unstable();
+    uncured.truncate(MAX_LISTED_NODES);
+    status.counts = counts;
+    status.still_triggered_nodes = uncured;
+}
+
+/// The nodes that a continuous rollout has been done with, unless they are in another phase now.
+fn done_nodes<'a>(
+    nodes: &[&'a Node],
+    pool: &Pool<'_>,
+    steps: &[Step],
+    marks: &ContinuousMarks,
+) -> Vec<&'a Node> {
+    let uid = uid_of(pool.rollout);
+    let waiting = pool
+        .members
+        .iter()
+        .filter(|one| matches!(one.phase, Phase::Pending | Phase::Skipped));
+    let started = steps.iter().filter(|one| one.entry.phase != Phase::Done);
+    let elsewhere: HashSet<&str> = waiting
+        .map(|one| one.name)
+        .chain(started.map(|one| subject(&one.entry)))
+        .collect();
+    // Release 0.2 left only the trigger's record on a node that it was done with.
+    let was_done = |node: &Node| {
+        Marks::is_done(node, uid)
+            || Marks::is_done(node, &marks.earlier)
+            || TriggerRecord::has_action(node, uid)
+    };
+    let nodes = nodes.iter().copied();
+    nodes
+        .filter(|node| was_done(node) && !elsewhere.contains(name_of(*node)))
+        .collect()
+}
+
+/// Whether the trigger has not been false since the node's action. That is expected of a node that is retired.
+fn is_still_triggered(pool: &Pool<'_>, node: &Node, marks: &ContinuousMarks) -> bool {
+    let uid = uid_of(pool.rollout);
+    TriggerRecord::is_triggered(node, uid)
+        && !Marks::is_done(node, &marks.unmatched)
+        && until(pool.rollout) != Some(Until::Drained)
+}
