@@ -123,6 +123,7 @@ neighbour-binaries: ## Builds programs that evict pods, for the tests, once per 
 	@tests/cluster/build.sh descheduler >/dev/null
 	@tests/cluster/build.sh prometheus >/dev/null
 	@tests/cluster/build.sh kubectl $(OTHER_KUBECTL) >/dev/null
+	@tests/cluster/build.sh argo-rollouts >/dev/null
 
 .PHONY: peer-binaries
 peer-binaries: ## Builds the aggregated server in Go for the benchmarks, once per machine

@@ -134,6 +134,17 @@ pub async fn any_prometheus() -> Result<PathBuf> {
     Ok(folder.join("prometheus"))
 }
 
+/// The folder with `rollouts-controller` of Argo Rollouts and its `crds`, built if this machine has none.
+///
+/// # Errors
+/// The build fails.
+pub async fn argo_rollouts() -> Result<PathBuf> {
+    let script = repository().join("tests/cluster/build.sh");
+    built_by(&script, &["argo-rollouts"])
+        .await
+        .context("build Argo Rollouts")
+}
+
 /// The folder with `drydock-apiserver`, `drydock-controller` and `kubectl-drydock`: `DRYDOCK_BIN_DIR`, or a fresh build by cargo.
 ///
 /// # Errors

@@ -24,8 +24,8 @@ mod webhooks;
 pub use self::audit_policy::{AUDITED_GROUP, AUDITED_RULES};
 pub use self::balancer::balance;
 pub use self::binaries::{
-    Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, descheduler, helm, kubectl, own as own_binaries,
-    prometheus,
+    Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, argo_rollouts, descheduler, helm, kubectl,
+    own as own_binaries, prometheus,
 };
 pub(crate) use self::control_plane::client as client_of;
 pub use self::control_plane::{Component, ControlPlane, Options};

@@ -482,6 +482,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         let changes = crate::surge::Changes::make(cluster.drydock.control_plane()).await?;
         cluster.drydock.kill_part(Part::Controller);
         let balanced = crate::balance::leave_cost(cluster.drydock.control_plane()).await?;
+        let detached = crate::surge::leave_detached_from_rollout(cluster.drydock.control_plane()).await?;
         let gates = json!({"schedulingGates": [{"name": GATE}, {"name": "example.com/quota"}]});
         let gated = path_of(
             &cluster
@@ -495,6 +496,11 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         cluster.uninstall("--force", 0, "released Node worker").await?;
         cluster.is_uninstalled().await?;
         changes.are_undone().await?;
+        let reattached = cluster.get(&detached).await?["metadata"].take();
+        ensure!(
+            reattached["ownerReferences"][0]["name"] == "web-h" && reattached["annotations"].is_null(),
+            "{reattached}"
+        );
         ensure!(cluster.get(&balanced).await?["metadata"]["annotations"].is_null());
         assert_eq!(
             cluster.get(&gated).await?["spec"]["schedulingGates"],

@@ -1,6 +1,8 @@
 //! The workload interceptors against the real controller manager, with the shipped roles.
 
 mod aborts;
+mod argo;
+mod argo_controller;
 mod controller;
 mod crashes;
 mod deadlines;
@@ -11,4 +13,5 @@ mod others;
 mod restarts;
 mod workload;
 
+pub(crate) use self::argo::leave_detached_from_rollout;
 pub(crate) use self::others::Changes;

@@ -92,14 +92,20 @@ impl Workload {
         self.shows(&path, words).await.map(drop)
     }
 
+    /// Starts the pod, if it waits for that.
+    pub(super) async fn start_pod(&self, pod: &Value) -> Result<()> {
+        if pod["spec"]["nodeName"].is_null() && pod["spec"]["schedulerName"] == "nobody" {
+            let binding = json!({"metadata": {"name": name(pod)}, "target": {"name": self.name}});
+            self.caller.post(&self.path("Binding", ""), &binding).await?;
+        }
+        Ok(())
+    }
+
     /// Starts the pods that wait for it. Returns all pods.
     pub(super) async fn start_pods(&self) -> Result<Vec<Value>> {
         let pods = self.pods().await?;
         for pod in &pods {
-            if pod["spec"]["nodeName"].is_null() && pod["spec"]["schedulerName"] == "nobody" {
-                let binding = json!({"metadata": {"name": name(pod)}, "target": {"name": self.name}});
-                self.caller.post(&self.path("Binding", ""), &binding).await?;
-            }
+            self.start_pod(pod).await?;
         }
         Ok(pods)
     }
