@@ -8,7 +8,6 @@ agents() { kubectl -n drydock-node-agent "$@"; }
 agent_of() { agents get pods --field-selector "spec.nodeName=$1" -o 'jsonpath={.items[0].metadata.name}'; }
 agent_log() { agents logs "$(agent_of "$1")"; }
 duties_of() { kubectl get node "$1" -o 'jsonpath={.metadata.annotations.nodemaintenance\.coordination\.k8s\.io/agent}'; }
-boot_of() { kubectl get node "$1" -o 'jsonpath={.status.nodeInfo.bootID}'; }
 on_node() { nsenter --mount --target "$(cat "$CLUSTER/$1.pid")" "${@:2}"; }
 rollout() { show kubectl drydock rollout "$@"; }
 rollout_status() { kubectl get noderollout "$1" -o "jsonpath={.status${2:-}}"; }
@@ -26,9 +25,6 @@ inhibit() {
   inhibitor=$!
   eventually 30 is_inhibited "$1" "$2"
 }
-
-# has_rebooted NODE OLD-BOOT-ID
-has_rebooted() { [ "$(boot_of "$1")" != "$2" ] && kubectl wait "node/$1" --for=condition=Ready --timeout=0; }
 
 # all_succeed PID...
 all_succeed() {

@@ -73,10 +73,18 @@ is_empty() {
 }
 is_cordoned() { prints true kubectl get node "$1" -o 'jsonpath={.spec.unschedulable}'; }
 is_running() { prints Running kubectl get pod "$1" -o 'jsonpath={.status.phase}{.metadata.deletionTimestamp}'; }
+boot_of() { kubectl get node "$1" -o 'jsonpath={.status.nodeInfo.bootID}'; }
+# has_rebooted NODE OLD-BOOT-ID
+has_rebooted() { [ "$(boot_of "$1")" != "$2" ] && kubectl wait "node/$1" --for=condition=Ready --timeout=0; }
+
+bridge_marks() {
+  kubectl get nodes -o json | jq -j '.items[].metadata | .labels + .annotations | keys[] | select(test("^evictionrequest.*/(bridged-drain|cordoned)$"))'
+}
 
 nodes_are_in_service() {
   eventually 30 prints "" kubectl get nodes -o \
     'jsonpath={range .items[*]}{.spec.unschedulable}{.spec.taints}{.metadata.annotations.nodemaintenance\.coordination\.k8s\.io/status}{end}'
+  eventually 30 prints "" bridge_marks
 }
 
 # An unavailable APIService blocks this in the whole cluster.

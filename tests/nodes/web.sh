@@ -9,7 +9,7 @@ only_on() {
   kubectl uncordon -l kubernetes.io/hostname >/dev/null
 }
 
-# start_web NAME REPLICAS: PRE_STOP_SECONDS=0 leaves the hook out, and MAX_SURGE sets that annotation.
+# start_web NAME REPLICAS: PRE_STOP_SECONDS=0 leaves the hook out, MAX_SURGE sets that annotation, and GRACE_SECONDS the grace period.
 start_web() {
   local lifecycle="preStop: {sleep: {seconds: ${PRE_STOP_SECONDS:-3}}}"
   [ "${PRE_STOP_SECONDS:-}" != 0 ] || lifecycle=
@@ -23,6 +23,7 @@ spec:
   template:
     metadata: {labels: {app: $1}}
     spec:
+      terminationGracePeriodSeconds: ${GRACE_SECONDS:-30}
       topologySpreadConstraints:
       - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: $1}}}
       containers:
@@ -52,12 +53,8 @@ kubectl_drain() { show kubectl drain --ignore-daemonsets --delete-emptydir-data 
 
 # The webhook fails open, so until kube-apiserver reaches it evictions pass it by.
 bridge_is_called() {
-  kubectl run probe --image pause:1 --overrides '{"spec": {"terminationGracePeriodSeconds": 1}}' \
-    --annotations evictionrequest.coordination.k8s.io/interceptors=probe.example.com
-  kubectl wait pod/probe --for=condition=Ready --timeout=2m
-  echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "probe"}}' >"$CLUSTER/eviction.json"
+  echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "drydock-doctor-probe"}}' >"$CLUSTER/eviction.json"
   eventually 120 prints "" system get pods -o 'jsonpath={.items[*].metadata.deletionTimestamp}'
-  eventually 120 mentions probe.example.com kubectl create -f "$CLUSTER/eviction.json" \
-    --raw '/api/v1/namespaces/default/pods/probe/eviction?dryRun=All'
-  kubectl delete pod probe
+  eventually 60 mentions "has received the probe" fails kubectl create -f "$CLUSTER/eviction.json" \
+    --raw '/api/v1/namespaces/default/pods/drydock-doctor-probe/eviction?dryRun=All'
 }

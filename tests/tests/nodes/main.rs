@@ -89,6 +89,12 @@ async fn every_node_is_drained_under_load_and_no_request_fails() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_managed_upgrade_takes_every_node_in_time_and_no_request_fails() -> Result<()> {
+    scenario("managed-upgrade", 3, &[]).await
+}
+
+#[tokio::test]
 async fn single_replicas_move_without_a_failed_request() -> Result<()> {
     scenario("surge", 3, &[]).await
 }
