@@ -7,6 +7,7 @@
 //! | scenario | measures |
 //! | --- | --- |
 //! | `small` | one pod compared with a bare eviction, one node compared with `kubectl drain` |
+//! | `bridge` | the eviction of a pod without interceptors or surge, with and without the bridge |
 //! | `surge` | writes, CPU and memory per pod for 100 and 1,000 Deployments |
 //! | `hooks` | writes, CPU and memory per pod for 100 and 1,000 EvictionHooks over ten pods each |
 //! | `tenant` | the time of a drain with 100 usual hooks, with and without the 100 costliest hooks in another namespace |
@@ -45,6 +46,7 @@
 )]
 
 mod balance;
+mod bridge;
 mod calls;
 mod check;
 mod drains;
@@ -126,14 +128,19 @@ impl Bench<'_> {
         if self.settings.wants("check") {
             Box::pin(check::measure(self.settings, report)).await?;
         }
-        if ["small", "drain", "surge", "hooks", "tenant", "balance", "herd"]
-            .iter()
-            .any(|scenario| self.settings.wants(scenario))
+        if [
+            "small", "bridge", "drain", "surge", "hooks", "tenant", "balance", "herd",
+        ]
+        .iter()
+        .any(|scenario| self.settings.wants(scenario))
         {
             self.create_nodes().await?;
         }
         if self.settings.wants("small") {
             self.measure_small(report).await?;
+        }
+        if self.settings.wants("bridge") {
+            self.measure_bridge(report).await?;
         }
         if self.settings.wants("drain") {
             self.measure_drains(report).await?;

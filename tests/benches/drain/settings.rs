@@ -8,8 +8,9 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 13] = [
+const SCENARIOS: [&str; 14] = [
     "small",
+    "bridge",
     "drain",
     "surge",
     "hooks",

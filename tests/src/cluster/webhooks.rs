@@ -1,4 +1,4 @@
-//! The chart's objects for the DaemonSet gate and for preemption, pointed at the controller on this machine.
+//! The chart's objects for the DaemonSet gate and preemption, or for the eviction bridge, pointed at the controller on this machine.
 
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
@@ -32,6 +32,19 @@ impl Webhooks {
     /// # Errors
     /// The chart does not render, or an object is rejected.
     pub async fn register(drydock: &Drydock<'_>) -> Result<Self> {
+        let values = "daemonSetGate.enabled=true,preemption.enabled=true";
+        Self::apply(drydock, values, &TEMPLATES).await
+    }
+
+    /// Applies the webhook of the eviction bridge instead.
+    ///
+    /// # Errors
+    /// As for [`register`](Self::register).
+    pub async fn register_bridge(drydock: &Drydock<'_>) -> Result<Self> {
+        Self::apply(drydock, "bridge.mode=drains", &["bridge/webhook"]).await
+    }
+
+    async fn apply(drydock: &Drydock<'_>, values: &str, templates: &[&str]) -> Result<Self> {
         let mut command = Command::new(helm().await?);
         command.args([
             "template",
@@ -41,8 +54,12 @@ impl Webhooks {
             NAMESPACE,
         ]);
         command.arg(repository().join("deploy/chart"));
-        command.arg("--set=daemonSetGate.enabled=true,preemption.enabled=true");
-        command.args(TEMPLATES.map(|name| format!("--show-only=templates/{name}.yaml")));
+        command.args(["--set", values]);
+        command.args(
+            templates
+                .iter()
+                .map(|name| format!("--show-only=templates/{name}.yaml")),
+        );
         let output = command.output().await.context("run helm")?;
         ensure!(
             output.status.success(),
