@@ -25,6 +25,8 @@ use crate::fixture::{
 use crate::hooks::http::{answer, http_hook};
 
 const GATE: &str = "nodemaintenance.coordination.k8s.io/drain";
+const BRIDGED_DRAIN: &str = "evictionrequest.coordination.k8s.io/bridged-drain";
+const CORDONED: &str = "evictionrequest.coordination.k8s.io/cordoned";
 const INSTALLER: &str = "drydock-installer";
 pub(super) const CURRENT: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha3.coordination.k8s.io";
 pub(super) const OLDER: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.coordination.k8s.io";
@@ -221,6 +223,18 @@ impl Installation<'_> {
         Ok(path_of(&request))
     }
 
+    /// Adds a node that another program drains, with marks that the controller has no reason to remove. Returns its path.
+    async fn start_bridged_drain(&self) -> Result<String> {
+        let path = path_of(&self.add_node(node("upgraded")).await?);
+        let record = json!({"admin": {"since": "2999-01-01T00:00:00Z", "until": "2999-01-01T00:15:00Z"}});
+        let marks = json!({
+            "metadata": {"labels": {CORDONED: "true"}, "annotations": {BRIDGED_DRAIN: record.to_string()}},
+            "spec": {"unschedulable": true},
+        });
+        self.patch(&path, marks).await?;
+        Ok(path)
+    }
+
     /// Starts a rollout that waits for the drain, beside a node agent whose pod has ended.
     async fn start_rollout(&self) -> Result<()> {
         let agent = workload("DaemonSet", "drydock-node-agent", 0).namespace("default");
@@ -401,11 +415,22 @@ async fn only_a_server_that_works_stays_registered() -> Result<()> {
     .await
 }
 
+/// Whether the node has the bridge's annotation, and its label.
+fn bridge_marks(node: &Value) -> [bool; 2] {
+    let metadata = &node["metadata"];
+    [
+        &metadata["annotations"][BRIDGED_DRAIN],
+        &metadata["labels"][CORDONED],
+    ]
+    .map(Value::is_string)
+}
+
 #[tokio::test]
 async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
     with_cluster(async |cluster| {
         let request = cluster.start_drain().await?;
         let maintenance = format!("{ROOT}/nodemaintenances/kernel");
+        let upgraded = cluster.start_bridged_drain().await?;
         cluster
             .uninstall("", 1, "Unfinished rollouts: pool. Active maintenances: kernel. ")
             .await?;
@@ -418,10 +443,16 @@ async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
             cluster.get(path).await?;
         }
         cluster.drydock.start_part(Part::Controller).await?;
+        ensure!(bridge_marks(&cluster.get(&upgraded).await?) == [true; 2]);
         cluster
             .uninstall("--return-nodes", 0, "deleted EvictionRequest")
             .await?;
         cluster.is_uninstalled().await?;
+        let upgraded = cluster.get(&upgraded).await?;
+        ensure!(
+            bridge_marks(&upgraded) == [false; 2] && is_cordoned(&upgraded),
+            "{upgraded}"
+        );
 
         // The Secret was not generated, so it is still there.
         cluster.set_server_ready(true).await?;
