@@ -110,14 +110,15 @@ impl Bridge {
         let cached = self.context.stores.nodes.get("", name);
         let may_have_limit =
             self.options.deadline.is_some() || cached.as_deref().and_then(node_claims::name).is_some();
-        let is_decisive = self.options.mode == Mode::Drains;
         let drained = cached.filter(|node| is_being_drained(node));
-        if !is_decisive && !may_have_limit {
+        // A stale cordon only makes a pod wait for its interceptors, but a deadline needs the current record.
+        let may_pass_by_mistake = self.options.mode == Mode::Drains && drained.is_none();
+        if !may_pass_by_mistake && !may_have_limit {
             return Ok(drained);
         }
         match self.read_node(name).await {
             Ok(node) => Ok(node.filter(is_being_drained).map(Arc::new)),
-            Err(error) if is_decisive && drained.is_none() => Err(error),
+            Err(error) if may_pass_by_mistake => Err(error),
             Err(_) => Ok(drained),
         }
     }

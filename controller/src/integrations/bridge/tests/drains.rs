@@ -63,6 +63,17 @@ async fn a_pod_without_interceptors_costs_no_read_of_its_node() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_known_to_be_drained_is_read_only_for_a_deadline() {
+    for (deadline, reads) in [(None, false), (Some(Duration::from_mins(15)), true)] {
+        let (mut bridge, received, _) = on_node(stores(&intercepted(), None), &cordoned());
+        bridge.context.stores.nodes.put(typed(node(&cordoned())));
+        bridge.options.deadline = deadline;
+        assert_eq!(outcome(&bridge, &json!({})).await, "waiting");
+        assert_eq!(calls(&received).iter().any(|call| call == "GET nodes"), reads);
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_cannot_be_read_is_not_taken_for_one_in_service() {
     let (mut bridge, _, clock) = bridge(stores(&intercepted(), None), |request| {
         match request.last_segment() {
