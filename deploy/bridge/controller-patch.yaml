@@ -13,6 +13,10 @@ spec:
         - --eviction-bridge
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key
+        # The bridge fails open, so it serves until it is out of its Service.
+        lifecycle:
+          preStop:
+            sleep: {seconds: 7}
         volumeMounts:
         - {name: serving, mountPath: /etc/drydock/serving, readOnly: true}
       volumes:

@@ -45,6 +45,8 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTION_AGE: Duration = Duration::from_mins(5);
 /// How long the last requests of a connection may take after its lifetime.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
+/// How long they may take at shutdown: as long as kube-apiserver waits for a webhook.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the certificate files are read.
 const POLL: Duration = Duration::from_secs(2);
 
@@ -140,14 +142,14 @@ impl Listener {
         })
     }
 
-    /// Serves until cancelled.
+    /// Serves until cancelled, and then finishes the requests that have begun. An eviction whose review is cut off passes unprotected.
     pub async fn serve(mut self, responder: Arc<impl Respond>, cancel: CancellationToken) {
         let mut connections = JoinSet::new();
         let mut open = VecDeque::new();
         let mut poll = tokio::time::interval(POLL);
         loop {
             let accepted = tokio::select! {
-                () = cancel.cancelled() => return,
+                () = cancel.cancelled() => break,
                 _ = poll.tick() => {
                     self.certificates.reload();
                     continue;
@@ -165,9 +167,9 @@ impl Listener {
             make_way(&mut open);
             let tls = TlsAcceptor::from(Arc::clone(&self.certificates.config));
             let (responder, is_trusted) = (Arc::clone(&responder), Arc::<Mutex<bool>>::default());
-            let trusted = Arc::clone(&is_trusted);
+            let (trusted, cancel) = (Arc::clone(&is_trusted), cancel.clone());
             let connection = connections.spawn(async move {
-                match serve_connection(stream, address, tls, responder, &trusted).await {
+                match serve_connection(stream, address, tls, responder, &trusted, &cancel).await {
                     Err(error) if error.is::<Rejected>() => {
                         tracing::info!(%address, %error, "client certificate rejected");
                     }
@@ -181,6 +183,9 @@ impl Listener {
                 is_trusted,
             });
         }
+        drop(self.listener);
+        let finished = async { while connections.join_next().await.is_some() {} };
+        tokio::time::timeout(SHUTDOWN_TIMEOUT, finished).await.ok();
     }
 }
 
@@ -236,6 +241,7 @@ async fn serve_connection(
     tls: TlsAcceptor,
     responder: Arc<impl Respond>,
     is_trusted: &Mutex<bool>,
+    cancel: &CancellationToken,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream))
         .await?
@@ -253,14 +259,14 @@ async fn serve_connection(
         let (responder, peer) = (Arc::clone(&responder), peer.clone());
         async move { Ok::<_, Infallible>(responder.respond(request, &peer).await) }
     });
-    let age = tokio::time::sleep(MAX_CONNECTION_AGE);
+    let end = tokio::time::timeout(MAX_CONNECTION_AGE, cancel.cancelled());
     // Both builders end a connection gracefully: requests that have begun are answered.
     macro_rules! serve {
         ($connection:expr) => {{
             let mut connection = std::pin::pin!($connection);
             tokio::select! {
                 served = connection.as_mut() => return Ok(served?),
-                () = age => connection.as_mut().graceful_shutdown(),
+                _ = end => connection.as_mut().graceful_shutdown(),
             }
             tokio::time::timeout(LAST_REQUESTS, connection).await??;
         }};

@@ -102,9 +102,19 @@ async fn get(
     let tls = TlsAcceptor::from(Arc::clone(&certificates.config));
     let serving = tokio::spawn(async move {
         let (stream, remote) = listener.accept().await?;
-        let is_trusted = Mutex::new(false);
-        serve_connection(stream, remote.ip(), tls, Arc::new(Names), &is_trusted).await
+        let (is_trusted, cancel) = (Mutex::new(false), CancellationToken::new());
+        serve_connection(stream, remote.ip(), tls, Arc::new(Names), &is_trusted, &cancel).await
     });
+    let body = get_from(address, trusts, identity).await?;
+    drop(serving.await);
+    Ok(body)
+}
+
+async fn get_from(
+    address: SocketAddr,
+    trusts: &Authority,
+    identity: Option<(String, String)>,
+) -> io::Result<String> {
     let builder = ClientConfig::builder().with_root_certificates(trusts.roots());
     let mut config = match identity {
         Some((certificate, key)) => builder
@@ -124,9 +134,48 @@ async fn get(
         .await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
-    drop(serving.await);
     let body = text.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
     Ok(body.unwrap_or_default())
+}
+
+/// Begins the shutdown while it has a request, and responds once the port is closed.
+struct Interrupted(CancellationToken, SocketAddr);
+
+impl Respond for Interrupted {
+    async fn respond(&self, _: Request<Incoming>, _: &Peer) -> Response<Full<Bytes>> {
+        self.0.cancel();
+        while TcpStream::connect(self.1).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+        Response::new(Full::from("finished"))
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_finishes_the_requests_that_have_begun() {
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let (certificate, key) = authority.issue("drydock");
+    let serving = CertificateFiles {
+        certificate: folder.path().join("tls.crt"),
+        key: folder.path().join("tls.key"),
+    };
+    std::fs::write(&serving.certificate, certificate).unwrap();
+    std::fs::write(&serving.key, key).unwrap();
+    let files = TlsFiles {
+        serving: Some(serving),
+        client_authority: None,
+    };
+    let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), &files)
+        .await
+        .unwrap();
+    let (address, cancel) = (listener.listener.local_addr().unwrap(), CancellationToken::new());
+    let responder = Arc::new(Interrupted(cancel.clone(), address));
+    let ((), body) = tokio::join!(
+        listener.serve(responder, cancel),
+        get_from(address, &authority, None)
+    );
+    assert_eq!(body.unwrap(), "finished");
 }
 
 #[tokio::test]

@@ -149,6 +149,12 @@ spec:
         {{- with .Values.controller.extraArgs }}{{ toYaml . | nindent 8 }}{{ end }}
         ports:
         - {name: https, containerPort: {{ include "drydock.controllerPort" . }}}
+        {{- if include "drydock.bridge" . }}
+        # The bridge fails open, so it serves until it is out of its Service. Not 5 s, which is when drainers retry.
+        lifecycle:
+          preStop:
+            sleep: {seconds: 7}
+        {{- end }}
         livenessProbe:
           httpGet: {path: /livez, port: https, scheme: HTTPS}
           periodSeconds: 10
