@@ -1,9 +1,11 @@
 # shellcheck shell=bash
 # A benchmark: the requests that fail during a drain, by kubectl drain and by Drydock, and the time of a rolling restart.
-# Its argument is the folder that `tests/cluster/build.sh descheduler` prints; without one, that row is left out.
+# Its arguments are the directory that `tests/cluster/build.sh descheduler` prints (without it, that row is left out), and a regular
+# expression that selects rows.
 # It fails if a drain through Drydock or the bridge loses a request or does not finish.
 source tests/nodes/web.sh
 
+only=${2:-.}
 declare -A milliseconds_of
 
 # 20 requests a second, whether earlier ones were answered or not. One that takes a second has failed.
@@ -20,6 +22,7 @@ client() {
 # measure ROW REPLICAS NODES COMMAND...: from the start of the command until the Deployment has settled.
 measure() {
   local start outcome="" milliseconds settled
+  [[ $1 =~ $only ]] || return 0
   step "$1"
   only_on "$3" start_web web "$2"
   touch "$CLUSTER/load.on"
@@ -41,6 +44,7 @@ measure() {
 
 # ratio WORKLOAD COMMAND: Drydock's time divided by that of the other command.
 ratio() {
+  [[ "$1: Drydock" =~ $only && "$1: $2" =~ $only ]] || return 0
   printf '%s: Drydock takes %.2f times as long as %s\n' "$1" \
     "$((1000 * ${milliseconds_of["$1: Drydock"]} / ${milliseconds_of["$1: $2"]}))e-3" "$2"
 }
@@ -90,6 +94,10 @@ PRE_STOP_SECONDS=0 measure "four replicas without preStop: kubectl drain" 4 n1,n
 PRE_STOP_SECONDS=0 measure "four replicas without preStop: Drydock" 4 n1,n2 drain n1 n2
 MAX_SURGE=100% measure "four replicas, max-surge 100%: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
 MAX_SURGE=100% measure "four replicas, max-surge 100%: Drydock" 4 n1,n2 drain n1 n2
+kubectl create pdb web --selector app=web --max-unavailable 1
+measure "four replicas, maxUnavailable 1: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
+measure "four replicas, maxUnavailable 1: Drydock" 4 n1,n2 drain n1 n2
+kubectl delete pdb web
 kubectl create pdb web --selector app=web --min-available 1
 measure "one replica, minAvailable 1: kubectl drain" 1 n1 kubectl_drain n1 --timeout 30s
 measure "one replica, minAvailable 1: Drydock" 1 n1 drain n1
@@ -97,7 +105,7 @@ kubectl delete pdb web
 only_on n3,n4 upgrade_drydock --set bridge.enabled=true
 bridge_is_called
 measure "one replica: kubectl drain through the bridge" 1 n1 kubectl_drain n1
-[ $# -eq 0 ] || measure "one replica: the descheduler through the bridge" 1 n1 deschedule "$1"
+[ -z "${1:-}" ] || measure "one replica: the descheduler through the bridge" 1 n1 deschedule "$1"
 step Result
 cat "$CLUSTER/report"
 ratio "one replica" "kubectl rollout restart"
