@@ -1,7 +1,7 @@
 //! What became of the evictions that the bridge has seen. It fails open, so nothing else shows what was not protected.
 //!
-//! The leader counts a request when its pod is gone. Any replica counts an eviction that it let pass without a request when the
-//! pod's deletion begins, since a PDB may reject many attempts before that.
+//! An eviction is counted when the pod's deletion begins, since a PDB may reject many attempts before that: by the leader if the
+//! bridge has requested it, and otherwise by the replica that let it pass.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -13,6 +13,7 @@ use super::PARTY;
 use super::decide::{Pass, Verdict, by_request};
 use super::metrics::{BridgeMetrics, SURGE_TIMED_OUT};
 use crate::integrations::lookup::delays_eviction;
+use crate::interceptors::workloads::ends::{End, Ends};
 use crate::registry::Registry;
 use crate::runtime::sync::lock;
 
@@ -21,28 +22,7 @@ pub(super) type Outcome = (&'static str, &'static str);
 
 pub(super) const FAILED: Outcome = ("failed", "");
 const DEADLINE: Outcome = ("deadline", "");
-const ABORTED: Outcome = ("surge_aborted", "");
 const NOT_SURGED: &str = "not_surged";
-/// The words of the surge's last message, which is all that a request stores about it. The first match applies.
-const MESSAGES: [(&str, Outcome); 17] = [
-    ("Replaced:", ("surged", "")),
-    ("Timed out", (SURGE_TIMED_OUT, "")),
-    ("cannot create a pod", ABORTED),
-    ("cannot be scheduled", ABORTED),
-    ("fails to start", ABORTED),
-    ("was aborted", ABORTED),
-    ("maxSurge is 0", (NOT_SURGED, "strategy")),
-    ("is Recreate", (NOT_SURGED, "strategy")),
-    ("share the claim", (NOT_SURGED, "volume")),
-    ("every node", (NOT_SURGED, "placement")),
-    ("on one node", (NOT_SURGED, "placement")),
-    ("spread constraint", (NOT_SURGED, "placement")),
-    ("pod is not ready", (NOT_SURGED, "not_ready")),
-    ("is unreachable", (NOT_SURGED, "not_ready")),
-    ("never allows", (NOT_SURGED, "budget")),
-    ("replicas twice", (NOT_SURGED, "budget")),
-    ("traffic router", (NOT_SURGED, "strategy")),
-];
 /// How long after a pass the deletion of the pod is put down to it.
 const WINDOW: SignedDuration = SignedDuration::from_secs(30);
 /// How many passes are remembered. Further ones are not counted.
@@ -79,11 +59,25 @@ pub(super) const fn of_pass(pass: Pass) -> Option<Outcome> {
     }
 }
 
-/// The outcome of a request, from its last state before its pod was gone.
-fn of_request(request: &EvictionRequest, now: Timestamp) -> Outcome {
+const fn of_surge(end: End) -> Outcome {
+    match end {
+        End::Surged => ("surged", ""),
+        End::Aborted => ("surge_aborted", ""),
+        End::TimedOut => (SURGE_TIMED_OUT, ""),
+        End::Strategy => (NOT_SURGED, "strategy"),
+        End::Volume => (NOT_SURGED, "volume"),
+        End::Placement => (NOT_SURGED, "placement"),
+        End::NotReady => (NOT_SURGED, "not_ready"),
+        End::Budget => (NOT_SURGED, "budget"),
+        End::Other => (NOT_SURGED, "other"),
+    }
+}
+
+/// The outcome of a request whose pod is deleted now. `end` is that of its surge, unless an earlier leader ended it.
+fn of_request(request: &EvictionRequest, end: Option<End>, now: Timestamp) -> Outcome {
     let reports = || request.status.iter().flat_map(|status| &status.interceptors);
-    let completed =
-        |name: &str| reports().find(|report| report.name == name && report.completion_time.is_some());
+    let is_complete =
+        |name: &str| reports().any(|report| report.name == name && report.completion_time.is_some());
     let targets = request
         .status
         .iter()
@@ -93,7 +87,7 @@ fn of_request(request: &EvictionRequest, now: Timestamp) -> Outcome {
         .filter(|name| delays_eviction(name))
         .collect();
     // A request that begins after its deadline lists no interceptors.
-    let is_cut_short = names.is_empty() || names.iter().any(|name| completed(name).is_none());
+    let is_cut_short = names.is_empty() || !names.iter().all(|name| is_complete(name));
     if is_cut_short && request.spec.deadline().is_some_and(|deadline| deadline <= now) {
         return DEADLINE;
     }
@@ -101,37 +95,35 @@ fn of_request(request: &EvictionRequest, now: Timestamp) -> Outcome {
     if is_unfinished {
         return ("bypassed", "");
     }
-    let Some(surge) = completed(DEPLOYMENT_INTERCEPTOR) else {
+    if !is_complete(DEPLOYMENT_INTERCEPTOR) {
         return (NOT_SURGED, "not_eligible");
-    };
-    let known = MESSAGES.iter().find(|(words, _)| surge.message.contains(words));
-    known.map_or((NOT_SURGED, "other"), |(_, outcome)| *outcome)
+    }
+    end.map_or(("unknown", ""), of_surge)
 }
 
 pub(super) fn register(registry: &mut Registry, passes: Arc<Passes>) {
     let metrics = registry.context.metrics.of::<BridgeMetrics>();
     metrics.expose_alerting_series();
-    let (counted, clock) = (Arc::clone(&metrics), Arc::clone(&registry.context.clock));
+    let ends = registry.shared::<Ends>();
+    ends.keep();
+    let (fence, context) = (Arc::clone(&registry.fence), Arc::clone(&registry.context));
     registry.informers.pods.add_handler(move |change| {
-        if let Some(pod) = &change.old
-            && change
-                .new
-                .as_ref()
-                .is_none_or(|new| new.is_terminating() || new.uid() != pod.uid())
-            && let Some((outcome, cause)) = passes.take(pod.uid(), clock.now())
-        {
-            counted.count_eviction(outcome, cause);
+        let Some(pod) = &change.old else { return };
+        let successor = change.new.as_ref();
+        if successor.is_some_and(|new| new.uid() == pod.uid() && !new.is_terminating()) {
+            return;
         }
-    });
-    let (fence, clock) = (Arc::clone(&registry.fence), Arc::clone(&registry.context.clock));
-    registry.informers.requests.add_handler(move |change| {
-        if let Some(request) = &change.old
-            && !request.is_finished()
-            && change.new.as_ref().is_some_and(|new| new.is_evicted())
-            && PARTY.is_requester(request)
-            && fence.is_open()
-        {
-            let (outcome, cause) = of_request(request, clock.now());
+        let now = context.clock.now();
+        let (passed, end) = (passes.take(pod.uid(), now), ends.take(pod.uid()));
+        if pod.is_terminating() {
+            return;
+        }
+        let requested = || {
+            let request = context.stores.requests.get(pod.namespace(), pod.uid())?;
+            let is_ours = PARTY.is_requester(&request) && (!request.is_finished() || request.is_evicted());
+            (is_ours && fence.is_open()).then(|| of_request(&request, end, now))
+        };
+        if let Some((outcome, cause)) = passed.or_else(requested) {
             metrics.count_eviction(outcome, cause);
         }
     });
@@ -139,7 +131,7 @@ pub(super) fn register(registry: &mut Registry, passes: Arc<Passes>) {
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::surge::{Obstacle, Owner, Skip};
+    use drydock_drain::surge::Skip;
     use serde_json::{Value, json};
 
     use super::*;
@@ -159,32 +151,16 @@ mod tests {
     }
 
     #[test]
-    fn the_last_message_of_a_surge_gives_the_outcome() {
-        let skipped = |skip: Skip| format!("Skipped: {skip}.");
-        for (message, expected) in [
-            (
-                "Replaced: 1 of 1 replicas are available without this pod.".to_owned(),
-                ("surged", ""),
-            ),
-            (
-                "Timed out after 10m waiting for a replacement to be created.".to_owned(),
-                (SURGE_TIMED_OUT, ""),
-            ),
-            (
-                "Not replaced first: the pod web cannot be scheduled: every node is full.".to_owned(),
-                ABORTED,
-            ),
-            (
-                format!("Not replaced first: {}.", Obstacle::Spread),
-                (NOT_SURGED, "placement"),
-            ),
+    fn the_end_of_a_surge_gives_the_outcome() {
+        let skipped = |skip: Skip| Some(End::from(&skip));
+        for (end, expected) in [
+            (Some(End::Surged), ("surged", "")),
+            (Some(End::TimedOut), (SURGE_TIMED_OUT, "")),
+            (Some(End::Aborted), ("surge_aborted", "")),
             (skipped(Skip::NoNode), (NOT_SURGED, "placement")),
             (skipped(Skip::Pinned), (NOT_SURGED, "placement")),
             (skipped(Skip::Recreate), (NOT_SURGED, "strategy")),
-            (
-                skipped(Skip::NoSurge(Owner::Deployment)),
-                (NOT_SURGED, "strategy"),
-            ),
+            (skipped(Skip::RoutedCanary), (NOT_SURGED, "strategy")),
             (
                 skipped(Skip::ExclusiveClaim("data".to_owned())),
                 (NOT_SURGED, "volume"),
@@ -199,15 +175,12 @@ mod tests {
                 skipped(Skip::DoubleCount("web".to_owned())),
                 (NOT_SURGED, "budget"),
             ),
-            (skipped(Skip::RoutedCanary), (NOT_SURGED, "strategy")),
-            (
-                skipped(Skip::NoReplicas(Owner::Deployment)),
-                (NOT_SURGED, "other"),
-            ),
+            (skipped(Skip::Terminating), (NOT_SURGED, "other")),
+            (None, ("unknown", "")),
         ] {
-            // A deadline that passes while the pod terminates has skipped nothing.
-            let request = typed(request(DEPLOYMENT_INTERCEPTOR, Some(&message), Some(NOW)));
-            assert_eq!(of_request(&request, NOW), expected, "{message}");
+            // A deadline that passes while a PDB holds the pod has skipped nothing.
+            let request = typed(request(DEPLOYMENT_INTERCEPTOR, Some("Done."), Some(NOW)));
+            assert_eq!(of_request(&request, end, NOW), expected, "{end:?}");
         }
     }
 
@@ -220,7 +193,7 @@ mod tests {
             (Some("Saved."), None, (NOT_SURGED, "not_eligible")),
         ] {
             assert_eq!(
-                of_request(&typed(request("a.example.com", message, deadline)), NOW),
+                of_request(&typed(request("a.example.com", message, deadline)), None, NOW),
                 expected
             );
         }

@@ -9,6 +9,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::cluster::Cluster;
+use super::ends::End;
 use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
 use super::objects::{Autoscaler, Slim};
 use super::order::yield_to_others;
@@ -158,7 +159,7 @@ fn decide(
             }
             if raise.pods.contains(&member.uid) && others_ready >= raise.replicas {
                 ready = others_ready;
-                Verdict::Complete("An extra pod is ready.".to_owned())
+                Verdict::Complete(End::Other, "An extra pod is ready.".to_owned())
             } else {
                 timer.wait(since.max(last_progress).max(member.paused_at), &awaited)
             }

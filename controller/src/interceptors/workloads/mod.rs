@@ -5,6 +5,7 @@
 
 mod cluster;
 mod deployment;
+pub(crate) mod ends;
 mod hpa;
 mod model;
 mod node_autoscalers;

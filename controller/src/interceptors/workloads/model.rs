@@ -8,9 +8,10 @@ use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICT
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::Rank;
 use drydock_drain::pods::controller;
-use drydock_drain::surge::{Basis, Release, Startup, Timeout};
+use drydock_drain::surge::{Basis, Release, Skip, Startup, Timeout};
 use jiff::{SignedDuration, Timestamp};
 
+use super::ends::End;
 use crate::cache::pod::Pod;
 
 /// How long a replacement may take before the request is `Blocked`.
@@ -203,7 +204,8 @@ pub(super) fn active(members: &[Member]) -> Vec<(&Member, Timestamp)> {
 pub(super) enum Verdict {
     /// With a reason, the request is `Blocked`.
     Wait(Option<Reason>, String),
-    Complete(String),
+    /// The end matters only for the interceptor of Deployments.
+    Complete(End, String),
     /// Completes with a Warning event.
     TimedOut(String),
     /// Completes with a Warning event.
@@ -217,7 +219,11 @@ pub(super) type Verdicts = BTreeMap<String, Verdict>;
 
 impl Verdict {
     pub(super) fn skipped(clause: impl Display) -> Self {
-        Self::Complete(format!("Skipped: {clause}."))
+        Self::Complete(End::Other, format!("Skipped: {clause}."))
+    }
+
+    pub(super) fn not_surged(skip: &Skip) -> Self {
+        Self::Complete(skip.into(), format!("Skipped: {skip}."))
     }
 
     pub(super) fn failed(clause: impl Display) -> Self {
@@ -403,7 +409,7 @@ pub(super) mod fixtures {
     pub(in super::super) fn completed(verdicts: &Verdicts) -> Vec<&str> {
         let completed = verdicts
             .iter()
-            .filter(|(_, verdict)| matches!(verdict, Verdict::Complete(_)));
+            .filter(|(_, verdict)| matches!(verdict, Verdict::Complete(..)));
         completed.map(|(uid, _)| uid.as_str()).collect()
     }
 }

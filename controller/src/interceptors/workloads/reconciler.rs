@@ -9,7 +9,7 @@ use drydock_client::interceptor::Turn;
 use drydock_drain::hooks::{Rank, Ranking};
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::preemption::Preemption;
-use drydock_drain::surge::Skip;
+use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Skip};
 use futures_util::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
@@ -17,6 +17,7 @@ use kube::api::ObjectMeta;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
+use super::ends::{End, Ends};
 use super::model::{Member, Stage, Verdict, Verdicts};
 use super::node_autoscalers::{NodeAutoscalers, ScaleUps};
 use super::startups::Startups;
@@ -103,6 +104,7 @@ pub(super) struct Reconciler {
     queue: Arc<WorkQueue<Key>>,
     busy: Mutex<HashMap<Key, Busy>>,
     node_autoscalers: NodeAutoscalers,
+    ends: Arc<Ends>,
 }
 
 impl Reconciler {
@@ -110,6 +112,7 @@ impl Reconciler {
         interceptor: &'static Interceptor,
         cluster: Arc<Cluster>,
         queue: Arc<WorkQueue<Key>>,
+        ends: Arc<Ends>,
     ) -> Self {
         Self {
             interceptor,
@@ -117,6 +120,7 @@ impl Reconciler {
             queue,
             busy: Mutex::default(),
             node_autoscalers: NodeAutoscalers::default(),
+            ends,
         }
     }
 
@@ -147,12 +151,18 @@ impl Reconciler {
                 sleep(POLL).await;
             }
         };
-        tokio::select! {
+        let (end, message) = tokio::select! {
             biased;
-            () = preempted => "Skipped: the pod is preempted, so the cluster has no room for a replacement.".to_owned(),
-            () = out_of_time => "Stopped waiting: the pod ends at its deadline in any case, and its hook needs the remaining time.".to_owned(),
-            message = self.verdict(&turn) => message,
+            () = preempted => (End::Placement, "Skipped: the pod is preempted, so the cluster has no room for a replacement.".to_owned()),
+            () = out_of_time => (End::Other, "Stopped waiting: the pod ends at its deadline in any case, and its hook needs the remaining time.".to_owned()),
+            ended = self.verdict(&turn) => ended,
+        };
+        if self.interceptor.declaration.name == DEPLOYMENT_INTERCEPTOR
+            && let Some(pod) = pod_of(&self.cluster.context.stores, &turn)
+        {
+            self.ends.note(pod.uid(), end);
         }
+        message
     }
 
     /// Whether the pod ends whatever Drydock does, half of its time has passed, and a hook is still to come.
@@ -169,7 +179,7 @@ impl Reconciler {
                 .is_some_and(|at| at <= context.clock.now())
     }
 
-    async fn verdict(&self, turn: &Turn) -> String {
+    async fn verdict(&self, turn: &Turn) -> (End, String) {
         loop {
             if let Some(pod) = pod_of(&self.cluster.context.stores, turn) {
                 (self.interceptor.report_annotations)(&self.cluster, &pod);
@@ -186,10 +196,10 @@ impl Reconciler {
                     message
                 };
                 match verdict.await {
-                    Ok(Verdict::Complete(message)) => return message,
-                    Ok(Verdict::TimedOut(message)) => return warn("SurgeTimedOut", message),
-                    Ok(Verdict::Failed(message)) => return warn("SurgeFailed", message),
-                    Ok(Verdict::Aborted(message)) => return warn("SurgeAborted", message),
+                    Ok(Verdict::Complete(end, message)) => return (end, message),
+                    Ok(Verdict::TimedOut(message)) => return (End::TimedOut, warn("SurgeTimedOut", message)),
+                    Ok(Verdict::Failed(message)) => return (End::Other, warn("SurgeFailed", message)),
+                    Ok(Verdict::Aborted(message)) => return (End::Aborted, warn("SurgeAborted", message)),
                     // The pod has another owner now.
                     Ok(Verdict::Wait(..)) | Err(_) => {}
                 }

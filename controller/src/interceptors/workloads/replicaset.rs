@@ -6,6 +6,7 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{Owner, REPLICA_SET_INTERCEPTOR, deletion_cost};
 
 use super::cluster::Cluster;
+use super::ends::End;
 use super::model::{Stage, Verdict};
 use super::objects::{ReplicaSet, Slim};
 use super::reconciler::{Interceptor, Plan, Workload};
@@ -54,7 +55,7 @@ fn plan(_: &Cluster, workload: &Workload) -> Plan {
     plan.writes
         .extend(patch.map(|patch| Write::new(pod, Change::Pod(patch), turns)));
     let verdict = if is_owned {
-        Verdict::Complete("The pod has the lowest deletion cost.".to_owned())
+        Verdict::Complete(End::Other, "The pod has the lowest deletion cost.".to_owned())
     } else {
         Verdict::skipped("no ReplicaSet controls the pod")
     };

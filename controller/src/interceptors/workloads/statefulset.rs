@@ -7,6 +7,7 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{STATEFUL_SET_INTERCEPTOR, Skip};
 
 use super::cluster::Cluster;
+use super::ends::End;
 use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts};
 use super::objects::StatefulSet;
 use super::reconciler::{Interceptor, Plan, Workload};
@@ -77,7 +78,10 @@ fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
         } else if batch > 0 && (!may_be_overtaken || timer.now.duration_since(since) >= GATHER) {
             batch -= 1;
             last_progress = timer.now;
-            Verdict::Complete("All pods of the StatefulSet are available, and this one is next.".to_owned())
+            Verdict::Complete(
+                End::Other,
+                "All pods of the StatefulSet are available, and this one is next.".to_owned(),
+            )
         } else {
             batch = 0;
             timer.wait(since.max(last_progress).max(member.paused_at), &awaited)

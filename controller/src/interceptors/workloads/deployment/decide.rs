@@ -5,6 +5,7 @@ use drydock_drain::surge::{ABORT_AFTER, Deployment, FullWait, Method, Owner, Rel
 use jiff::Timestamp;
 
 use super::rollout::{Revision, Rollout};
+use crate::interceptors::workloads::ends::End;
 use crate::interceptors::workloads::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
 use crate::interceptors::workloads::order::yield_to_others;
 
@@ -62,9 +63,9 @@ pub(super) fn decide<'a>(view: &View<'a>, method: impl Fn(&Member) -> Result<Met
             (Err(skip @ (Skip::ClosedBudget(_) | Skip::DoubleCount(_) | Skip::RoutedCanary)), Some(_)) => {
                 round.decision.undo.push(member);
                 round.is_steady = false;
-                round.let_go(member, Verdict::skipped(skip))
+                round.let_go(member, Verdict::not_surged(&skip))
             }
-            (Err(skip), _) => round.let_go(member, Verdict::skipped(skip)),
+            (Err(skip), _) => round.let_go(member, Verdict::not_surged(&skip)),
             (Ok(_), Some(release)) => round.await_replacement(member, since, release),
             (Ok(method), None) => round.admit(member, since, method),
         };
@@ -290,7 +291,7 @@ impl<'v, 'a> Round<'v, 'a> {
             let verdict = self
                 .aborted
                 .clone()
-                .unwrap_or_else(|| Verdict::Complete(later.to_owned()));
+                .unwrap_or_else(|| Verdict::Complete(End::Aborted, later.to_owned()));
             return self.let_go(member, verdict);
         }
         self.decision.deferred.push(member.uid.clone());
@@ -329,7 +330,7 @@ impl<'v, 'a> Round<'v, 'a> {
                 let available = available.min(replicas);
                 let message =
                     format!("Replaced: {available} of {replicas} replicas are available without this pod.");
-                return self.let_go(member, Verdict::Complete(message));
+                return self.let_go(member, Verdict::Complete(End::Surged, message));
             }
             // A timeout would evict the pod too, and delete a replacement that is likely to take over at once.
             let is_overdue = || {
@@ -348,7 +349,7 @@ impl<'v, 'a> Round<'v, 'a> {
                 let message = format!(
                     "Not replaced first: the replacement runs, and waits for this pod's Lease {lease}."
                 );
-                return self.let_go(member, Verdict::Complete(message));
+                return self.let_go(member, Verdict::Complete(End::Other, message));
             }
             if self.aborts(member, since) {
                 // The undo also ends the backoff of a ReplicaSet whose pods were rejected.
@@ -421,12 +422,12 @@ impl<'v, 'a> Round<'v, 'a> {
             Method::Paced if can_go => {
                 let message =
                     format!("Not replaced first: maxSurge is 0, and maxUnavailable is {max_unavailable}.");
-                return self.let_go(member, Verdict::Complete(message));
+                return self.let_go(member, Verdict::Complete(End::Strategy, message));
             }
             Method::EvictFirst(obstacle) if can_go && !is_last => {
                 return self.let_go(
                     member,
-                    Verdict::Complete(format!("Not replaced first: {obstacle}.")),
+                    Verdict::Complete(End::Placement, format!("Not replaced first: {obstacle}.")),
                 );
             }
             _ => {

@@ -11,6 +11,7 @@ use fastrand::Rng;
 
 use super::decide::{View, decide};
 use super::rollout::{Revision, Rollout, source};
+use crate::interceptors::workloads::ends::End;
 use crate::interceptors::workloads::model::fixtures::{at, completed, member, timer};
 use crate::interceptors::workloads::model::{AwaitedLease, Member, Stage, Verdict, Verdicts};
 
@@ -374,7 +375,9 @@ fn after_the_turn_the_timer_stops_and_a_later_interceptor_outlasts_a_rollout() {
         world.reconcile(|| true);
         world.sync_replica_sets();
         world.start_pods();
-        assert_eq!(completed(&world.reconcile(|| true)), ["web-1"]);
+        let verdicts = world.reconcile(|| true);
+        assert_eq!(completed(&verdicts), ["web-1"]);
+        assert!(matches!(verdicts["web-1"], Verdict::Complete(End::Surged, _)));
         (world.pods[0].stage, world.revision, world.now) = (stage, usize::from(has_new_template), 9999);
         world.reconcile(|| true);
         assert_eq!(world.pods[0].release.is_none(), is_undone, "{stage:?}");
@@ -392,6 +395,10 @@ fn a_pdb_that_closes_during_a_surge_undoes_the_release() {
     assert!(!view.needs_node());
     let decision = decide(&view, |_| Err(Skip::ClosedBudget("web".to_owned())));
     assert_eq!(decision.undo.len(), 1);
+    assert!(matches!(
+        decision.verdicts["web-1"],
+        Verdict::Complete(End::Budget, _)
+    ));
 }
 
 fn unschedulable(pod: &mut Member) {
