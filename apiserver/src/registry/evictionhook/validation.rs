@@ -80,7 +80,10 @@ fn mutable_errors(spec: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList 
     }
     errors.extend(expression_error(&field("when"), &spec.when, &old.when));
     errors.extend(match spec.timeout_seconds {
-        None => Some(FieldError::required(&field("timeoutSeconds"), "")),
+        None => Some(FieldError::required(
+            &field("timeoutSeconds"),
+            "how long the hook may delay an eviction",
+        )),
         Some(seconds) => range_error(&field("timeoutSeconds"), seconds, &(1..=i32::MAX)),
     });
     if let Some(FailurePolicy::Other(other)) = &spec.on_failure {
