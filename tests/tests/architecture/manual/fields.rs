@@ -12,6 +12,18 @@ const STANDARD_TYPES: [(&str, &[&str]); 3] = [
     ("Condition", &["type", "status", "lastTransitionTime"]),
 ];
 
+/// Objects whose fields are only named: they repeat another object, or are a controller's bookkeeping.
+const FOLDED: [&str; 8] = [
+    "spec.template.drainPlan[]",
+    "spec.template.escalation",
+    "status.breaker.starts[]",
+    "status.drainStatus.reachedDrainTargets[]",
+    "status.nodeStatuses[].drainTargets[]",
+    "status.nodes[].readyAtStart",
+    "status.nodes[].workloads[]",
+    "status.slots[]",
+];
+
 /// The rows of a schema, one for each field, in the order of the schema.
 fn rows(schema: &Value, path: &str, table: &mut String) {
     let Some(properties) = schema["properties"].as_object() else {
@@ -21,7 +33,7 @@ fn rows(schema: &Value, path: &str, table: &mut String) {
         let is_list = property["type"] == "array";
         let path = format!("{path}.{name}{}", if is_list { "[]" } else { "" });
         let inner = if is_list { &property["items"] } else { property };
-        let description = property["description"].as_str().unwrap_or_default();
+        let mut description = property["description"].as_str().unwrap_or_default().to_owned();
         // An optional field has a list of types.
         let named = [&inner["format"], &inner["type"], &inner["type"][0]];
         let mut kind = named
@@ -49,9 +61,18 @@ fn rows(schema: &Value, path: &str, table: &mut String) {
         let is_empty = default.as_str() == Some("") || default.is_object() || default.is_array();
         if !default.is_null() && !is_empty {
             kind = format!("{kind}; default {}", default.to_string().trim_matches('"'));
+            description = description.replace(&format!(" Defaults to {default}."), "");
         }
-        table.push_str(&row(&[&format!("`{path}`"), &kind, description]));
-        if standard.is_none() {
+        let is_folded = FOLDED.contains(&path.as_str());
+        if is_folded {
+            let fields = inner["properties"]
+                .as_object()
+                .expect("a folded object has fields");
+            let names: Vec<String> = fields.keys().map(|name| format!("`{name}`")).collect();
+            description = format!("{description} Fields: {}.", names.join(", "));
+        }
+        table.push_str(&row(&[&format!("`{path}`"), &kind, &description]));
+        if standard.is_none() && !is_folded {
             rows(inner, &path, table);
         }
     }

@@ -31,8 +31,32 @@ fn flags(help: &str) -> Vec<Flag> {
     found
 }
 
-/// The sections of a command and of its subcommands. `seen` has the command that first described each flag.
-fn sections(directory: &Path, command: &str, seen: &mut BTreeMap<Flag, String>) -> String {
+/// The command that first described a flag, and the flag's position there.
+type Origin = (String, usize);
+
+/// Removes a flag's environment variable from its description. The page gives the rule for their names instead.
+fn without_variable(long: &str, description: &str) -> Option<String> {
+    let variable = long.trim_start_matches('-').replace('-', "_").to_uppercase();
+    let (before, after) = description.split_once(&format!("<br>[env: DRYDOCK_{variable}]"))?;
+    Some(format!("{before}{after}"))
+}
+
+/// The names of flags with their positions. Four or more that follow each other become a range.
+fn ranges(names: &[(usize, String)]) -> String {
+    let runs = names
+        .chunk_by(|left, right| left.0 + 1 == right.0)
+        .map(|run| match run {
+            [(_, first), _, _, .., (_, last)] => format!("`{first}` to `{last}`"),
+            _ => {
+                let names: Vec<String> = run.iter().map(|(_, name)| format!("`{name}`")).collect();
+                names.join(", ")
+            }
+        });
+    runs.collect::<Vec<_>>().join(", ")
+}
+
+/// The sections of a command and of its subcommands.
+fn sections(directory: &Path, command: &str, seen: &mut BTreeMap<Flag, Origin>) -> String {
     let words: Vec<&str> = command.split(' ').collect();
     // Help shows the values of environment variables.
     let output = Command::new(directory.join(words[0]))
@@ -45,18 +69,34 @@ fn sections(directory: &Path, command: &str, seen: &mut BTreeMap<Flag, String>) 
     let help = String::from_utf8_lossy(&output.stdout).replace("=]", "]");
     let help = help.replace("[possible values: true, false]", "");
     let mut rows = String::new();
-    let mut shared = BTreeMap::<String, Vec<String>>::new();
+    let has_variables = [
+        "drydock-controller",
+        "drydock-apiserver serve",
+        "drydock-apiserver standalone",
+    ]
+    .contains(&command);
+    let mut shared = BTreeMap::<String, Vec<(usize, String)>>::new();
     for flag in flags(&help) {
-        let first = seen.entry(flag.clone()).or_insert_with(|| command.to_owned());
-        let (name, description) = flag;
+        let next = (command.to_owned(), rows.lines().count());
+        let (first, position) = seen.entry(flag.clone()).or_insert(next);
+        let (name, mut description) = flag;
+        let long = name.split([' ', '[']).find(|word| word.starts_with("--"));
+        let long = long.unwrap_or(&name);
         if first == command {
-            rows += &row(&[&format!("`{name}`"), &description]);
+            if has_variables && long != "--version" {
+                description = without_variable(long, &description)
+                    .unwrap_or_else(|| panic!("{command} {long} has no variable of its name"));
+            }
+            rows += &row(&[
+                &format!("`{name}`"),
+                &description.replace("<br>Possible values:", ""),
+            ]);
         } else if first != words[0] {
-            let long = name.split([' ', '[']).find(|word| word.starts_with("--"));
+            let origin = first.split_once(' ').map_or("", |(_, subcommand)| subcommand);
             shared
-                .entry(first.clone())
+                .entry(origin.to_owned())
                 .or_default()
-                .push(format!("`{}`", long.unwrap_or(&name)));
+                .push((*position, long.to_owned()));
         }
     }
     let about = help.lines().next().unwrap_or_default().trim_end_matches('.');
@@ -65,7 +105,7 @@ fn sections(directory: &Path, command: &str, seen: &mut BTreeMap<Flag, String>) 
         page.extend(["\n", &header(&["flag", "description"]), &rows]);
     }
     for (first, names) in shared {
-        page.extend(["\nAs for `", &first, "`: ", &names.join(", "), ".\n"]);
+        page.extend(["\nAs for `", &first, "`: ", &ranges(&names), ".\n"]);
     }
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     for name in listed

@@ -1,11 +1,27 @@
 //! Metrics, from the lists that the cluster suite compares with the running programs. Help texts come from the sources,
 //! since no single scrape has every metric.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use super::{check, header, row};
 use crate::imports::rust_files;
 use crate::{read, root};
+
+/// Whether Kubernetes' components or Prometheus' client libraries have this metric too, and document it.
+fn is_standard(name: &str) -> bool {
+    let prefixes = [
+        "apiserver_",
+        "authenticat",
+        "authorization_",
+        "etcd_",
+        "kubernetes_",
+        "leader_election_",
+        "process_",
+        "workqueue_",
+    ];
+    prefixes.iter().any(|prefix| name.starts_with(prefix)) && !name.starts_with("apiserver_serving_")
+}
 
 /// The help text that follows the name, or the name and one label, where `source` registers the metric.
 fn help<'a>(source: &'a str, name: &str) -> Option<&'a str> {
@@ -55,12 +71,21 @@ fn the_page_lists_every_metric() {
             &header(&["metric", "type", "labels", "meaning"]),
         ]);
         let list = read(&format!("tests/conformance/metrics/drydock-{list}.txt"));
+        let mut standard = BTreeMap::<&str, Vec<String>>::new();
         for line in list.lines().filter(|line| !line.starts_with('#')) {
             if let [name, kind, labels, ..] = line.split(' ').collect::<Vec<_>>()[..] {
                 let text = sources.iter().find_map(|source| help(source, name));
                 let text = text.unwrap_or_else(|| panic!("no source has {name}, followed by a help text"));
-                page += &row(&[&format!("`{name}`"), kind, &labels.replace(',', ", "), text]);
+                if is_standard(name) {
+                    let series = format!("`{name}{{{labels}}}`").replace("{-}", "");
+                    standard.entry(kind).or_default().push(series);
+                } else {
+                    page += &row(&[&format!("`{name}`"), kind, &labels.replace(',', ", "), text]);
+                }
             }
+        }
+        for (kind, series) in standard {
+            page.extend(["\nStandard ", kind, "s:\n\n", &series.join(",\n"), "\n"]);
         }
     }
     check("metrics", &page);
