@@ -1,6 +1,6 @@
 //! The list of our kinds: one [`Registration`] for each kind of [`drydock_proto::for_each_served_kind`].
 //!
-//! `docs/development/adding-a-kind.md` shows how to add a kind.
+//! `development/adding-a-kind.md` shows how to add a kind.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! The child writes down the length of the log after each sync and is killed before it writes down the last one, so the
 //! parent knows which bytes no sync covers. It damages only those, and may put back an older mark, which is synced only
-//! once a second. See `docs/development/decisions/0011-power-loss-by-an-image-of-syncs.md` for what this leaves out.
+//! once a second. See `development/decisions/0011-power-loss-by-an-image-of-syncs.md` for what this leaves out.
 
 use std::collections::BTreeMap;
 use std::path::Path;
