@@ -11,6 +11,7 @@ mod differential;
 mod marks;
 mod others;
 mod restarts;
+mod slow_starts;
 mod workload;
 
 pub(crate) use self::argo::leave_detached_from_rollout;

@@ -1,9 +1,12 @@
 //! Never worse than `kubectl drain`: each scene is built twice, and drained once by kubectl and once by Drydock, on the real
 //! scheduler and controller manager. Many scenes run side by side, so that their waits overlap.
 
+mod apps;
+mod kubelet;
 mod scene;
 mod twin;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,7 +15,7 @@ use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use self::scene::{Rollout, Rule, Scene};
+use self::scene::{App, Rollout, Rule, Scene};
 use self::twin::{Outcome, Twin};
 use crate::fixture::{Cluster, TIMEOUT};
 use crate::plugin::Plugin;
@@ -37,27 +40,29 @@ impl Prediction {
             .iter()
             .any(|one| one["check"] == word || one["severity"] == word)
     }
-
-    fn says(&self, words: &str) -> bool {
-        self.0
-            .iter()
-            .any(|one| one["message"].to_string().contains(words))
-    }
 }
 
-fn is_never_worse(
-    scene: &Scene,
-    kubectl: &Outcome,
-    drydock: &Outcome,
-    prediction: &Prediction,
-) -> Result<()> {
+fn loses_spread(kubectl: &Outcome, drydock: &Outcome) -> bool {
+    drydock.skew > kubectl.skew.max(1)
+}
+
+fn is_never_worse(scene: &Scene, kubectl: &Outcome, drydock: &Outcome) -> Result<()> {
     // kwok starts a pod at once, so kubectl's lowest count can be higher by luck than what it guarantees.
     let lowest = kubectl.lowest.min(kubectl.guaranteed);
     ensure!(drydock.lowest >= lowest, "fewer replicas during the drain");
     ensure!(drydock.ready >= kubectl.ready, "fewer replicas after the drain");
+    // A skew must buy something that kubectl did not get.
+    let moves_blocked_pod = scene.opts_in && drydock.ready_on_drained < kubectl.ready_on_drained;
+    let prevents_outage = kubectl.guaranteed == 0;
+    let is_worth_it = (moves_blocked_pod && drydock.lowest >= drydock.ready_before)
+        || (prevents_outage && drydock.lowest > 0 && drydock.ready > kubectl.ready);
     ensure!(
-        drydock.skew <= kubectl.skew.max(1) || prediction.has("SpreadAtRisk"),
+        !loses_spread(kubectl, drydock) || is_worth_it,
         "the spread is lost"
+    );
+    ensure!(
+        scene.app != App::Gateway { is_local: true } || drydock.cut_offs <= kubectl.cut_offs,
+        "a node had no serving endpoint"
     );
     match (kubectl.duration, drydock.duration) {
         (Some(theirs), Some(ours)) => {
@@ -67,7 +72,7 @@ fn is_never_worse(
             ensure!(ours <= theirs + ALLOWED_DELAY + progress, "too late");
         }
         (Some(_), None) => ensure!(
-            drydock.ready == 1 && drydock.ready_on_drained == 1,
+            scene.app != App::Leader && drydock.ready == 1 && drydock.ready_on_drained == 1,
             "it waits, and not for the last available replica"
         ),
         (None, _) => {}
@@ -79,16 +84,29 @@ fn is_never_worse(
     Ok(())
 }
 
-fn is_predicted(scene: &Scene, drydock: &Outcome, prediction: &Prediction) -> Result<()> {
-    ensure!(
-        !(prediction.says("The eviction waits") && prediction.says("is not surged")),
-        "preflight contradicts itself"
+fn is_predicted(scene: &Scene, kubectl: &Outcome, drydock: &Outcome, prediction: &Prediction) -> Result<()> {
+    let (waits, lacks_replacement) = (
+        drydock.duration.is_none(),
+        prediction.has("ReplacementUnschedulable"),
     );
-    let waits = prediction.has("Blocks") || prediction.says("surge timeout");
+    // A wait for a replacement that cannot start may last only for the last replica, or for one that a PDB needs.
+    let cannot_spare_pod = drydock.ready <= drydock.protected.max(1);
     ensure!(
-        drydock.duration.is_none() == waits,
+        if waits {
+            prediction.has("Blocks") || (lacks_replacement && cannot_spare_pod)
+        } else {
+            !prediction.has("Blocks")
+        },
         "preflight is wrong about the end"
     );
+    ensure!(
+        !loses_spread(kubectl, drydock) || prediction.has("SpreadAtRisk"),
+        "preflight missed the lost spread"
+    );
+    // Preflight reads no Leases, so it cannot know that a replacement needs one.
+    if scene.app == App::Leader {
+        return Ok(());
+    }
     let is_down = prediction.has("SingleReplica") || prediction.has("AllReplicas");
     ensure!(drydock.lowest > 0 || is_down, "preflight missed the downtime");
     if waits {
@@ -105,7 +123,7 @@ fn is_predicted(scene: &Scene, drydock: &Outcome, prediction: &Prediction) -> Re
             "preflight promised a surge"
         );
         ensure!(
-            drydock.was_aborted == prediction.has("ReplacementUnschedulable"),
+            drydock.was_aborted == lacks_replacement,
             "preflight is wrong about the wait"
         );
     }
@@ -137,18 +155,22 @@ async fn compare(cluster: &Cluster, plugin: &Plugin, name: &str, scene: &Scene) 
         .iter()
         .map(|one| format!("{}: {}", one["check"], one["message"]))
         .collect();
-    is_never_worse(scene, &kubectl, &drydock, &prediction)
-        .and_then(|()| is_predicted(scene, &drydock, &prediction))
+    is_never_worse(scene, &kubectl, &drydock)
+        .and_then(|()| is_predicted(scene, &kubectl, &drydock, &prediction))
         .with_context(|| format!("kubectl {kubectl:?}\nDrydock {drydock:?}\n{findings:#?}\n{requests:#?}"))?;
     Ok(drydock)
 }
 
-/// Compares all scenes under a controller with `--surge=all`. Returns Drydock's outcomes in the same order.
-async fn compare_all(scenes: Vec<(String, Scene)>) -> Result<Vec<Outcome>> {
-    let cluster = Cluster::exclusive().await?;
-    let plugin = Plugin::new(&cluster).await?;
-    cluster.restart_controller(&["--surge=all"]).await?;
-    let (cluster, plugin) = (&cluster, &plugin);
+/// Compares all scenes under a controller with `--surge=all` and these flags. Returns Drydock's outcomes in the same order.
+async fn compare_all(
+    cluster: &Cluster,
+    flags: &[&str],
+    scenes: Vec<(String, Scene)>,
+) -> Result<Vec<Outcome>> {
+    let plugin = &Plugin::new(cluster).await?;
+    cluster
+        .restart_controller(&[&["--surge=all"], flags].concat())
+        .await?;
     let comparisons = stream::iter(scenes.iter().enumerate()).map(|(index, (name, scene))| async move {
         let outcome = Box::pin(compare(cluster, plugin, name, scene)).await;
         (index, outcome.with_context(|| format!("{name}: {scene:?}")))
@@ -215,7 +237,8 @@ async fn drydock_is_never_worse_than_kubectl_drain() -> Result<()> {
             },
         ),
     ];
-    let outcomes = compare_all(scenes.map(|(name, scene)| (name.to_owned(), scene)).into()).await?;
+    let scenes = scenes.map(|(name, scene)| (name.to_owned(), scene));
+    let outcomes = compare_all(&Cluster::exclusive().await?, &[], scenes.into()).await?;
     ensure!(
         outcomes.iter().all(|outcome| outcome.duration.is_some()),
         "{outcomes:#?}"
@@ -240,17 +263,24 @@ async fn drydock_is_never_worse_than_kubectl_drain() -> Result<()> {
 }
 
 /// `DRYDOCK_SURGE_SEED` is the first seed, and `DRYDOCK_SURGE_SCENES` their number.
+fn seeds(default_count: u64) -> Result<Range<u64>> {
+    let setting = |name: &str, default: u64| std::env::var(name).map_or(Ok(default), |text| text.parse());
+    let first = setting("DRYDOCK_SURGE_SEED", 0).context("DRYDOCK_SURGE_SEED")?;
+    let count = setting("DRYDOCK_SURGE_SCENES", default_count).context("DRYDOCK_SURGE_SCENES")?;
+    ensure!(count > 0, "no scene would run");
+    Ok(first..first + count)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn drydock_is_never_worse_in_generated_scenes() -> Result<()> {
-    let setting = |name: &str, default: u64| std::env::var(name).map_or(Ok(default), |text| text.parse());
-    let first = setting("DRYDOCK_SURGE_SEED", 0).context("DRYDOCK_SURGE_SEED")?;
-    let count = setting("DRYDOCK_SURGE_SCENES", 60).context("DRYDOCK_SURGE_SCENES")?;
-    let scenes = (first..first + count).map(|seed| (format!("seed-{seed}"), Scene::generate(seed)));
-    let outcomes = compare_all(scenes.collect()).await?;
-    ensure!(!outcomes.is_empty(), "no scene ran");
-    for (seed, outcome) in (first..).zip(outcomes) {
-        println!("seed {seed}: {:?}", outcome.history);
+    let seeds = seeds(60)?;
+    let scenes = seeds
+        .clone()
+        .map(|seed| (format!("seed-{seed}"), Scene::generate(seed)));
+    let outcomes = compare_all(&Cluster::exclusive().await?, &[], scenes.collect()).await?;
+    for (seed, outcome) in seeds.zip(outcomes) {
+        println!("seed {seed}: skew {}, {:?}", outcome.skew, outcome.history);
     }
     Ok(())
 }

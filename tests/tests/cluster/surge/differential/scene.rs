@@ -1,9 +1,11 @@
-//! A Deployment `web` on a few nodes, some of which are drained.
+//! A workload `web` on a few nodes, some of which are drained.
+
+use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::{Value, json};
 
-use crate::fixture::{Build as _, SURGE, deployment, object};
+use crate::fixture::{Build as _, SURGE, object, workload};
 
 /// Node `n` is in zone `n % ZONES`.
 pub(super) const ZONES: usize = 3;
@@ -39,8 +41,43 @@ pub(super) enum Rollout {
     Paused,
 }
 
+/// What the pods run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum App {
+    /// A Deployment whose pods are ready at once.
+    Plain,
+    /// The same as an Argo Rollout.
+    Rollout,
+    /// Its readiness does not depend on the Lease that one pod may hold.
+    SlowStarter { has_lease: bool },
+    /// Only the holder of a Lease is ready.
+    Leader,
+    /// Behind a load balancer, perhaps with `externalTrafficPolicy: Local`.
+    Gateway { is_local: bool },
+}
+
+impl App {
+    /// How long a pod runs before it can be ready. A slow start is longer than the wait for a Lease.
+    pub(super) const fn start(self) -> Duration {
+        match self {
+            Self::SlowStarter { .. } => Duration::from_secs(40),
+            _ => Duration::ZERO,
+        }
+    }
+
+    pub(super) const fn has_lease(self) -> bool {
+        matches!(self, Self::Leader | Self::SlowStarter { has_lease: true })
+    }
+
+    /// Whether kwok cannot run it.
+    pub(super) const fn needs_kubelet(self) -> bool {
+        matches!(self, Self::Leader | Self::SlowStarter { .. })
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Scene {
+    pub(super) app: App,
     pub(super) rule: Rule,
     pub(super) nodes: usize,
     /// The node of each replica.
@@ -64,6 +101,7 @@ pub(super) struct Scene {
 impl Scene {
     pub(super) fn new(rule: Rule, nodes: usize, placement: &[usize], drained: &[usize]) -> Self {
         Self {
+            app: App::Plain,
             rule,
             nodes,
             placement: placement.to_vec(),
@@ -142,6 +180,46 @@ impl Scene {
         }
     }
 
+    /// Consecutive seeds give each of the other workloads in turn.
+    pub(super) fn generate_app(seed: u64) -> Self {
+        let (any, random) = (Self::generate(seed), &mut Rng::with_seed(seed));
+        // Where a replacement cannot start, the short timeout of slow starters would end a wait that others sit out.
+        let with_room = |app, random: &mut Rng| {
+            let placement: Vec<_> = (0..random.usize(1..=3)).map(|replica| replica % 2).collect();
+            Self {
+                app,
+                opts_in: any.opts_in,
+                max_surge: any.max_surge,
+                ..Self::new(Rule::None, any.nodes, &placement, &any.drained)
+            }
+        };
+        match seed % 4 {
+            0 => Self {
+                app: App::Rollout,
+                rollout: Rollout::Complete,
+                ..any
+            },
+            1 => Self {
+                app: App::Gateway { is_local: true },
+                ..any
+            },
+            2 => with_room(App::Leader, random),
+            _ => {
+                let has_lease = seed % 8 == 7;
+                with_room(App::SlowStarter { has_lease }, random)
+            }
+        }
+    }
+
+    /// How many replicas are ready when all have started.
+    pub(super) fn serving(&self) -> usize {
+        if self.app == App::Leader {
+            1
+        } else {
+            self.placement.len()
+        }
+    }
+
     pub(super) fn pods_to_evict(&self) -> usize {
         self.placement
             .iter()
@@ -149,7 +227,7 @@ impl Scene {
             .count()
     }
 
-    pub(super) fn deployment(&self) -> Value {
+    pub(super) fn workload(&self) -> Value {
         let selector = json!({"matchLabels": {"app": "web"}});
         let apart = |key: &str| {
             let terms = json!([{"topologyKey": key, "labelSelector": selector}]);
@@ -159,6 +237,7 @@ impl Scene {
         let ports = (self.rule == Rule::HostPort).then(|| json!([{"containerPort": 80, "hostPort": 80}]));
         let pod = json!({
             "containers": [{"name": "main", "image": "main", "ports": ports, "resources": {"requests": {"cpu": "1"}}}],
+            "schedulingGates": self.app.needs_kubelet().then(|| json!([{"name": "example.com/kubelet"}])),
             "topologySpreadConstraints": self.rule.spread_key().map(spread),
             "affinity": match self.rule {
                 Rule::NodeAntiAffinity => apart(HOSTNAME),
@@ -173,9 +252,23 @@ impl Scene {
         // Otherwise the rollout would delete pods, and other ones in each twin.
         let strategy =
             (self.rollout != Rollout::Complete).then(|| json!({"rollingUpdate": {"maxUnavailable": 0}}));
-        deployment("web", self.placement.len())
+        let (kind, strategy) = match self.app {
+            App::Rollout => ("Rollout", Some(json!({"canary": {}}))),
+            _ => ("Deployment", strategy),
+        };
+        workload(kind, "web", self.placement.len())
             .with(json!({"metadata": {"annotations": annotations}, "spec": {"strategy": strategy}}))
             .pod_spec(pod)
+    }
+
+    pub(super) fn service(&self) -> Option<Value> {
+        let App::Gateway { is_local } = self.app else {
+            return None;
+        };
+        Some(object("Service", "web").spec(json!({
+            "type": "LoadBalancer", "externalTrafficPolicy": if is_local { "Local" } else { "Cluster" },
+            "selector": {"app": "web"}, "ports": [{"port": 80}],
+        })))
     }
 
     pub(super) fn budgets(&self) -> impl Iterator<Item = Value> {

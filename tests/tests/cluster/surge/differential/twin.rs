@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep_until};
 
+use super::kubelet::Kubelet;
 use super::scene::{Rollout, Rule, Scene, ZONES};
 use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, is_true, name, node, object, path_of};
 
@@ -34,6 +35,8 @@ pub(super) struct Outcome {
     pub(super) lowest: usize,
     /// What stays if all pods on the drained nodes that the PDB allows are evicted at once.
     pub(super) guaranteed: usize,
+    /// How many pods the PDBs keep.
+    pub(super) protected: usize,
     pub(super) ready: usize,
     pub(super) ready_on_drained: usize,
     /// The most pods that existed at once, ready or not.
@@ -43,11 +46,14 @@ pub(super) struct Outcome {
     pub(super) released: usize,
     pub(super) skew: usize,
     pub(super) was_aborted: bool,
+    /// How often the last ready pod of a node became unready before it was terminating. Its endpoint does not serve then.
+    pub(super) cut_offs: usize,
 }
 
 pub(super) struct Twin<'a> {
     scope: Scope,
     scene: &'a Scene,
+    _kubelet: Option<Kubelet>,
 }
 
 fn count(value: &Value) -> usize {
@@ -65,16 +71,29 @@ fn is_same(before: &Value, after: &Value) -> bool {
         && is_true(before, "Ready") == is_true(after, "Ready")
 }
 
+fn is_cut_off(before: &Value, after: &Value, pods: &BTreeMap<String, Value>) -> bool {
+    let serves_node =
+        |pod: &Value| is_true(pod, "Ready") && pod["spec"]["nodeName"] == after["spec"]["nodeName"];
+    is_true(before, "Ready") && !pods.values().any(serves_node)
+}
+
 impl<'a> Twin<'a> {
     /// The test binds the first pods itself while a taint keeps the scheduler away, so that both twins begin alike.
     pub(super) async fn build(cluster: &Cluster, name: String, scene: &'a Scene) -> Result<Self> {
+        let (scope, app) = (cluster.scope(&name).await?, scene.app);
         let twin = Self {
-            scope: cluster.scope(&name).await?,
+            _kubelet: app
+                .needs_kubelet()
+                .then(|| Kubelet::start(&scope, app, scene.placement.len())),
+            scope,
             scene,
         };
         let scope = &twin.scope;
         let nodes = try_join_all((0..scene.nodes).map(|index| scope.add_node(twin.node(index)))).await?;
-        scope.create(scene.deployment()).await?;
+        scope.create(scene.workload()).await?;
+        if let Some(service) = scene.service() {
+            scope.create(service).await?;
+        }
         twin.place_pods().await?;
         for node in &nodes {
             let taints = json!({"spec": {"taints": Scope::taints()}});
@@ -112,14 +131,16 @@ impl<'a> Twin<'a> {
     async fn place_pods(&self) -> Result<()> {
         let (scope, placement) = (&self.scope, &self.scene.placement);
         let pods = eventually("the first pods", TIMEOUT, async || {
-            Ok(Some(scope.pods().await?).filter(|pods| pods.len() == placement.len()))
+            let mut pods = scope.pods().await?;
+            pods.retain(|pod| pod["spec"]["schedulingGates"].is_null());
+            Ok((pods.len() == placement.len()).then_some(pods))
         })
         .await?;
         for (pod, node) in pods.iter().zip(placement) {
             let target = json!({"target": {"name": self.node_name(*node)}});
             scope.create(object("Binding", name(pod)).with(target)).await?;
         }
-        scope.ready_pods(placement.len()).await.map(drop)
+        scope.ready_pods(self.scene.serving()).await.map(drop)
     }
 
     /// Returns how many pods exist afterwards.
@@ -199,13 +220,15 @@ impl<'a> Twin<'a> {
         let before = self.outcome(&pods);
         let (existing, mut duration) = (pods.len(), None);
         let protected = self.protected().await?;
-        let (mut last_progress, mut history) = (Duration::ZERO, Vec::new());
+        let (mut last_progress, mut history, mut cut_offs) = (Duration::ZERO, Vec::new(), 0);
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let (began, mut is_running, mut has_begun) = (Instant::now(), true, false);
         let mut changed = began;
         loop {
             let now = self.outcome(&pods);
-            let is_whole = now.ready >= self.scene.placement.len() && now.ready_on_drained == 0;
+            let is_whole = now.ready >= self.scene.serving()
+                && now.placed >= self.scene.placement.len()
+                && now.ready_on_drained == 0;
             let wait = match (is_running, has_begun) {
                 (false, _) if is_whole => break,
                 (false, _) => SETTLED,
@@ -218,8 +241,10 @@ impl<'a> Twin<'a> {
                 event = events.try_next() => match event? {
                     Some(Event::Apply(pod)) if pod.metadata.deletion_timestamp.is_none() => {
                         let after = json!(pod);
-                        if pods.insert(pod.name_any(), after.clone()).is_some_and(|before| is_same(&before, &after)) {
-                            continue;
+                        match pods.insert(pod.name_any(), after.clone()) {
+                            Some(before) if is_same(&before, &after) => continue,
+                            Some(before) => cut_offs += usize::from(is_cut_off(&before, &after, &pods)),
+                            None => {}
                         }
                     }
                     Some(Event::Apply(pod) | Event::Delete(pod)) => drop(pods.remove(&pod.name_any())),
@@ -229,7 +254,7 @@ impl<'a> Twin<'a> {
                     is_running = false;
                     duration = status?.success().then(|| began.elapsed());
                 }
-                () = sleep_until(changed + wait) => break,
+                () = sleep_until(changed + wait + self.scene.app.start()) => break,
             }
             (has_begun, changed) = (true, Instant::now());
             let ready = self.outcome(&pods).ready;
@@ -255,6 +280,8 @@ impl<'a> Twin<'a> {
                 .fold(before.ready, usize::min),
             highest: history.iter().map(|change| change.2).fold(existing, usize::max),
             history,
+            cut_offs,
+            protected,
             guaranteed: (before.ready - before.ready_on_drained).max(protected),
             was_aborted: events.iter().any(|event| event["reason"] == "SurgeAborted"),
             ..after
@@ -291,7 +318,7 @@ impl<'a> Twin<'a> {
             outcome.placed += 1;
             outcome.ready += usize::from(is_ready);
             outcome.ready_on_drained += usize::from(is_ready && scene.drained.contains(&node));
-            outcome.released += usize::from(pod["metadata"]["ownerReferences"][0]["kind"] == "Deployment");
+            outcome.released += usize::from(pod["metadata"]["ownerReferences"][0]["kind"] != "ReplicaSet");
         }
         if scene.rule.spread_key().is_some() {
             let (most, fewest) = (domains.values().max(), domains.values().min());
