@@ -10,6 +10,7 @@ pub mod hints;
 pub mod hooks;
 pub mod interceptors;
 pub mod karpenter;
+pub mod long_waits;
 pub mod node_record;
 pub mod nodes;
 mod owner;

@@ -100,21 +100,21 @@ pub(super) async fn of_cluster(
         }
         scope.nodes = Some(nodes.iter().map(ResourceExt::name_any).collect());
     }
-    Box::pin(forecast(session, scope, clock)).await
+    Ok(Box::pin(forecast(session, scope, clock)).await?.0)
 }
 
-/// Prints the summary for the nodes of a rollout on standard error. A failure only warns.
+/// Prints the summary for the nodes of a rollout on standard error, and returns what it has read. A failure only warns.
 pub(super) async fn before_rollout(
     session: &Session,
     nodes: &[Node],
     rollout: &NodeRolloutSpec,
     default_busy_pod_timeout: Option<i32>,
     clock: &dyn Clock,
-) {
+) -> Option<Facts> {
     let mut names: Vec<String> = nodes.iter().map(ResourceExt::name_any).collect();
     names.retain(|name| !rollout.skipped_nodes.contains(name));
     if names.is_empty() {
-        return;
+        return None;
     }
     let mut spec = child_spec(&rollout.template, "");
     spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(default_busy_pod_timeout);
@@ -125,18 +125,28 @@ pub(super) async fn before_rollout(
         spec,
     };
     match Box::pin(forecast(session, scope, clock)).await {
-        Ok(forecast) => note(
-            &forecast
-                .summary(Detail::Rollout)
-                .render(Terminal::size().0, Colour::Off),
-        ),
-        Err(error) => note(&format!(
-            "Warning: the effects of the rollout were not checked: {error}"
-        )),
+        Ok((forecast, facts)) => {
+            note(
+                &forecast
+                    .summary(Detail::Rollout)
+                    .render(Terminal::size().0, Colour::Off),
+            );
+            Some(facts)
+        }
+        Err(error) => {
+            note(&format!(
+                "Warning: the effects of the rollout were not checked: {error}"
+            ));
+            None
+        }
     }
 }
 
-async fn forecast(session: &Session, scope: Scope<'_>, clock: &dyn Clock) -> Result<Forecast, Error> {
+async fn forecast(
+    session: &Session,
+    scope: Scope<'_>,
+    clock: &dyn Clock,
+) -> Result<(Forecast, Facts), Error> {
     let mut read = Partial::new(session);
     read.default_surge = CHART_SURGE;
     let mut facts = Box::pin(read_pods(session, &mut read, &scope)).await?;
@@ -203,7 +213,7 @@ async fn forecast(session: &Session, scope: Scope<'_>, clock: &dyn Clock) -> Res
         *command = session.for_same_cluster(command);
     }
     forecast.not_checked = Vec::from_iter(read.unread);
-    Ok(forecast)
+    Ok((forecast, facts))
 }
 
 /// A pod without most of its managed fields, which are half of its size.

@@ -1,10 +1,11 @@
 //! Reads for reports, which go on without what the user may not read, and say so.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
-use drydock_drain::surge::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, Mode};
+use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, Mode};
 use drydock_drain::workloads::Workloads;
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -26,6 +27,8 @@ pub(super) struct Partial<'a> {
     pub(super) default_surge: Mode,
     /// Whether that has happened.
     pub(super) is_surge_assumed: bool,
+    /// The leader's `--surge-timeout`, once its settings are read.
+    pub(super) surge_timeout: Option<Duration>,
 }
 
 impl<'a> Partial<'a> {
@@ -35,6 +38,7 @@ impl<'a> Partial<'a> {
             unread: BTreeSet::new(),
             default_surge: Mode::Annotated,
             is_surge_assumed: false,
+            surge_timeout: None,
         }
     }
 
@@ -116,6 +120,7 @@ impl<'a> Partial<'a> {
             if let Ok(lease) = lease
                 && let Some(mode) = Mode::published(&lease.metadata)
             {
+                self.surge_timeout = surge::timeout(&lease.metadata).ok().flatten();
                 let annotations = lease.metadata.annotations.unwrap_or_default();
                 let is_on = |key: &str| annotations.get(key).is_some_and(|on| on == "true");
                 return (mode, is_on(LEASE_ANNOTATION), is_on(ARGO_ROLLOUTS_ANNOTATION));

@@ -212,7 +212,7 @@ pub(super) async fn read_drydock(
         restored::mark(maintenance, &facts.all_nodes);
     }
     (facts.surge, facts.has_gate, facts.surges_rollouts) = read.controller_settings().await;
-    facts.is_surge_assumed = read.is_surge_assumed;
+    (facts.is_surge_assumed, facts.surge_timeout) = (read.is_surge_assumed, read.surge_timeout);
     if !facts.all_nodes.is_empty() {
         facts.own = read.or_default("Drydock's own pods", installation::own_pods(session).await)?;
     }

@@ -1,6 +1,7 @@
 //! The objects that a prediction rests on.
 
 use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
@@ -70,6 +71,8 @@ pub struct Facts {
     pub own: Vec<Pod>,
     /// The controller's `--surge`.
     pub surge: Mode,
+    /// The controller's `--surge-timeout`, if it is known.
+    pub surge_timeout: Option<Duration>,
     /// Whether `surge` is an assumption, since the controller's flag could not be read.
     pub is_surge_assumed: bool,
     /// The controller's `--surge-argo-rollouts`.

@@ -138,6 +138,7 @@ impl Scene {
             maintenances: typed(part("maintenances")),
             own: typed(part("own")),
             surge: part("surge").as_str().unwrap().parse::<Mode>().unwrap(),
+            surge_timeout: None,
             controller_down: typed(part("down")),
         }
     }

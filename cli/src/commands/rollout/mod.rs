@@ -10,6 +10,7 @@ mod job;
 mod read;
 mod start;
 mod status;
+mod waits;
 
 use drydock_machinery::clock::Clock;
 

@@ -15,7 +15,7 @@ use super::create::create;
 use super::exec::Runner;
 use super::follow::{Goal, follow};
 use super::read::{interrupts_busy_pods, own_nodes, postponed};
-use super::{gates, job};
+use super::{gates, job, waits};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{Format, StartFlags};
 use crate::commands::drain::own_entries;
@@ -33,14 +33,9 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
     Gates::compile(&given.gates).map_err(|errors| Error::Usage(errors.to_string()))?;
     let nodes = read::nodes(session, &flags.nodes).await?;
-    Box::pin(check::before_rollout(
-        session,
-        &nodes,
-        &given,
-        flags.default_busy_pod_timeout(),
-        clock,
-    ))
-    .await;
+    let busy_pod_timeout = flags.default_busy_pod_timeout();
+    let checking = check::before_rollout(session, &nodes, &given, busy_pod_timeout, clock);
+    let facts = Box::pin(checking).await;
     let (object, done) = start(session, flags, &name, &given, &nodes).await?;
     let rollout: NodeRollout = typed(&object)?;
     let is_text = !print_as(output, &object)?;
@@ -50,6 +45,7 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
             session.dry_run.suffix()
         ))?;
     }
+    waits::warn(facts, &rollout.spec);
     let preview = Preview::new(&rollout, &nodes);
     for warning in preview.warnings() {
         note(&printable(&warning));

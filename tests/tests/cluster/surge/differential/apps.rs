@@ -1,8 +1,7 @@
 //! Workloads that need more than a surge with the usual timeout.
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::{Namespaces, Options, Webhooks};
-use drydock_tests::skip;
+use drydock_tests::cluster::{Options, Webhooks};
 
 use super::scene::{App, Rule, Scene};
 use super::twin::Outcome;
@@ -13,7 +12,6 @@ use crate::surge::argo_controller::start_argo;
 
 /// Half of the time that a slow starter takes.
 const SHORT_TIMEOUT: &str = "--surge-timeout=20s";
-const NEEDS_NAMESPACES: &str = "Argo's controller needs a network namespace";
 
 /// Compares the scenes with Argo's controller and the chart's unready delay. Slow starters go last.
 async fn compare_apps(scenes: Vec<(String, Scene)>) -> Result<Vec<(String, Outcome)>> {
@@ -40,9 +38,6 @@ async fn compare_apps(scenes: Vec<(String, Scene)>) -> Result<Vec<(String, Outco
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn rollouts_slow_starters_leaders_and_gateways_reach_their_goals() -> Result<()> {
-    if !Namespaces::are_possible() {
-        return skip(NEEDS_NAMESPACES);
-    }
     // The lowest number of ready replicas, and how often a node lost its endpoint early.
     let goals = [
         ("argo", App::Rollout, 1, (1, 0)),
@@ -78,9 +73,6 @@ async fn rollouts_slow_starters_leaders_and_gateways_reach_their_goals() -> Resu
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn drydock_is_never_worse_for_generated_workloads() -> Result<()> {
-    if !Namespaces::are_possible() {
-        return skip(NEEDS_NAMESPACES);
-    }
     let scenes = seeds(16)?.map(|seed| (format!("app-{seed}"), Scene::generate_app(seed)));
     for (name, outcome) in Box::pin(compare_apps(scenes.collect())).await? {
         println!("{name}: {:?}", outcome.history);

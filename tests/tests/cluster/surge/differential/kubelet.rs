@@ -38,7 +38,7 @@ impl Kubelet {
             loop {
                 // A pod can be deleted between two calls. The next pass sees that.
                 if let Err(error) = Box::pin(state.sync()).await {
-                    println!("the kubelet of {}: {error:#}", state.namespace);
+                    eprintln!("the kubelet of {}: {error:#}", state.namespace);
                 }
                 tokio::time::sleep(POLL).await;
             }

@@ -1,0 +1,20 @@
+//! Warns of surges and hooks that can outlast a rollout's drain timeout.
+
+use std::time::Duration;
+
+use drydock_client::noderollout::{NodeRolloutSpec, Timeouts};
+use drydock_drain::long_waits::warnings;
+use drydock_drain::preflight::Facts;
+use drydock_machinery::rollout::child_spec;
+
+use crate::terminal::{note, printable};
+
+/// `spec` is the stored one, since a repeated command need not give every option again.
+pub(super) fn warn(facts: Option<Facts>, spec: &NodeRolloutSpec) {
+    let Some(mut facts) = facts else { return };
+    facts.spec = child_spec(&spec.template, "");
+    let seconds = spec.timeouts.drain_seconds.unwrap_or(Timeouts::DRAIN_SECONDS);
+    for warning in warnings(&facts, Duration::from_secs(seconds.unsigned_abs().into())) {
+        note(&printable(&format!("Warning: {warning}")));
+    }
+}

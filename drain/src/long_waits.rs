@@ -1,0 +1,231 @@
+//! The waits of surges and hooks that can outlast the drain timeout of a rollout, which then fails the node.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::plan::{Rules, Treatment};
+use crate::pods::Profile;
+use crate::preflight::{Facts, FoundPod};
+use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR, Startup, Timeout};
+use crate::{hooks, pod_fields, times};
+
+/// How many workloads are named.
+const MAX_WARNINGS: usize = 5;
+
+/// What one pod can wait for.
+struct Wait<'a> {
+    surge: Option<Timeout>,
+    /// How many pods of its workload are replaced at a time.
+    at_once: usize,
+    /// The timeouts of its hooks, by name.
+    hooks: Vec<(&'a str, Duration)>,
+}
+
+impl Wait<'_> {
+    fn total(&self) -> Duration {
+        let hooks = self.hooks.iter().map(|(_, timeout)| *timeout);
+        hooks.fold(
+            self.surge.map_or(Duration::ZERO, |one| one.length),
+            Duration::saturating_add,
+        )
+    }
+}
+
+/// A sentence for each workload whose pods on one node can wait for `drain_timeout` or longer, the longest first.
+#[must_use]
+pub fn warnings(facts: &Facts, drain_timeout: Duration) -> Vec<String> {
+    let escalation = facts.spec.escalation.as_ref();
+    let skips_after = escalation.and_then(|steps| steps.skip_interceptors_after_seconds);
+    if skips_after.is_some_and(|after| seconds(after) < drain_timeout) {
+        return Vec::new();
+    }
+    let rules = Rules::of(&facts.spec);
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for found in &facts.pods {
+        let pod = &found.pod;
+        if pod_fields::is_terminal(pod) || matches!(rules.treat(&Profile::of(pod)), Treatment::Stay(_)) {
+            continue;
+        }
+        let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));
+        let subject = format!("{name} in {}", pod_fields::namespace(pod));
+        let group = groups.entry((subject, pod_fields::node(pod))).or_default();
+        group.push(wait(facts, found));
+    }
+    let mut long: Vec<_> = groups
+        .iter()
+        .filter_map(|((subject, node), waits)| Some((longest(waits)?, subject, *node)))
+        .filter(|((total, _), ..)| *total >= drain_timeout)
+        .collect();
+    long.sort_by_key(|((total, _), ..)| Reverse(*total));
+    let mut named = BTreeSet::new();
+    long.retain(|(_, subject, _)| named.insert(*subject));
+    let sentences = long.iter().take(MAX_WARNINGS).map(|((total, why), subject, node)| {
+        format!(
+            "{subject} can hold the drain of {node} for {}, and --drain-timeout fails the node after {}: {why}.",
+            text(*total),
+            text(drain_timeout)
+        )
+    });
+    let more = long.len().saturating_sub(MAX_WARNINGS);
+    let rest = (more > 0).then(|| format!("Workloads that can exceed --drain-timeout too: {more}."));
+    sentences.chain(rest).collect()
+}
+
+fn wait<'a>(facts: &'a Facts, found: &FoundPod) -> Wait<'a> {
+    let (pod, interceptors) = (&found.pod, facts.interceptors(found).interceptors);
+    let has = |name: &str| interceptors.iter().any(|one| one.name == name);
+    let workload = facts.workloads.of(pod).filter(|_| pod_fields::is_ready(pod));
+    let workload = workload.filter(|workload| match &workload.deployment {
+        Some(deployment) => has(DEPLOYMENT_INTERCEPTOR) && can_surge(facts, pod, deployment),
+        None => has(STATEFUL_SET_INTERCEPTOR) && workload.replicas > 1,
+    });
+    let namespace = facts
+        .namespaces
+        .get(pod_fields::namespace(pod))
+        .map(|one| &one.metadata);
+    let deployment = workload.and_then(|workload| workload.deployment.as_ref());
+    let acting = interceptors
+        .iter()
+        .filter_map(|one| hooks::find(&facts.hooks, pod_fields::namespace(pod), &one.name))
+        .filter(|hook| hook.spec.action_name().is_some());
+    Wait {
+        surge: workload.map(|workload| {
+            let own = surge::timeout(&workload.metadata).ok().flatten();
+            Timeout::of(
+                own,
+                facts.surge_timeout.unwrap_or(surge::DEFAULT_TIMEOUT),
+                Some(Startup::of(pod, None)),
+            )
+        }),
+        at_once: deployment.map_or(1, |one| one.with_defaults(namespace, None).max_surge.max(1)),
+        hooks: acting
+            .filter_map(|hook| Some((hooks::name(hook), seconds(hook.spec.timeout_seconds?))))
+            .collect(),
+    }
+}
+
+/// Whether nothing rules out a surge that will still be so when the node's turn comes.
+fn can_surge(facts: &Facts, pod: &Pod, deployment: &surge::Deployment) -> bool {
+    let is_exclusive = |name: &String| {
+        facts.claims.iter().any(|claim| {
+            claim.metadata.namespace == pod.metadata.namespace
+                && claim.metadata.name.as_ref() == Some(name)
+                && surge::is_exclusive(claim)
+        })
+    };
+    let template = &deployment.template;
+    !deployment.is_recreated && !template.is_pinned && !template.claims.iter().any(is_exclusive)
+}
+
+/// The longest wait of a workload's pods on one node, and its causes. Only slow starts add up: other timeouts are rarely used
+/// up by several pods in turn.
+fn longest(waits: &[Wait<'_>]) -> Option<(Duration, String)> {
+    let slowest = waits.iter().max_by_key(|wait| wait.total())?;
+    let surges = waits.iter().filter_map(|wait| wait.surge);
+    let mut starts: Vec<_> = surges
+        .filter(|one| one.is_extended())
+        .map(|one| one.length)
+        .collect();
+    starts.sort_by_key(|length| Reverse(*length));
+    let later: Vec<_> = starts.iter().step_by(slowest.at_once).skip(1).copied().collect();
+    let mut causes = Vec::from_iter(slowest.surge.map(|timeout| timeout.to_string()));
+    if !later.is_empty() {
+        causes.push(format!(
+            "{} pods are replaced in {} rounds",
+            starts.len(),
+            later.len() + 1
+        ));
+    }
+    let hooks = slowest.hooks.iter();
+    causes.extend(hooks.map(|(name, timeout)| format!("EvictionHook {name} waits up to {}", text(*timeout))));
+    let total = later.into_iter().fold(slowest.total(), Duration::saturating_add);
+    (!causes.is_empty()).then(|| (total, causes.join("; ")))
+}
+
+fn seconds(count: i32) -> Duration {
+    Duration::from_secs(count.try_into().unwrap_or_default())
+}
+
+fn text(duration: Duration) -> String {
+    times::seconds(duration.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::surge::{Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
+    use crate::workloads::Workloads;
+
+    /// The Deployment `web` with a pod on each of these nodes, which took so many minutes to start.
+    fn facts(nodes: &str, minutes: u8, annotations: &Value) -> Facts {
+        let pods = nodes.chars().map(|node| {
+            let ready = format!("2026-01-01T00:{minutes:02}:00Z");
+            let object = json!({
+                "metadata": {
+                    "namespace": "shop", "labels": {"pod-template-hash": "h"},
+                    "ownerReferences": [{"kind": "ReplicaSet", "name": "web-h", "controller": true}],
+                },
+                "spec": {"nodeName": node},
+                "status": {
+                    "startTime": "2026-01-01T00:00:00Z",
+                    "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": ready}],
+                },
+            });
+            FoundPod {
+                pod: from_value(object.clone()).unwrap(),
+                object,
+            }
+        });
+        let metadata = json!({"name": "web", "namespace": "shop", "annotations": annotations});
+        let web = from_value(json!({"metadata": metadata, "spec": {"replicas": nodes.len()}})).unwrap();
+        Facts {
+            pods: pods.collect(),
+            workloads: Workloads::new(&[web], &[], &[], &[]),
+            surge: Mode::All,
+            ..Facts::default()
+        }
+    }
+
+    fn warned(facts: &Facts, minutes: u64) -> String {
+        warnings(facts, Duration::from_mins(minutes)).join("\n")
+    }
+
+    #[test]
+    fn a_surge_is_named_if_it_can_use_up_the_drain_timeout() {
+        let plain = json!({});
+        for (nodes, start, annotations, limit, expected) in [
+            ("aaaa", 0, &plain, 11, None),
+            ("a", 0, &plain, 5, Some("--surge-timeout is 10m")),
+            ("ab", 15, &plain, 60, None),
+            ("ab", 15, &plain, 20, Some("of a for 30m")),
+            ("abb", 20, &plain, 60, Some("of b for 80m")),
+            ("a", 0, &json!({TIMEOUT_ANNOTATION: "2h"}), 60, Some("for 120m")),
+            ("a", 15, &json!({TIMEOUT_ANNOTATION: "1m"}), 20, None),
+            ("a", 15, &json!({SURGE_ANNOTATION: "false"}), 5, None),
+        ] {
+            let found = warned(&facts(nodes, start, annotations), limit);
+            assert_eq!(found.lines().count(), usize::from(expected.is_some()), "{found}");
+            assert!(found.contains(expected.unwrap_or_default()), "{found}");
+        }
+    }
+
+    #[test]
+    fn hooks_add_to_the_surge_unless_the_drain_skips_interceptors_in_time() {
+        let mut facts = facts("a", 15, &json!({}));
+        let spec = json!({"podSelector": {}, "wait": {}, "timeoutSeconds": 2400});
+        let hook = json!({"metadata": {"name": "flush", "namespace": "shop"}, "spec": spec});
+        facts.hooks = vec![from_value(hook).unwrap()];
+        let found = warned(&facts, 60);
+        assert!(
+            found.contains("for 70m") && found.contains("flush waits up to 40m"),
+            "{found}"
+        );
+        facts.spec.escalation = from_value(json!({"skipInterceptorsAfterSeconds": 3000})).unwrap();
+        assert_eq!(warned(&facts, 60), "");
+    }
+}
