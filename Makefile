@@ -121,7 +121,9 @@ OTHER_KUBECTL := $(if $(filter 1.34 1.34.%,$(KUBERNETES_VERSION)),1.37.2,1.34)
 .PHONY: neighbour-binaries
 neighbour-binaries: ## Builds programs that evict pods, for the tests, once per machine
 	@tests/cluster/build.sh descheduler >/dev/null
+	@tests/cluster/build.sh karpenter >/dev/null
 	@tests/cluster/build.sh prometheus >/dev/null
+	@tests/cluster/build.sh vpa >/dev/null
 	@tests/cluster/build.sh kubectl $(OTHER_KUBECTL) >/dev/null
 	@tests/cluster/build.sh argo-rollouts >/dev/null
 
@@ -216,8 +218,14 @@ test-oldest: tools cluster-binaries ## Runs the cluster suite on the oldest Kube
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored scheduling:: install::stand_in
 
+.PHONY: test-next
+test-next: KUBERNETES_VERSION := 1.38.0-rc.0
+test-next: tools cluster-binaries ## Runs the cluster suite on the next Kubernetes, and the bridge against its eviction controller
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
+	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored bridge::native
+
 .PHONY: test-all
-test-all: test test-ci test-integrations test-api test-oldest ## Runs test, test-ci, test-integrations, test-api and test-oldest
+test-all: test test-ci test-integrations test-api test-oldest test-next ## Runs test, test-ci, test-integrations, test-api, test-oldest and test-next
 
 .PHONY: crash
 crash: tools ## Runs 1000 rounds of kill -9 against the storage engine

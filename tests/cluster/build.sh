@@ -4,19 +4,22 @@
 #
 #   build.sh [kubernetes version]   default: $DRYDOCK_KUBERNETES_VERSION, then 1.37.2
 #   build.sh 1.32 | 1.34            conda-forge's build of that minor release, if there is micromamba
+#   build.sh 1.38.0-rc.0            a release candidate, without kubelet and kube-proxy
 #   build.sh sample-apiserver       only an aggregated server in Go, for benchmarks
 #   build.sh etcd                   only etcd, etcdctl and etcdutl, for tests of the storage
 #   build.sh kubectl VERSION        only kubectl of a Kubernetes release
 #   build.sh helm                   only Helm; conda-forge's build, if there is micromamba
 #   build.sh coredns                only CoreDNS, for real nodes
 #   build.sh descheduler            only the descheduler
+#   build.sh karpenter              only Karpenter with its kwok provider, and its CRDs (crds/)
 #   build.sh krew                   only krew
 #   build.sh prometheus             only Prometheus and promtool
+#   build.sh vpa                    only the updater of the Vertical Pod Autoscaler, and its CRDs (crds/)
 #   build.sh argo-rollouts          only the controller of Argo Rollouts, and its CRDs (crds/)
 #
 #   DRYDOCK_CACHE   where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
-# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, krew, Prometheus) is a Go module of its own beside this script, since
+# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, Karpenter, krew, Prometheus, VPA) is a Go module of its own beside this script, since
 # their requirements conflict, with its own folder in the cache, so that an interrupted run keeps
 # what it finished. A folder's name ends in a hash of everything that determines its contents.
 set -euo pipefail
@@ -26,14 +29,16 @@ cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/cluster
 version=${1:-${DRYDOCK_KUBERNETES_VERSION:-1.37.2}}
 only=
 case $version in
-  sample-apiserver | etcd | helm | coredns | descheduler | krew | prometheus) only=$version ;;
+  sample-apiserver | etcd | helm | coredns | descheduler | karpenter | krew | prometheus | vpa) only=$version ;;
   kubectl) only=kubectl version=${2:?the Kubernetes release} ;;
   argo-rollouts) only=$version ;;
 esac
 version=${version#v}
 sample_version=0.37.2
 descheduler_version=0.36.0
+karpenter_version=1.14.1
 prometheus_version=3.16.0
+vpa_version=1.8.1
 argo_rollouts_version=1.10.1
 say() { printf 'cluster: %s\n' "$*" >&2; }
 fail() { say "$*"; exit 1; }
@@ -93,6 +98,8 @@ build() {
   [ ! -d "$folder" ] || return 0
   work=$(mktemp -d "$cache/.build-XXXXXX")
   leftovers+=("$work")
+  # Go fetches a newer compiler that the module names, as it fetches any module.
+  if grep -q '^toolchain ' "$module/go.mod"; then local -x GOTOOLCHAIN=auto; fi
 
   say "$name: fetching its Go modules"
   packages=$(cd "$module" && go list "${build_flags[@]}" -deps "$@" 2>"$work/.list.log" | wc -l) \
@@ -109,7 +116,9 @@ build() {
       cp "$(cd "$module" && go list -mod=readonly -m -f '{{.Dir}}' github.com/argoproj/argo-rollouts)"/manifests/crds/*-crd.yaml "$work/crds/"
       ;;
     etcd-*) mv "$work/server" "$work/etcd" ;;
+    karpenter-*) copy_crds "$module" "$work/crds" sigs.k8s.io/karpenter '*/apis/crds/*.yaml' ;;
     kwok-*) copy_stages "$module" "$work/stages" ;;
+    vpa-*) copy_crds "$module" "$work/crds" k8s.io/autoscaler/vertical-pod-autoscaler deploy/vpa-v1-crd-gen.yaml ;;
   esac
   rm -f "$work"/.*.log
   chmod -R u+w,a+rX "$work"
@@ -127,6 +136,14 @@ copy_stages() {
     pod/fast/pod-ready pod/fast/pod-complete pod/fast/pod-delete; do
     cp "$source/$stage.yaml" "$2/"
   done
+}
+
+# copy_crds MODULE TARGET DEPENDENCY PATTERN: the files of a dependency whose paths match.
+copy_crds() {
+  local source
+  source=$(cd "$1" && go list -mod=readonly -m -f '{{.Dir}}' "$3")
+  mkdir "$2"
+  find "$source" -path "$source/$4" -exec cp -t "$2" {} +
 }
 
 leftovers=()
@@ -167,6 +184,11 @@ if [ "$only" = descheduler ]; then
     "$here/descheduler" "" "3 minutes" sigs.k8s.io/descheduler/cmd/descheduler
 fi
 
+if [ "$only" = karpenter ]; then
+  only "$cache/karpenter-$karpenter_version-$(key "$here/karpenter" "")" \
+    "$here/karpenter" "" "3 minutes" sigs.k8s.io/karpenter/kwok
+fi
+
 if [ "$only" = krew ]; then
   only "$cache/krew-$(key "$here/krew" "")" "$here/krew" "" "half a minute" sigs.k8s.io/krew/cmd/krew
 fi
@@ -181,6 +203,10 @@ fi
 if [ "$only" = argo-rollouts ]; then
   only "$cache/argo-rollouts-$argo_rollouts_version-$(key "$here/argo-rollouts" "")" \
     "$here/argo-rollouts" "" "5 minutes" github.com/argoproj/argo-rollouts/cmd/rollouts-controller
+fi
+
+if [ "$only" = vpa ]; then
+  only "$cache/vpa-$vpa_version-$(key "$here/vpa" "")" "$here/vpa" "" "2 minutes" k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
 fi
 
 etcd="$cache/etcd-3.7.3-$(key "$here/etcd" "")"
@@ -219,14 +245,18 @@ if [ -d "$cluster" ]; then
   exit 0
 fi
 
+programs=(k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubectl})
+case $version in
+  # A release candidate runs on simulated nodes only. It has a compiler of its own, so other flags lose no cached package.
+  *-*) programs=(-gcflags=all=-dwarf=false "${programs[@]}") ;;
+  *) programs+=(k8s.io/kubernetes/cmd/{kubelet,kube-proxy}) ;;
+esac
+
 lock
 if [ ! -d "$cluster" ]; then
   build_etcd
   build "$kwok" "$here/kwok" "" "a minute" sigs.k8s.io/kwok/cmd/kwok
-  build "$kubernetes" "$here/kubernetes/v$version" "$kubernetes_ldflags" "9 minutes" \
-    k8s.io/kubernetes/cmd/kube-apiserver k8s.io/kubernetes/cmd/kube-controller-manager \
-    k8s.io/kubernetes/cmd/kube-scheduler k8s.io/kubernetes/cmd/kubectl \
-    k8s.io/kubernetes/cmd/kubelet k8s.io/kubernetes/cmd/kube-proxy
+  build "$kubernetes" "$here/kubernetes/v$version" "$kubernetes_ldflags" "9 minutes" "${programs[@]}"
   work=$(mktemp -d "$cache/.build-XXXXXX")
   leftovers+=("$work")
   # Hard links: independent of the families' folders, without copies.

@@ -3,6 +3,7 @@
 # go.sum beside this script. Run it once for a new release and commit the result.
 #
 #   add-version.sh 1.37.2
+#   GOTOOLCHAIN=go1.27.3 add-version.sh 1.38.0-rc.0   for a release that needs a newer Go
 #
 # k8s.io/kubernetes requires its staging modules at v0.0.0 and replaces them by folders that are not in its module
 # archive, and replacements apply in the main module only. So each of those lines is repeated here with the released
@@ -24,6 +25,7 @@ mkdir -p "$module"
   echo "module drydock/tests/cluster/kubernetes"
   echo
   grep '^go ' "$upstream"
+  [[ ${GOTOOLCHAIN:-} != go* ]] || printf '\ntoolchain %s\n' "$GOTOOLCHAIN"
   echo
   echo "tool ("
   printf '\tk8s.io/kubernetes/cmd/%s\n' kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubectl kubelet

@@ -78,10 +78,8 @@ impl Options {
     #[must_use]
     pub fn minor_release(&self) -> &str {
         let version = &self.kubernetes_version;
-        version
-            .rsplit_once('.')
-            .filter(|(release, _patch)| release.contains('.'))
-            .map_or(version, |(release, _patch)| release)
+        let second_dot = version.match_indices('.').nth(1);
+        second_dot.map_or(version, |(at, _)| version.split_at(at).0)
     }
 }
 
