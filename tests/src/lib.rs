@@ -5,6 +5,7 @@
 //! cluster::SampleApiServer  an aggregated server in Go, for comparison in benchmarks
 //! cluster::Drydock        drydock-apiserver and drydock-controller registered with that control plane
 //! cluster::Etcd           an etcd of one or several members, which can be killed, paused and cut off
+//! cluster::Neighbour      a third-party controller, such as Karpenter, in a network namespace
 //! cluster::balance        a TCP balancer in front of several servers, in place of a Service
 //! clients                 kubectl, a raw HTTPS client, and `eventually`, which waits for a condition
 //! calls                   JSON calls and their responses, watches and their events

@@ -14,7 +14,10 @@ use tokio::net::{TcpListener, TcpStream};
 /// # Errors
 /// The address cannot be listened on.
 pub async fn balance(listen: SocketAddr, to: Vec<SocketAddr>) -> Result<()> {
-    let listener = TcpListener::bind(listen).await.context("listen")?;
+    balance_on(TcpListener::bind(listen).await.context("listen")?, to).await
+}
+
+pub(super) async fn balance_on(listener: TcpListener, to: Vec<SocketAddr>) -> Result<()> {
     let to = Arc::new(to);
     let next = AtomicUsize::new(0);
     loop {

@@ -111,6 +111,24 @@ pub async fn descheduler() -> Result<PathBuf> {
     Ok(folder.join("descheduler"))
 }
 
+/// The folder with Karpenter's kwok provider, `kwok`, and its `crds`, built if this machine has none.
+///
+/// # Errors
+/// The build failed; the script's message is on standard error.
+pub async fn karpenter() -> Result<PathBuf> {
+    let script = repository().join("tests/cluster/build.sh");
+    built_by(&script, &["karpenter"]).await.context("build Karpenter")
+}
+
+/// The folder with the `updater` of the Vertical Pod Autoscaler and its `crds`, built if this machine has none.
+///
+/// # Errors
+/// The build failed; the script's message is on standard error.
+pub async fn vpa() -> Result<PathBuf> {
+    let script = repository().join("tests/cluster/build.sh");
+    built_by(&script, &["vpa"]).await.context("build VPA")
+}
+
 /// The folder of `prometheus` and `promtool`, built if this machine has none.
 ///
 /// # Errors

@@ -13,6 +13,7 @@ mod folder;
 mod gate;
 mod kubeconfig;
 mod namespaces;
+mod neighbour;
 mod node;
 pub mod pki;
 mod ports;
@@ -24,8 +25,8 @@ mod webhooks;
 pub use self::audit_policy::{AUDITED_GROUP, AUDITED_RULES};
 pub use self::balancer::balance;
 pub use self::binaries::{
-    Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, argo_rollouts, descheduler, helm, kubectl,
-    own as own_binaries, prometheus,
+    Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, argo_rollouts, descheduler, helm, karpenter,
+    kubectl, own as own_binaries, prometheus, vpa,
 };
 pub(crate) use self::control_plane::client as client_of;
 pub use self::control_plane::{Component, ControlPlane, Options};
@@ -36,6 +37,7 @@ pub use self::folder::Folder;
 pub use self::gate::Gate;
 pub use self::kubeconfig::Kubeconfig;
 pub use self::namespaces::Namespaces;
+pub use self::neighbour::Neighbour;
 pub use self::node::node;
 pub use self::ports::Ports;
 pub use self::process::{Lifetime, Process, Processes};

@@ -19,6 +19,7 @@ mod fixture;
 mod hand_over;
 mod hooks;
 mod install;
+mod karpenter;
 mod maintenance;
 mod node_agent;
 mod plugin;

@@ -4,8 +4,10 @@
 mod client_certificates;
 mod descheduler;
 mod drains;
+mod native;
 mod own_pods;
 mod upgrades;
+mod vpa;
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
