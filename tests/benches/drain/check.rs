@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::{Kubectl, Protocol, eventually};
 use drydock_tests::cluster::{ControlPlane, Options, node, own_binaries};
-use drydock_tests::load::{Call, Goal, Report, Unit, peak_bytes};
+use drydock_tests::load::{Goal, Report, Unit, peak_bytes};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
@@ -86,10 +86,10 @@ async fn grow(host: &Endpoint, nodes: Range<u64>, namespaces: Range<u64>) -> Res
             json!({ "metadata": { "name": name } }),
         )
     };
-    host.create_all(&Vec::from_iter(nodes.chain(names.iter().map(namespace))))
-        .await?;
-    host.create_all(&Vec::from_iter(names.iter().flat_map(|name| objects(name))))
-        .await?;
+    let cluster: Vec<_> = nodes.chain(names.iter().map(namespace)).collect();
+    host.create_all(&cluster).await?;
+    let workloads: Vec<_> = names.iter().flat_map(|name| objects(name)).collect();
+    host.create_all(&workloads).await?;
     eventually("all pods to run", PATIENCE, async || {
         let exist = count(host, "/api/v1/pods").await? == wanted;
         let run = exist && count(host, "/api/v1/pods?fieldSelector=status.phase%3DPending").await? == 0;

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 
 use drydock_client::noderollout::NodeRollout;
+use drydock_drain::budgets::{Verdict, verdict};
 use drydock_drain::pod_fields;
 use drydock_drain::pods::Profile;
+use drydock_drain::preflight::check::{Drainer, Effect, Outcome};
 use drydock_drain::rollout::{LastPods, OwnNodes, Postponed, waits_for_busy_pods};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 
 use crate::api::{DRYDOCK, Session, is_served};
-use crate::commands::{installation, read};
+use crate::commands::{check, installation, read};
 use crate::components::component;
 use crate::doctor::SERVER;
 use crate::error::Error;
@@ -80,14 +82,37 @@ pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], cloc
         .is_empty()
 }
 
-/// The nodes that the rollout takes later, as far as the user may read pods and hooks.
+/// The nodes with a pod whose PDB allows no disruption, and that no surge frees. It reads pods only if there is such a PDB.
+async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String> {
+    let budgets = session.all(None).await.unwrap_or_default();
+    if budgets
+        .iter()
+        .all(|one| matches!(verdict(one), Verdict::Allows(_)))
+    {
+        return BTreeSet::new();
+    }
+    let is_blocked = |one: &Effect| {
+        // A PDB that only the drain uses up allows a disruption now.
+        let is_closed = !one.pdbs.is_empty() && one.check != "BudgetUsedUp";
+        is_closed && one.with == Drainer::Drydock && one.outcome <= Outcome::MayBlock
+    };
+    let forecast = Box::pin(check::of_cluster(session, None, None, 0, clock)).await;
+    let workloads = forecast.unwrap_or_default().upgrade.workloads.into_iter();
+    let blocked = workloads.flat_map(|one| one.findings).filter(is_blocked);
+    blocked.flat_map(|one| one.nodes).collect()
+}
+
+/// The nodes that the rollout takes later, as far as the user may read pods, PDBs and hooks.
 pub(super) async fn postponed(
     session: &Session,
     rollout: &NodeRollout,
     nodes: &[Node],
     clock: &dyn Clock,
 ) -> Postponed {
-    let mut postponed = Postponed::default();
+    let mut postponed = Postponed {
+        blocked: blocked_nodes(session, clock).await,
+        ..Postponed::default()
+    };
     if waits_for_busy_pods(rollout) {
         postponed.busy = busy_nodes(session, nodes, clock).await;
     }

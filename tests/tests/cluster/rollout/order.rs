@@ -23,6 +23,13 @@ async fn a_node_whose_pdb_no_surge_opens_goes_last() -> Result<()> {
     add_node(pool, "order-3", &[]).await?;
     let expected = ["order-2", "order-3", "order-1"];
 
+    let line = format!("rollout start -l {POOL}={} --dry-run", pool.name);
+    let preview = Plugin::new(&cluster).await?.ok(&line).await?;
+    let listed = preview
+        .split_whitespace()
+        .filter(|word| word.starts_with("order-"));
+    ensure!(listed.eq(expected), "{preview}");
+
     let rollout = path_of(&start(pool, &pool.name, json!({})).await?);
     for name in expected {
         if name == "order-1" {
