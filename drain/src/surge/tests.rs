@@ -32,7 +32,9 @@ fn annotated(key: &str, value: &str) -> ObjectMeta {
 }
 
 fn deployment(spec: &Value) -> Deployment {
-    Deployment::from(&typed(json!({"spec": spec})))
+    Deployment::from(&typed::<k8s_openapi::api::apps::v1::Deployment>(
+        json!({"spec": spec}),
+    ))
 }
 
 #[test]
@@ -269,7 +271,9 @@ fn max_surge_comes_from_the_deployment_the_namespace_the_flag_or_the_strategy() 
     ] {
         let [own, namespace] = [own, namespace].map(|value| annotated(MAX_SURGE_ANNOTATION, value));
         let spec = json!({"replicas": 10, "strategy": {"rollingUpdate": {"maxSurge": strategy}}});
-        let found = Deployment::from(&typed(json!({"metadata": own, "spec": spec})));
+        let found = Deployment::from(&typed::<k8s_openapi::api::apps::v1::Deployment>(
+            json!({"metadata": own, "spec": spec}),
+        ));
         let found = found.with_defaults(Some(&namespace), flag.parse().ok());
         assert_eq!(found.max_surge, expected, "{own:?} {namespace:?} {flag}");
     }

@@ -158,7 +158,7 @@ fn two_members_with_local_volumes_cannot_share_a_maintenance() {
     let blocked = |scene: &Scene| {
         let findings = scene.predict().findings.into_iter();
         findings
-            .filter(|one| one.severity == Blocks)
+            .filter(|one| one.severity == crate::preflight::Severity::Blocks)
             .map(|one| (one.check, one.pods.join(" ")))
             .collect::<Vec<_>>()
     };

@@ -149,7 +149,7 @@ fn the_count_of_actions_that_release_0_2_stored_becomes_one_of_nodes() {
     let annotations = node.metadata.annotations.as_mut().unwrap();
     annotations.retain(|key, _| !key.starts_with(FINISHED_ANNOTATION_PREFIX));
     world.nodes.insert("n1".to_owned(), node.into());
-    let mut rollout = json!(world.rollouts["r"]);
+    let mut rollout = json!(*world.rollouts["r"]);
     let stored =
         json!({"counts": {"done": 7, "total": 7, "stillTriggered": null}, "stillTriggeredNodes": null});
     merge(&mut rollout["status"], &stored);
