@@ -12,6 +12,8 @@ use crate::preflight::lacks_budgets;
 use crate::table::table;
 use crate::terminal::{Colour, Meaning, printable, wrap};
 
+/// The name of nodes among what is not checked.
+pub(crate) const NODES: &str = "nodes";
 /// How many causes a section names.
 const MOST_CAUSES: usize = 8;
 /// What a table and its headings say that workloads do.
@@ -168,7 +170,7 @@ impl Forecast {
                 " Drydock is installed; it is unknown whether other drainers are bridged.".to_owned()
             }
             Installation::Bridged => {
-                let except = Vec::from_iter(self.unbridged_namespaces.iter().cloned());
+                let except: Vec<_> = self.unbridged_namespaces.iter().cloned().collect();
                 let except = if except.is_empty() {
                     String::new()
                 } else {
@@ -222,14 +224,17 @@ impl Forecast {
         {
             nodes.entry(&one.message).or_default().push(one.node.clone());
         }
-        let mut notes: Vec<_> = nodes
+        let mut lines: Vec<_> = nodes
             .iter()
             .map(|(message, nodes)| format!("{message} ({})", abridged(nodes)))
             .collect();
         if !self.not_checked.is_empty() {
-            notes.push(format!("not checked: {}", self.not_checked.join(", ")));
+            lines.push(format!("not checked: {}", self.not_checked.join(", ")));
         }
-        notes
+        if self.not_checked.iter().any(|what| what.starts_with(NODES)) {
+            lines.push("This assumes that every replacement finds room on another node.".to_owned());
+        }
+        lines
     }
 }
 
@@ -303,7 +308,7 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
         .iter()
         .map(|((namespace, name), pdbs)| {
             let name = name.split_once('/').map_or(*name, |(_, name)| name);
-            match Vec::from_iter(pdbs.iter().copied()).as_slice() {
+            match pdbs.iter().copied().collect::<Vec<_>>().as_slice() {
                 [] => format!("{namespace}/{name}"),
                 [pdb] => format!("{namespace}/{name} (PDB {pdb})"),
                 pdbs => format!("{namespace}/{name} (PDBs {})", pdbs.join(", ")),
@@ -311,17 +316,20 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
         })
         .collect();
     let has_pdbs = workloads.values().any(|pdbs| !pdbs.is_empty());
-    let details = members
-        .iter()
-        .filter(|_| detail == Detail::Wide)
-        .map(|(workload, effect)| {
-            let nodes = Vec::from_iter(effect.nodes.iter().map(String::as_str)).join(", ");
-            let message = effect.message.trim_end_matches(NEVER_BEGUN).trim_end();
-            (
-                format!("{}/{} on {nodes}: {message}", workload.namespace, workload.name),
-                effect.command.clone(),
-            )
-        });
+    let listed = if detail == Detail::Wide { members } else { &[] };
+    let details = listed.iter().map(|(workload, effect)| {
+        let nodes = effect
+            .nodes
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(", ");
+        let message = effect.message.trim_end_matches(NEVER_BEGUN).trim_end();
+        (
+            format!("{}/{} on {nodes}: {message}", workload.namespace, workload.name),
+            effect.command.clone(),
+        )
+    });
     let group = Group {
         cause: format!("{cause} ({})", names.len()),
         names: if has_pdbs {

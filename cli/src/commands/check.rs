@@ -20,8 +20,8 @@ use super::installation::{self, Bridge, NAMESPACE_LABEL};
 use super::partial::Partial;
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
 use crate::api::Session;
-use crate::args::{CheckFlags, DrainOptions, Format};
-use crate::check::{Detail, Forecast, Installation};
+use crate::args::{CheckFlags, DrainOptions, Format, StartFlags};
+use crate::check::{Detail, Forecast, Installation, NODES};
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::preflight::lacks_budgets;
@@ -108,7 +108,7 @@ pub(super) async fn before_rollout(
     session: &Session,
     nodes: &[Node],
     rollout: &NodeRolloutSpec,
-    default_busy_pod_timeout: Option<i32>,
+    flags: &StartFlags,
     clock: &dyn Clock,
 ) -> Option<Facts> {
     let mut names: Vec<String> = nodes.iter().map(ResourceExt::name_any).collect();
@@ -117,7 +117,7 @@ pub(super) async fn before_rollout(
         return None;
     }
     let mut spec = child_spec(&rollout.template, "");
-    spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(default_busy_pod_timeout);
+    spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(flags.default_busy_pod_timeout());
     let scope = Scope {
         nodes: Some(names),
         namespace: None,
@@ -239,9 +239,7 @@ async fn read_pods(session: &Session, read: &mut Partial<'_>, scope: &Scope<'_>)
     let mut facts = Facts {
         spec: scope.spec.clone(),
         surge: CHART_SURGE,
-        all_nodes: read
-            .all("nodes, so each replacement is assumed to find room")
-            .await?,
+        all_nodes: read.all(NODES).await?,
         ..Facts::default()
     };
     let list = async |namespace| {

@@ -1,4 +1,4 @@
-//! The group of a hook as the drain uses it up: a slot is freed only by a recapacity that runs. [`Group`] decides, as it
+//! The group of a hook as the drain uses it up: a slot is freed only by a replacement that runs. [`Group`] decides, as it
 //! does in the controller.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -14,7 +14,7 @@ use crate::hooks::group::{self, Census, Group, Health, Member};
 use crate::pod_fields;
 use crate::scheduling_gate::GATE;
 
-const LOST: &str = "gets no running recapacity";
+const LOST: &str = "gets no running replacement";
 
 /// Why a pod gets no slot, as a clause.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) enum NoSlot {
 /// The members under one assumption about those that are unavailable.
 struct Outlook<'a> {
     members: Vec<Member<'a>>,
-    /// Those that were evicted, and whose recapacity cannot run.
+    /// Those that were evicted, and whose replacement cannot run.
     lost: Vec<Member<'a>>,
     group: Group,
 }
@@ -80,15 +80,15 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Records that the pod is evicted, and that no recapacity runs.
+    /// Records that the pod is evicted, and that no replacement runs.
     pub(super) fn lose(&mut self, pod: &'a Pod) {
         let member = member(self.spec, self.capacity, pod);
         // A Job may be done, or else it creates a pod that counts as a member.
         let is_of_job = crate::pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
-        let is_recapacity_due = group::owner(&pod.metadata).is_some();
+        let is_replacement_due = group::owner(&pod.metadata).is_some();
         for (outlook, is_lost) in [
-            (&mut self.worst, is_recapacity_due || is_of_job),
-            (&mut self.best, is_recapacity_due),
+            (&mut self.worst, is_replacement_due || is_of_job),
+            (&mut self.best, is_replacement_due),
         ] {
             if is_lost {
                 outlook.group.take(&member, LOST);
@@ -111,7 +111,7 @@ impl<'a> Groups<'a> {
         for_good.or_else(|| obstacle(&self.worst).map(NoSlot::ForNow))
     }
 
-    /// The group once the recapacity of the pod is ready.
+    /// The group once the replacement of the pod is ready.
     fn after_surge(&self, outlook: &Outlook<'a>, surged: &Member<'a>) -> Group {
         let lost: HashSet<&str> = outlook.lost.iter().map(|one| one.uid).collect();
         let mut members = outlook.members.clone();
@@ -122,7 +122,7 @@ impl<'a> Groups<'a> {
             }
         }
         members.push(Member {
-            uid: "recapacity",
+            uid: "replacement",
             ..surged.clone()
         });
         count(self.spec, &members, self.now)
