@@ -187,7 +187,11 @@ fn merged(alike: &[&Finding], names_nodes: bool) -> Vec<Finding> {
     let mut equal: BTreeMap<_, Vec<&Finding>> = BTreeMap::new();
     for one in alike {
         // Commands about different nodes differ, and the first is an example for the others.
-        let command = one.command.as_ref().filter(|_| !one.pods.is_empty());
+        let command = if one.pods.is_empty() {
+            None
+        } else {
+            one.command.as_ref()
+        };
         equal.entry((&one.message, command)).or_default().push(one);
     }
     let merge = |equal: Vec<&Finding>| {

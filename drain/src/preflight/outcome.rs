@@ -99,6 +99,9 @@ impl<'a> Judge<'a> {
             if is_plain && ["BudgetNever", "BudgetExhausted"].contains(&finding.check) {
                 finding.message = format!("{} {NEVER_BEGUN}", finding.message);
             }
+            if finding.check == "Surged" && self.cluster.capacity.nodes.is_empty() {
+                finding.message += " This assumes that another node has room.";
+            }
             let probe = (finding.check == "Surged")
                 .then(|| self.missing_probe(pod))
                 .flatten();

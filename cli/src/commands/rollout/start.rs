@@ -33,9 +33,7 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
     Gates::compile(&given.gates).map_err(|errors| Error::Usage(errors.to_string()))?;
     let nodes = read::nodes(session, &flags.nodes).await?;
-    let busy_pod_timeout = flags.default_busy_pod_timeout();
-    let checking = check::before_rollout(session, &nodes, &given, busy_pod_timeout, clock);
-    let facts = Box::pin(checking).await;
+    let facts = Box::pin(check::before_rollout(session, &nodes, &given, flags, clock)).await;
     let (object, done) = start(session, flags, &name, &given, &nodes).await?;
     let rollout: NodeRollout = typed(&object)?;
     let is_text = !print_as(output, &object)?;

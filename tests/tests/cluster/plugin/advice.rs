@@ -25,7 +25,11 @@ const CASES: [(&str, &str, &str); 7] = [
 
 fn objects(case: &str, node: &str) -> Vec<Value> {
     let (plain, pinned) = (json!({}), json!({"nodeSelector": {"spare": "false"}}));
-    let annotations = json!({SURGE: (case == "surge").to_string()});
+    let annotations = match case {
+        // No advice scales a Deployment that has opted out of a second instance.
+        "single" => json!({}),
+        _ => json!({SURGE: (case == "surge").to_string()}),
+    };
     let (kind, replicas, spec) = match case {
         "comes-back" => (
             "Deployment",
