@@ -19,7 +19,7 @@
 #
 #   DRYDOCK_CACHE   where builds are kept (default: ${XDG_CACHE_HOME:-~/.cache}/drydock)
 #
-# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, Karpenter, krew, Prometheus, VPA) is a Go module of its own beside this script, since
+# Each family (etcd, kwok, one Kubernetes release, sample-apiserver, descheduler, Karpenter, krew, Prometheus, VPA, Argo Rollouts) is a Go module of its own beside this script, since
 # their requirements conflict, with its own folder in the cache, so that an interrupted run keeps
 # what it finished. A folder's name ends in a hash of everything that determines its contents.
 set -euo pipefail
@@ -29,9 +29,8 @@ cache=${DRYDOCK_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/drydock}/cluster
 version=${1:-${DRYDOCK_KUBERNETES_VERSION:-1.37.2}}
 only=
 case $version in
-  sample-apiserver | etcd | helm | coredns | descheduler | karpenter | krew | prometheus | vpa) only=$version ;;
+  argo-rollouts | sample-apiserver | etcd | helm | coredns | descheduler | karpenter | krew | prometheus | vpa) only=$version ;;
   kubectl) only=kubectl version=${2:?the Kubernetes release} ;;
-  argo-rollouts) only=$version ;;
 esac
 version=${version#v}
 sample_version=0.37.2

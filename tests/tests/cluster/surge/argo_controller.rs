@@ -4,22 +4,22 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Lifetime, Options, Process, argo_rollouts};
+use drydock_tests::cluster::{Lifetime, Neighbour, Options, Process, argo_rollouts};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::argo::{FLAG, HASH, rollout};
 use super::workload::Workload;
-use crate::fixture::{Build as _, Cluster, TIMEOUT, name, node, object, path_of, pdb, texts};
+use crate::fixture::{
+    Build as _, Cluster, TIMEOUT, is_blocked_by, name, node, object, path_of, pdb, request_of, texts,
+};
 use crate::plugin::Plugin;
 
 /// Installs Argo's CRDs, and starts its controller. Dropping the result ends it.
 pub(super) async fn start_argo(cluster: &Cluster) -> Result<Process> {
     let (built, admin) = (argo_rollouts().await?, cluster.kubectl());
-    let crds = format!("--filename={}", built.join("crds").display());
-    admin.ok(&["create", &crds]).await?;
-    admin.ok(&["wait", "--for=condition=Established", &crds]).await?;
+    Neighbour::install_crds(cluster.control_plane(), &built.join("crds")).await?;
     let mut command = Command::new(built.join("rollouts-controller"));
     // Its two servers would listen on every address. With invalid ports it logs an error, and works without them.
     command
@@ -200,6 +200,24 @@ async fn under_budget(app: Workload, replicas: usize, limit: Value, is_surged: b
     app.ends(replicas, replicas - 1..=replicas).await
 }
 
+/// The PDB becomes one that counts twice while it holds the detached pod back.
+async fn closed_later(app: Workload) -> Result<()> {
+    let pod = healthy(&app, rollout(4)).await?.remove(0);
+    let budget = app.protect(pdb("web", "minAvailable", 5), 4).await?;
+    app.request_eviction(&pod).await?;
+    app.reports(&pod, "Waiting for the replacement web-").await?;
+    app.start_pods().await?;
+    app.until(&request_of(&pod), |it| is_blocked_by(it, "Budget"))
+        .await?;
+    app.patch(
+        &budget,
+        json!({"spec": {"minAvailable": null, "maxUnavailable": 1}}),
+    )
+    .await?;
+    app.evicted(&pod, "").await?;
+    app.ends(4, 3..=5).await
+}
+
 /// Argo writes the weights for NGINX into an Ingress, so no router needs to run.
 async fn routed(app: Workload) -> Result<()> {
     let backend = json!({"service": {"name": "stable", "port": {"number": 80}}});
@@ -239,6 +257,10 @@ async fn rollouts_keep_their_replicas_their_step_and_their_split() -> Result<()>
         ("blue-green", blue_green(app("blue-green").await?).boxed_local()),
         ("mid-canary", mid_canary(app("mid-canary").await?).boxed_local()),
         ("abort", abort(app("abort").await?).boxed_local()),
+        (
+            "closed-later",
+            closed_later(app("closed-later").await?).boxed_local(),
+        ),
         ("routed", routed(app("routed").await?).boxed_local()),
         (
             "one-of-four",
