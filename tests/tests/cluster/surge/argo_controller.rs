@@ -49,13 +49,13 @@ async fn healthy(app: &Workload, rollout: Value) -> Result<Vec<Value>> {
 }
 
 /// A Rollout that has paused in an update, with a weight of 25% for the canary.
-struct Canary {
+struct Update {
     status: Value,
     canary: Value,
     stable: Vec<Value>,
 }
 
-impl Canary {
+impl Update {
     /// `strategy` has further fields of the canary strategy, and `pods` is how many run during the pause.
     async fn start(app: &Workload, strategy: Value, pods: usize) -> Result<Self> {
         let strategy = strategy.with(json!({"steps": [{"setWeight": 25}, {"pause": {}}]}));
@@ -150,7 +150,7 @@ async fn blue_green(app: Workload) -> Result<()> {
 }
 
 async fn mid_canary(app: Workload) -> Result<()> {
-    let update = Canary::start(&app, json!({}), 4).await?;
+    let update = Update::start(&app, json!({}), 4).await?;
     replace_all(
         &app,
         &[&update.stable[..], std::slice::from_ref(&update.canary)].concat(),
@@ -161,7 +161,7 @@ async fn mid_canary(app: Workload) -> Result<()> {
 }
 
 async fn abort(app: Workload) -> Result<()> {
-    let update = Canary::start(&app, json!({}), 4).await?;
+    let update = Update::start(&app, json!({}), 4).await?;
     app.request_eviction(&update.canary).await?;
     app.reports(&update.canary, "Waiting for the replacement web-")
         .await?;
@@ -229,7 +229,7 @@ async fn routed(app: Workload) -> Result<()> {
     }
     let routing = json!({"nginx": {"stableIngress": "web"}});
     let strategy = json!({"stableService": "stable", "canaryService": "canary", "trafficRouting": routing});
-    let update = Canary::start(&app, strategy, 5).await?;
+    let update = Update::start(&app, strategy, 5).await?;
     ensure!(
         update.status["canary"]["weights"]["canary"]["weight"] == 25,
         "{}",
