@@ -16,6 +16,7 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
+#[expect(clippy::struct_field_names, reason = "the names of the flags")]
 pub struct Flags {
     /// A Prometheus that the gates of rollouts may name, and a file in kubeconfig format with its URL and credentials. Repeatable.
     #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_delimiter = ',', value_name = "NAME=FILE", value_parser = parse_source)]
