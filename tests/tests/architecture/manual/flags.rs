@@ -43,15 +43,13 @@ fn without_variable(long: &str, description: &str) -> Option<String> {
 
 /// The names of flags with their positions. Four or more that follow each other become a range.
 fn ranges(names: &[(usize, String)]) -> String {
-    let runs = names
-        .chunk_by(|left, right| left.0 + 1 == right.0)
-        .map(|run| match run {
-            [(_, first), _, _, .., (_, last)] => format!("`{first}` to `{last}`"),
-            _ => {
-                let names: Vec<String> = run.iter().map(|(_, name)| format!("`{name}`")).collect();
-                names.join(", ")
-            }
-        });
+    let runs = names.chunk_by(|left, right| left.0 + 1 == right.0).map(|run| {
+        if let [(_, first), _, _, .., (_, last)] = run {
+            return format!("`{first}` to `{last}`");
+        }
+        let names: Vec<String> = run.iter().map(|(_, name)| format!("`{name}`")).collect();
+        names.join(", ")
+    });
     runs.collect::<Vec<_>>().join(", ")
 }
 
