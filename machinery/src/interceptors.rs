@@ -9,7 +9,7 @@
 //! | annotation `evictionrequest.coordination.k8s.io/interceptors` | as listed, at priority 10000, after those |
 //! | annotations `…/priority_NAME` | by priority, ties by name |
 //! | EvictionInterceptor and EvictionHook objects | by priority, ties by name, but hooks that call the pod or run a Job last |
-//! | a DaemonSet that controls the pod | at priority 10000, after all others of that priority |
+//! | a DaemonSet that controls the pod | at priority 10000, after all others of that priority, and after all hooks |
 //! | other built-in interceptors | by priority, unless their role is taken or the pod has 15 |
 //! | imperative eviction | always last |
 //!
@@ -21,6 +21,8 @@
 //! eviction, which never evicts pods of DaemonSets, is left out where both do not fit.
 
 mod annotation;
+#[cfg(feature = "v0_2")]
+mod daemon_set;
 mod declarations;
 mod evacuators;
 #[cfg(feature = "v0_2")]
@@ -409,6 +411,8 @@ impl Collector<'_> {
             })
             .collect();
         surge::move_before_hand_over(&mut interceptors, self.acting_hooks);
+        #[cfg(feature = "v0_2")]
+        daemon_set::move_after_hooks(&mut interceptors);
         let declared: Vec<&str> = interceptors
             .iter()
             .map(|interceptor| interceptor.name.as_str())

@@ -1,7 +1,7 @@
 //! The states in which a scene may stay: it has ended, it names a blocker that is true, or nothing is left of it.
 
 use anyhow::{Result, bail, ensure};
-use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION};
+use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION};
 use serde_json::{Value, json};
 
 use super::history::{Deed, State, uid};
@@ -77,7 +77,7 @@ fn cause(
     let is_budget = BUDGET_REASONS.contains(&reason);
     if trial.history.has(Deed::Escalates(Step::SkipInterceptors)) {
         ensure!(
-            active == IMPERATIVE_EVICTION,
+            [IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&active),
             "{waits}, although interceptors are skipped"
         );
     }
