@@ -114,7 +114,7 @@ pub(super) fn register(registry: &mut Registry, passes: Arc<Passes>) {
             return;
         }
         let now = context.clock.now();
-        let (passed, end) = (passes.take(pod.uid(), now), ends.take(pod.uid()));
+        let (unrequested, end) = (passes.take(pod.uid(), now), ends.take(pod.uid()));
         if pod.is_terminating() {
             return;
         }
@@ -123,7 +123,7 @@ pub(super) fn register(registry: &mut Registry, passes: Arc<Passes>) {
             let is_ours = PARTY.is_requester(&request) && (!request.is_finished() || request.is_evicted());
             (is_ours && fence.is_open()).then(|| of_request(&request, end, now))
         };
-        if let Some((outcome, cause)) = passed.or_else(requested) {
+        if let Some((outcome, cause)) = unrequested.or_else(requested) {
             metrics.count_eviction(outcome, cause);
         }
     });
