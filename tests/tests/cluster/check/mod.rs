@@ -167,5 +167,9 @@ async fn check_predicts_a_generated_upgrade() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn check_predicts_many_generated_upgrades() -> Result<()> {
-    Box::pin(compare(1..6)).await
+    // Two seeds at a time are enough for a small machine.
+    for seeds in [1..3, 3..5, 5..7] {
+        Box::pin(compare(seeds)).await?;
+    }
+    Ok(())
 }
