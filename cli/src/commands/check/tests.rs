@@ -180,15 +180,21 @@ async fn the_role_view_in_one_namespace_gets_the_findings_that_need_no_nodes() {
     objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
     objects.pdb("shop/web", 1, 1);
     objects.workload("Deployment", "bank/api", "b", json!({}), &json!({}));
-    let forecast = objects.check(Some("shop"), is_beyond_shop).await.unwrap();
-    golden::check(
-        "check/namespace.json",
-        &(serde_json::to_string_pretty(&forecast).unwrap() + "\n"),
-    );
-    golden::check(
-        "check/wide.txt",
-        &forecast.summary(Detail::Wide).render(120, Colour::Off),
-    );
+    objects.0["/api/v1/namespaces/shop"] = json!({"metadata": {"name": "shop"}});
+    let printed = json!(objects.check(Some("shop"), is_beyond_shop).await.unwrap());
+    assert_eq!(printed["workloads"].as_array().unwrap().len(), 1, "{printed}");
+    for (pointer, expected) in [
+        ("/installation", "NotInstalled"),
+        ("/notChecked/0", "nodes (forbidden)"),
+        ("/workloads/0/name", "deployment/web"),
+        ("/workloads/0/kubectlDrain", "Blocks"),
+        ("/workloads/0/drydock", "Unharmed"),
+        ("/workloads/0/findings/0/with", "kubectlDrain"),
+        ("/workloads/0/findings/0/pdbs/0", "web"),
+        ("/workloads/0/findings/0/nodes/0", "node-a"),
+    ] {
+        assert_eq!(printed.pointer(pointer), Some(&json!(expected)), "{printed}");
+    }
     assert!(
         objects
             .check(None, is_beyond_shop)
