@@ -59,7 +59,7 @@ if conda_release=${conda_releases[$version]:-} && [ -n "$conda_release" ]; then
 fi
 
 command -v go >/dev/null || fail "Go is missing: the test cluster is built from Go modules; install Go 1.26 or newer (https://go.dev/dl)"
-[ -d "$here/kubernetes/v$version" ] || [ "$only" = "$version" ] || fail "no Go module for Kubernetes $version: there are $(cd "$here/kubernetes" && echo v*/ | tr -d /); write one with tests/cluster/kubernetes/add-version.sh $version"
+[ -d "$here/kubernetes/v$version" ] || [ "${only:-kubectl}" != kubectl ] || fail "no Go module for Kubernetes $version: there are $(cd "$here/kubernetes" && echo v*/ | tr -d /); write one with tests/cluster/kubernetes/add-version.sh $version"
 
 # The compiler collects garbage less often: memory for time.
 export GOWORK=off CGO_ENABLED=0 GOGC=${GOGC:-400}
