@@ -34,7 +34,7 @@ impl World {
         self.budgets
             .retain(|one| one.metadata.name.as_deref() != Some(name));
         self.budgets.push(typed(json!({
-            "metadata": {"name": name},
+            "metadata": {"name": name, "namespace": "shop"},
             "spec": {"selector": {"matchLabels": {"app": app}}},
             "status": {
                 "currentHealthy": healthy, "desiredHealthy": desired, "expectedPods": expected,
