@@ -77,7 +77,7 @@ impl Pool {
         let container = json!({"name": "main", "image": "main", "resources": {"requests": {"cpu": "900m"}}});
         let workload = deployment(name, replicas)
             .pod_spec(json!({"containers": [container]}))
-            .spec(json!({"minReadySeconds": min_ready_seconds}));
+            .spec(json!({"minReadySeconds": min_ready_seconds, "progressDeadlineSeconds": 2 * HELD}));
         self.apply(workload).await.map(drop)
     }
 
