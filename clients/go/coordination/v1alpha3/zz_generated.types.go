@@ -64,7 +64,7 @@ type BreakerStatus struct {
 type Counts struct {
 	// Members that are draining, acting or verifying.
 	Active int32 `json:"active"`
-	// Members that are finished.
+	// Members that are finished. A node that a continuous rollout has taken several times counts once.
 	Done int32 `json:"done"`
 	// Members that have failed.
 	Failed int32 `json:"failed"`
@@ -74,7 +74,9 @@ type Counts struct {
 	Pending int32 `json:"pending"`
 	// Members that are skipped.
 	Skipped int32 `json:"skipped"`
-	// All members: the sum of the others.
+	// How many of those that are done were not cured: their trigger has stayed true through their action.
+	StillTriggered *int32 `json:"stillTriggered,omitempty"`
+	// All members: the sum of the phases.
 	Total int32 `json:"total"`
 }
 
@@ -643,6 +645,9 @@ type NodeRolloutStatus struct {
 	Nodes []RolloutNode `json:"nodes,omitempty"`
 	// The generation of the spec that this status describes.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
+	// The names of the nodes in counts.stillTriggered. At most 500.
+	// +listType=atomic
+	StillTriggeredNodes []string `json:"stillTriggeredNodes,omitempty"`
 }
 
 type NodeStart struct {
