@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::surge::ArgoRollout;
@@ -19,6 +19,33 @@ const TOOLS: [(&str, &str); 6] = [
     ("kapp.k14s.io/app", "kapp"),
     ("meta.helm.sh/release-name", "Helm"),
 ];
+
+/// The default ports of databases, caches and message brokers.
+const DATA_PORTS: [i32; 16] = [
+    1433,  // SQL Server
+    1521,  // Oracle
+    1883,  // MQTT
+    2181,  // ZooKeeper
+    2379,  // etcd
+    3306,  // MySQL
+    4222,  // NATS
+    5432,  // PostgreSQL
+    5672,  // RabbitMQ
+    5984,  // CouchDB
+    6379,  // Redis
+    9042,  // Cassandra
+    9092,  // Kafka
+    9200,  // Elasticsearch
+    11211, // Memcached
+    27017, // MongoDB
+];
+
+/// Whether the pods look like a data store. Many run as a Deployment without a claim, and nothing else tells them apart.
+fn is_data_store(template: &PodTemplateSpec) -> bool {
+    let containers = template.spec.iter().flat_map(|spec| &spec.containers);
+    let mut ports = containers.flat_map(|one| one.ports.iter().flatten());
+    ports.any(|port| DATA_PORTS.contains(&port.container_port))
+}
 
 /// Who would revert a change of the object.
 pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
@@ -54,6 +81,7 @@ pub(crate) struct Workload {
     pub(crate) replicas: i32,
     pub(crate) deployment: Option<surge::Deployment>,
     autoscaler: Option<Autoscaler>,
+    is_data_store: bool,
 }
 
 /// The HPA of a workload.
@@ -80,7 +108,8 @@ impl Workload {
     }
 
     /// Whether nothing says that a further pod does harm. The pods of a `StatefulSet` may be separate databases or the fixed
-    /// members of a quorum, and those of a Deployment with a claim would write to the same volume.
+    /// members of a quorum, and those of a Deployment with a claim would write to the same volume. A second pod of a data
+    /// store would answer from data of its own.
     pub(crate) fn can_grow(&self) -> bool {
         let has_opted_out = surge::opt_in(&self.metadata) == Ok(Some(false));
         self.deployment.as_ref().is_some_and(|one| {
@@ -89,6 +118,7 @@ impl Workload {
                 && !one.template.is_pinned
                 && one.template.claims.is_empty()
                 && !has_opted_out
+                && !self.is_data_store
         })
     }
 
@@ -125,6 +155,7 @@ impl Workloads {
                     replicas: replicas.unwrap_or(1),
                     deployment,
                     autoscaler: None,
+                    is_data_store: false,
                 },
             );
         };
@@ -149,6 +180,12 @@ impl Workloads {
         }
         for one in sets {
             add("statefulset", &one.metadata, one.spec.replicas, None);
+        }
+        for one in deployments.iter().filter(|one| is_data_store(&one.spec.template)) {
+            let name = format!("deployment/{}", one.metadata.name.as_deref().unwrap_or_default());
+            if let Some(workload) = all.get_mut(&(one.metadata.namespace.clone().unwrap_or_default(), name)) {
+                workload.is_data_store = true;
+            }
         }
         for one in autoscalers {
             let target = &one.spec.scale_target_ref;

@@ -203,7 +203,14 @@ fn a_few_nodes_stand_for_those_like_them_unless_the_pod_names_one() {
 fn no_advice_scales_what_allows_no_second_instance() {
     let single = upgraded("a");
     assert!(single.mentions("kubectl scale deployment/web -n shop --replicas=2"));
+    let listening = |port: i32| {
+        let containers = json!([{"name": "main", "ports": [{"containerPort": port}]}]);
+        single.with("deployment.spec.template.spec.containers", containers)
+    };
+    assert!(listening(8080).mentions("kubectl scale"));
     for scene in [
+        listening(5432),
+        listening(6379),
         single.with("deployment.spec.strategy.type", "Recreate"),
         single.with("deployment.spec.strategy.rollingUpdate.maxSurge", 0),
         single.volume(&json!({})),
