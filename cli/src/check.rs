@@ -181,11 +181,17 @@ impl Forecast {
                 )
             }
         };
-        format!(
-            "{} and {}, one node at a time{spares}.{installation}",
-            counted(upgrade.nodes, "node"),
-            counted(upgrade.workloads.len(), "workload")
-        )
+        let nodes = counted(upgrade.nodes, "node");
+        let workloads = counted(upgrade.workloads.len(), "workload");
+        if self.lacks_nodes() {
+            // Only the nodes that pods name are known, and none can be copied as a spare.
+            return format!("{workloads} on {nodes}, one node at a time.{installation}");
+        }
+        format!("{nodes} and {workloads}, one node at a time{spares}.{installation}")
+    }
+
+    fn lacks_nodes(&self) -> bool {
+        self.not_checked.iter().any(|what| what.starts_with(NODES))
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
@@ -231,7 +237,7 @@ impl Forecast {
         if !self.not_checked.is_empty() {
             lines.push(format!("not checked: {}", self.not_checked.join(", ")));
         }
-        if self.not_checked.iter().any(|what| what.starts_with(NODES)) {
+        if self.lacks_nodes() {
             lines.push("This assumes that every replacement finds room on another node.".to_owned());
         }
         lines

@@ -181,7 +181,10 @@ async fn the_role_view_in_one_namespace_gets_the_findings_that_need_no_nodes() {
     objects.pdb("shop/web", 1, 1);
     objects.workload("Deployment", "bank/api", "b", json!({}), &json!({}));
     objects.0["/api/v1/namespaces/shop"] = json!({"metadata": {"name": "shop"}});
-    let printed = json!(objects.check(Some("shop"), is_beyond_shop).await.unwrap());
+    let forecast = objects.check(Some("shop"), is_beyond_shop).await.unwrap();
+    let text = forecast.summary(Detail::Brief).render(120, Colour::Off);
+    assert!(text.starts_with("1 workload on 1 node,"), "{text}");
+    let printed = json!(forecast);
     assert_eq!(printed["workloads"].as_array().unwrap().len(), 1, "{printed}");
     for (pointer, expected) in [
         ("/installation", "NotInstalled"),
