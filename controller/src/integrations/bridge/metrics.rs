@@ -9,9 +9,6 @@ use prometheus_client::registry::Registry;
 
 use crate::runtime::metrics::{Label, MetricSet, durations, registered};
 
-/// The outcome of an eviction for which an alert watches.
-pub(super) const SURGE_TIMED_OUT: &str = "surge_timed_out";
-
 /// The counters. Get them with `Metrics::of`.
 #[derive(Debug)]
 pub struct BridgeMetrics {
@@ -71,10 +68,12 @@ impl BridgeMetrics {
     }
 
     /// Prometheus sees the first increase of a series only if it was 0 before.
-    pub fn expose_alerting_series(&self) {
-        self.evictions
-            .get_or_create(&[("outcome", SURGE_TIMED_OUT), ("cause", "")])
-            .inc_by(0);
+    pub fn expose_series(&self, evictions: &[(&'static str, &'static str)]) {
+        for &(outcome, cause) in evictions {
+            self.evictions
+                .get_or_create(&[("outcome", outcome), ("cause", cause)])
+                .inc_by(0);
+        }
         self.reviews
             .get_or_create(&[("outcome", "failed".to_owned())])
             .inc_by(0);

@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::PARTY;
 use super::decide::{Pass, Verdict, by_request};
-use super::metrics::{BridgeMetrics, SURGE_TIMED_OUT};
+use super::metrics::BridgeMetrics;
 use crate::integrations::lookup::delays_eviction;
 use crate::interceptors::workloads::ends::{End, Ends};
 use crate::registry::Registry;
@@ -23,6 +23,26 @@ pub(super) type Outcome = (&'static str, &'static str);
 pub(super) const FAILED: Outcome = ("failed", "");
 const DEADLINE: Outcome = ("deadline", "");
 const NOT_SURGED: &str = "not_surged";
+const SURGE_TIMED_OUT: &str = "surge_timed_out";
+/// Every outcome. An upgrade restarts the controllers, so most increases are the first of their series.
+const ALL: [Outcome; 16] = [
+    ("surged", ""),
+    ("surge_aborted", ""),
+    (SURGE_TIMED_OUT, ""),
+    DEADLINE,
+    FAILED,
+    ("bypassed", ""),
+    ("unknown", ""),
+    (NOT_SURGED, "no_interceptors"),
+    (NOT_SURGED, "not_draining"),
+    (NOT_SURGED, "not_eligible"),
+    (NOT_SURGED, "strategy"),
+    (NOT_SURGED, "volume"),
+    (NOT_SURGED, "placement"),
+    (NOT_SURGED, "not_ready"),
+    (NOT_SURGED, "budget"),
+    (NOT_SURGED, "other"),
+];
 /// How long after a pass the deletion of the pod is put down to it.
 const WINDOW: SignedDuration = SignedDuration::from_secs(30);
 /// How many passes are remembered. Further ones are not counted.
@@ -103,7 +123,7 @@ fn of_request(request: &EvictionRequest, end: Option<End>, now: Timestamp) -> Ou
 
 pub(super) fn register(registry: &mut Registry, passes: Arc<Passes>) {
     let metrics = registry.context.metrics.of::<BridgeMetrics>();
-    metrics.expose_alerting_series();
+    metrics.expose_series(&ALL);
     let ends = registry.shared::<Ends>();
     ends.keep();
     let (fence, context) = (Arc::clone(&registry.fence), Arc::clone(&registry.context));
@@ -181,6 +201,7 @@ mod tests {
             // A deadline that passes while a PDB holds the pod has skipped nothing.
             let request = typed(request(DEPLOYMENT_INTERCEPTOR, Some("Done."), Some(NOW)));
             assert_eq!(of_request(&request, end, NOW), expected, "{end:?}");
+            assert!(ALL.contains(&expected), "{expected:?}");
         }
     }
 
@@ -196,6 +217,14 @@ mod tests {
                 of_request(&typed(request("a.example.com", message, deadline)), None, NOW),
                 expected
             );
+            assert!(ALL.contains(&expected), "{expected:?}");
+        }
+    }
+
+    #[test]
+    fn the_outcome_of_a_pass_has_a_series_from_the_start() {
+        for pass in [Pass::NoInterceptors, Pass::NotDraining, Pass::Deadline] {
+            assert!(ALL.contains(&of_pass(pass).unwrap()), "{pass:?}");
         }
     }
 

@@ -125,7 +125,7 @@ async fn is_counted(cluster: &Cluster, labels: &str) -> Result<()> {
         let page = controller.get("/metrics").await?.text();
         let counts: Vec<_> = page
             .lines()
-            .filter(|line| line.starts_with("eviction_bridge_evictions"))
+            .filter(|line| line.starts_with("eviction_bridge_evictions") && !line.ends_with(" 0"))
             .collect();
         ensure!(counts.iter().any(|line| line.contains(labels)), "{counts:?}");
         Ok(Some(()))
