@@ -135,10 +135,14 @@ groups:
       summary: Maintenance {{ $labels.maintenance }} has been blocked for {{ $value | humanizeDuration }}
       description: '`kubectl drydock status {{ $labels.maintenance }}` names the pods and what they wait for.'
   - alert: DrydockBridgeFails
-    # Only kube-apiserver can count the calls that reach no controller.
+    # Only kube-apiserver can count the calls that reach no controller. Its series begins with the first of them, which
+    # increase() does not see.
     expr: >-
       sum(increase(eviction_bridge_reviews_total{job="drydock-controller", outcome="failed"}[15m])) > 0
       or sum(increase(apiserver_admission_webhook_fail_open_count{name="eviction-bridge.drydock.local"}[15m])) > 0
+      or sum((apiserver_admission_webhook_fail_open_count{name="eviction-bridge.drydock.local"}
+      unless last_over_time(apiserver_admission_webhook_fail_open_count{name="eviction-bridge.drydock.local"}[1h] offset 15m))
+      and on (job, instance) up offset 15m == 1) > 0
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockbridgefails

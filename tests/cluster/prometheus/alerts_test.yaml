@@ -111,6 +111,24 @@ tests:
     exp_samples:
     - {labels: '{alertname="DrydockBridgeFails"}', value: 1}
     - {labels: '{alertname="DrydockMaintenanceBlocked", maintenance="held"}', value: 1}
+- name: the first calls that reach no controller raise an alert, and those from before the first scrape do not
+  interval: 1m
+  input_series:
+  - {series: 'up{job="apiserver", instance="a"}', values: '1x60'}
+  - {series: 'apiserver_admission_webhook_fail_open_count{job="apiserver", instance="a", name="eviction-bridge.drydock.local"}', values: '_x30 8x30'}
+  - {series: 'up{job="apiserver", instance="b"}', values: '_x20 1x40'}
+  - {series: 'apiserver_admission_webhook_fail_open_count{job="apiserver", instance="b", name="eviction-bridge.drydock.local"}', values: '_x20 3x40'}
+  promql_expr_test:
+  - expr: &bridge count(ALERTS{alertname="DrydockBridgeFails"})
+    eval_time: 25m
+    exp_samples: []
+  - expr: *bridge
+    eval_time: 32m
+    exp_samples:
+    - {labels: '{}', value: 1}
+  - expr: *bridge
+    eval_time: 50m
+    exp_samples: []
 - name: a rollout is announced once, although two controllers report it, and an old one is not
   interval: 1m
   input_series:
