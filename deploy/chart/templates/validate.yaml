@@ -12,7 +12,7 @@
   {{- fail "apiserver.replicas above 1 needs storage.backend=etcd: only one process can open the embedded store" }}
 {{- end }}
 {{- if and .Values.bridge.deadline (not (include "drydock.bridge" .)) }}
-  {{- fail "bridge.deadline needs the bridge: set bridge.mode=drains" }}
+  {{- fail "bridge.deadline needs the bridge: set bridge.mode=drains, or empty bridge.deadline to turn the bridge off" }}
 {{- end }}
 {{- range .Values.noticeTaints }}
   {{- if has . (list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable") }}
