@@ -177,7 +177,9 @@ impl Pool {
                 && !is_terminating(claim)
         };
         let what = format!("{nodes} nodes at rest");
-        let rested = eventually(&what, TIMEOUT * 4, async || {
+        // Karpenter disrupts one drifted node at a time, also across pools.
+        let timeout = TIMEOUT * 4 + TIMEOUT / 2 * u32::try_from(nodes)?;
+        let rested = eventually(&what, timeout, async || {
             let claims = self.list(&claims).await?;
             let (all, settled) = (claims.len(), claims.iter().filter(is_settled).count());
             ensure!(all == nodes && settled == nodes, "{settled} of {all} are");

@@ -126,7 +126,7 @@ async fn a_refusal_aborts_a_surge(cluster: &Cluster) -> Result<()> {
     let aborts = format!("{}?fieldSelector=reason%3DSurgeAborted", pool.path("Event", ""));
     pool.shows(&aborts, "SurgeAborted").await?;
     pool.ready_pods(1).await?;
-    pool.change(json!({"limits": null})).await?;
+    pool.change(json!({"limits": {"cpu": 8}})).await?;
     let cost = pool.rests_without_node_of(&pod).await?;
     ensure!(cost.launched_nodes == 1 && cost.down.is_empty(), "{cost:?}");
     Ok(())
