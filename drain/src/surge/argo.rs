@@ -36,7 +36,10 @@ impl ArgoRollout {
 
     /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
     pub(super) fn splits_traffic(&self) -> bool {
-        self.has("/strategy/blueGreen") || self.has_router()
+        // Argo restricts the stable Service to the stable ReplicaSet, also without a router.
+        let stable_service: Option<&str> = self.spec("/strategy/canary/stableService");
+        let has_stable_service = stable_service.is_some_and(|name| !name.is_empty());
+        self.has("/strategy/blueGreen") || self.has_router() || has_stable_service
     }
 
     /// The template hash of the canary, while there is one and a traffic router.

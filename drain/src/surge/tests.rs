@@ -390,6 +390,21 @@ fn only_the_canary_of_an_update_behind_a_traffic_router_is_routed() {
 }
 
 #[test]
+fn a_rollout_splits_traffic_if_a_service_reaches_only_its_stable_pods() {
+    for (strategy, expected) in [
+        (json!({"canary": {}}), false),
+        (json!({"canary": {"canaryService": "preview"}}), false),
+        (json!({"canary": {"stableService": ""}}), false),
+        (json!({"canary": {"stableService": "web"}}), true),
+        (json!({"canary": {"trafficRouting": {}}}), true),
+        (json!({"blueGreen": {}}), true),
+    ] {
+        let found = rollout(&json!({"strategy": strategy}), &Value::Null);
+        assert_eq!(found.splits_traffic, expected, "{strategy}");
+    }
+}
+
+#[test]
 fn budgets_that_mean_never() {
     for (spec, expected) in [
         (json!({"maxUnavailable": 0}), true),
