@@ -1,12 +1,13 @@
 //! Replacements that need longer than `--surge-timeout`.
 
 use anyhow::{Context as _, Result, ensure};
+use drydock_tests::clients::eventually;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::controller::{controller, exclusive};
 use super::workload::{Workload, web};
-use crate::fixture::{Build as _, Cluster, SURGE, name, path_of, text};
+use crate::fixture::{Build as _, Cluster, SURGE, TIMEOUT, name, path_of, text};
 use crate::plugin::Plugin;
 
 /// A single replica whose replacement runs, and is not ready.
@@ -41,16 +42,18 @@ impl Waiting {
     }
 
     async fn explains(&self, plugin: &Plugin, why: &str) -> Result<()> {
-        self.app.reports(&self.old, why).await?;
         let explain = format!("explain pod/{} -n {}", name(&self.old), self.app.name);
-        let output = plugin.ok(&explain).await?;
-        let words: Vec<_> = output.split_whitespace().filter(|word| *word != "|").collect();
-        let words = words.join(" ");
-        ensure!(
-            words.contains("It waits until 2") && words.contains(why),
-            "{output}"
-        );
-        Ok(())
+        eventually(why, TIMEOUT, async || {
+            let output = plugin.ok(&explain).await?;
+            let words: Vec<_> = output.split_whitespace().filter(|word| *word != "|").collect();
+            let words = words.join(" ");
+            ensure!(
+                words.contains("It waits until 2") && words.contains(why),
+                "{output}"
+            );
+            Ok(Some(()))
+        })
+        .await
     }
 
     async fn ends_without_downtime(self) -> Result<()> {
