@@ -104,7 +104,7 @@ async fn a_long_drain_is_left_alone(cluster: &Cluster) -> Result<()> {
     marked.finish_surge(&marked_pod).await
 }
 
-/// The mark goes, and Karpenter removes the node that is not needed after all.
+/// The mark goes, and Karpenter removes one of the two nodes.
 async fn a_drain_is_canceled(cluster: &Cluster) -> Result<()> {
     let pool = Pool::bridged(cluster, "canceled", json!({})).await?;
     let pod = pool.held_replica().await?;
@@ -114,7 +114,11 @@ async fn a_drain_is_canceled(cluster: &Cluster) -> Result<()> {
     pool.ready_pods(1).await?;
     pool.deploy("web", 1, 0).await?;
     let cost = pool.rests(1, |_| true).await?;
-    ensure!(cost == Cost::harmless(1, 1), "{cost:?}");
+    // If the new node has been empty too briefly for removal, Karpenter moves the pod there, with a second surge.
+    ensure!(
+        cost == Cost::harmless(1, 1) || cost == Cost::harmless(1, 2),
+        "{cost:?}"
+    );
     Ok(())
 }
 
