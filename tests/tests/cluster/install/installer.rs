@@ -532,6 +532,9 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
             reattached["ownerReferences"][0]["name"] == "web-h" && reattached["annotations"].is_null(),
             "{reattached}"
         );
+        // The next test needs the pod's namespace gone.
+        let no_finalizers = json!({"metadata": {"finalizers": null}});
+        cluster.patch(&detached, no_finalizers).await?;
         ensure!(cluster.get(&balanced).await?["metadata"]["annotations"].is_null());
         assert_eq!(
             cluster.get(&gated).await?["spec"]["schedulingGates"],
