@@ -694,20 +694,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_custom_resource_is_watched_only_while_it_is_served() {
-        use drydock_drain::surge::ArgoRollout;
+    async fn a_resource_is_watched_only_while_it_is_served() {
+        use k8s_openapi::api::apps::v1::Deployment;
 
         let is_served = Arc::new(AtomicBool::new(false));
         let (clients, received) = api_double({
             let is_served = Arc::clone(&is_served);
             move |request: &ReceivedRequest| {
                 let is_served = is_served.load(Ordering::SeqCst);
-                if request.path.ends_with("v1alpha1") {
-                    let name = if is_served { "rollouts" } else { "applications" };
+                if request.path.ends_with("apps/v1") {
+                    let name = if is_served { "deployments" } else { "daemonsets" };
                     let resource = json!({"name": name, "kind": "", "singularName": "", "namespaced": true, "verbs": []});
                     (
                         200,
-                        json!({"groupVersion": "argoproj.io/v1alpha1", "resources": [resource]}),
+                        json!({"groupVersion": "apps/v1", "resources": [resource]}),
                     )
                 } else if !is_served || request.query.contains("watch=true") {
                     failure(404, "NotFound", "no", json!({}))
@@ -717,7 +717,7 @@ mod tests {
                 }
             }
         });
-        let (informer, store) = Informer::<ArgoRollout>::new(|_| {});
+        let (informer, store) = Informer::<Deployment>::new(|_| {});
         let cancel = CancellationToken::new();
         let running = tokio::spawn(informer.run_while_served(clients.host, cancel.clone()));
         for expected in [false, true, false] {
@@ -730,7 +730,7 @@ mod tests {
                 .lock()
                 .unwrap()
                 .iter()
-                .any(|one| one.path.ends_with("rollouts"));
+                .any(|one| one.path.ends_with("deployments"));
             assert_eq!(is_watched, expected);
             assert!(store.is_synced() && (expected || store.failure().is_none()));
         }
