@@ -705,10 +705,7 @@ mod tests {
                 if request.path.ends_with("apps/v1") {
                     let name = if is_served { "deployments" } else { "daemonsets" };
                     let resource = json!({"name": name, "kind": "", "singularName": "", "namespaced": true, "verbs": []});
-                    (
-                        200,
-                        json!({"groupVersion": "apps/v1", "resources": [resource]}),
-                    )
+                    (200, json!({"groupVersion": "apps/v1", "resources": [resource]}))
                 } else if !is_served || request.query.contains("watch=true") {
                     failure(404, "NotFound", "no", json!({}))
                 } else {
