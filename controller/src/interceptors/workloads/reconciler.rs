@@ -216,9 +216,13 @@ impl Reconciler {
         });
         let workload = self.observe(&key, &busy);
         let (host, clock) = (&context.clients.host, &*context.clock);
+        let limit = self
+            .cluster
+            .timer(self.cluster.owner(&key).as_deref().map(|owner| &owner.metadata))
+            .timeout;
         if let Some(startups) = busy
             .startups
-            .check(host, clock, &key.namespace, &workload.members)
+            .check(host, clock, &key.namespace, &workload.members, limit)
             .await
         {
             self.update(&key, |busy| busy.startups = startups);
