@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
+use drydock_drain::surge::Mode;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -20,10 +21,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::installation;
+use super::partial::Partial;
 use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::controller::CONTROLLER;
-use crate::doctor::permissions::{OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
+use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
 use crate::doctor::scheduling::{GATE, PREEMPTION};
 use crate::doctor::{
     API_SERVICES, Configuration, DEFAULT_NAMESPACE, Facts, Feature, INSTALLER, Read, SERVER, Status, WEBHOOK,
@@ -130,11 +132,22 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         let mut wanted = reviews(rules, namespace);
         if component == CONTROLLER {
             wanted.extend(OPTIONAL.iter().flat_map(|(_, rules)| reviews(rules, namespace)));
+            wanted.extend(Box::pin(surge_reviews(session, namespace)).await);
         }
         let read = denied(session, Some((namespace, account)), wanted).await;
         facts.denied.push((component, read));
     }
     Ok(facts)
+}
+
+/// What the leader's settings for surges need.
+async fn surge_reviews(session: &Session, namespace: &str) -> Vec<(String, Value)> {
+    let rules = match Partial::new(session).controller_settings().await {
+        (Mode::Off, ..) => Vec::new(),
+        (_, _, false) => FOR_SURGE.to_vec(),
+        (_, _, true) => [FOR_SURGE, FOR_ARGO].concat(),
+    };
+    reviews(&rules, namespace)
 }
 
 async fn scheduling(session: &Session) -> Vec<(Feature, Read<Option<Configuration>>)> {

@@ -94,6 +94,15 @@ pub(crate) const OPTIONAL: [(&str, &[Rule]); 2] = [
     ("to run rollouts", FOR_ROLLOUTS),
 ];
 
+/// With `--surge-argo-rollouts`.
+pub(crate) const FOR_ARGO: &[Rule] = &[("list watch", "rollouts.argoproj.io", "", "")];
+
+/// Unless `--surge` is off.
+pub(crate) const FOR_SURGE: &[Rule] = &[
+    ("list watch", "deployments.apps", "", ""),
+    ("list watch", "replicasets.apps", "", ""),
+];
+
 const FOR_ROLLOUTS: &[Rule] = &[
     (
         "list watch patch coordinate",
@@ -173,6 +182,7 @@ fn purpose(permission: &str) -> Option<&'static str> {
     let has_it = |rules| reviews(rules, "").iter().any(|(words, _)| words == permission);
     OPTIONAL
         .into_iter()
+        .chain([("to surge pods", FOR_SURGE), ("to surge Argo Rollouts", FOR_ARGO)])
         .find_map(|(purpose, rules)| has_it(rules).then_some(purpose))
 }
 

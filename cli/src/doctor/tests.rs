@@ -299,6 +299,12 @@ fn permissions_and_versions_are_checked() {
     check(Warning, "to run rollouts", |facts| {
         facts.denied[1].1 = denied("coordinate noderollouts.coordination.k8s.io");
     });
+    check(Warning, "to surge pods", |facts| {
+        facts.denied[1].1 = denied("watch replicasets.apps");
+    });
+    check(Warning, "to surge Argo Rollouts", |facts| {
+        facts.denied[1].1 = denied("list rollouts.argoproj.io");
+    });
     check(Failed, "too old", |facts| {
         facts.host_version = Ok("v1.31.4".to_owned());
     });

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::controller::{controller, exclusive};
 use super::workload::{MARK, Workload, web};
-use crate::fixture::{Api, Build as _, Cluster, SURGE, TIMEOUT, object, path_of, pdb, pod};
+use crate::fixture::{Api, Build as _, Cluster, SURGE, TIMEOUT, object, path, path_of, pdb, pod};
 
 pub(super) const HASH: &str = "rollouts-pod-template-hash";
 pub(super) const FLAG: &str = "--surge-argo-rollouts";
@@ -74,14 +74,46 @@ async fn rollouts_are_surged_with_the_flag_from_when_their_crd_exists() -> Resul
     app.request_eviction(&second).await?;
     app.reports(&second, "Waiting for the replacement web-h-").await?;
     drop(running);
-    let _running = controller(&cluster, &[])?;
+    let running = controller(&cluster, &[])?;
     app.reports(&second, FLAG).await?;
     app.stays(&second).await?;
     app.warned("InvalidSurgeAnnotation", "surge.argoRollouts").await?;
     app.cancel(&second).await?;
     app.delete(&budget).await?;
     app.ends(1, 1..=2).await?;
-    cluster.delete_and_wait(&crd).await
+    drop(running);
+
+    let role = path("ClusterRole", "", "drydock-controller-surge");
+    let rules: Vec<Value> = serde_json::from_value(cluster.get(&role).await?["rules"].take())?;
+    let mut others = rules.clone();
+    others.retain(|rule| rule["apiGroups"][0] != "argoproj.io");
+    cluster.patch(&role, json!({"rules": others})).await?;
+    let forbidden = Box::pin(only_rollouts_lose_their_surge(&cluster)).await;
+    cluster.patch(&role, json!({"rules": rules})).await?;
+    cluster.delete_and_wait(&crd).await?;
+    forbidden
+}
+
+/// For a controller that may not read Rollouts.
+async fn only_rollouts_lose_their_surge(cluster: &Cluster) -> Result<()> {
+    let user = format!("--as=system:serviceaccount:{NAMESPACE}:drydock-controller");
+    eventually("the denial", TIMEOUT, async || {
+        let output = cluster
+            .kubectl()
+            .run(&["auth", "can-i", "list", "rollouts.argoproj.io", &user])
+            .await?;
+        Ok(output.stdout.starts_with(b"no").then_some(()))
+    })
+    .await?;
+    let _running = controller(cluster, &[FLAG])?;
+    let plain = Workload::new(cluster.control_plane(), "argo-neighbor").await?;
+    plain.evicted(&plain.surging(1).await?, "Replaced").await?;
+    let app = Workload::new(cluster.control_plane(), "argo-forbidden").await?;
+    let pod = deploy(&app).await?;
+    app.request_eviction(&pod).await?;
+    app.evicted(&pod, "").await?;
+    app.warned("SurgeFailed", "cannot watch rollouts").await?;
+    app.ends(1, 0..=1).await
 }
 
 /// Leaves a pod that was detached from the ReplicaSet of a Rollout, and returns its path. The garbage collector leaves both
