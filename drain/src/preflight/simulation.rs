@@ -19,7 +19,7 @@ use super::scope::Drain;
 use super::{losses, pools, termination};
 use crate::interceptors::Declared;
 use crate::pods::{self, ComesBack};
-use crate::surge::Skip;
+use crate::surge::{self, Skip};
 use crate::{pod_fields, shell, wait_hooks};
 
 /// How the eviction of a pod ends.
@@ -93,7 +93,8 @@ impl<'a> Simulation<'a> {
             return (unless_blocked(&findings, End::Gone), findings);
         }
         let handover = self.handover(found, declared);
-        let by_budget = self.budget(pod, declared, handover.is_surged());
+        let adds_healthy_pod = handover.is_surged() && !self.is_replaced(pod);
+        let by_budget = self.budget(pod, declared, adds_healthy_pod);
         let end = match by_budget.as_ref().map(|one| one.severity) {
             Some(Notes) => return (End::Stays, Vec::from_iter(by_budget)),
             Some(Blocks) => End::BlockedByBudget,
@@ -128,6 +129,15 @@ impl<'a> Simulation<'a> {
         let end = unless_blocked(&findings, end);
         findings.extend(by_budget);
         (end, findings)
+    }
+
+    /// Whether the pod is detached and its replacement is ready, so that its PDB counts both already.
+    fn is_replaced(&self, pod: &Pod) -> bool {
+        let has_surplus = || {
+            let deployment = self.cluster.facts.workloads.of(pod)?.deployment.as_ref()?;
+            Some(*self.cluster.ready.get(&service(pod)?)? > deployment.replicas)
+        };
+        surge::is_marked(&pod.metadata) && has_surplus() == Some(true)
     }
 
     /// What is lost with the pod, and what its handover costs.

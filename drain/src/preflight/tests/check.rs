@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{NOW, PAST, Scene, anti_affinity, scene, typed};
 use crate::preflight::check::{Upgrade, predict};
+use crate::surge::RELEASE_MARK;
 use crate::workloads::Workloads;
 
 const CPU: &str = "pods.*.spec.containers.0.resources.requests.cpu";
@@ -223,6 +224,25 @@ fn no_advice_scales_what_allows_no_second_instance() {
     let findings = crate::preflight::predict(&facts, NOW.parse().unwrap()).findings;
     let down = findings.iter().find(|one| one.check == "SingleReplica").unwrap();
     assert_eq!(down.command, None);
+}
+
+#[test]
+fn the_ready_replacement_of_a_detached_pod_counts_once_for_its_pdb() {
+    let owner = json!([{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": true}]);
+    let record = json!({"replicaSet": "web-h", "replicaSetUid": "s", "requestUid": "r", "time": PAST});
+    let detached = |pods| {
+        upgraded(pods)
+            .with("drain", json!(["a"]))
+            .with("deployment.spec.replicas", 1)
+            .with("pods.0.metadata.ownerReferences", owner.clone())
+            .with(
+                "pods.0.metadata.annotations",
+                json!({RELEASE_MARK: record.to_string()}),
+            )
+    };
+    detached("a").pdb(1, 1).ends("Blocks Unharmed");
+    detached("ab").pdb(2, 1).ends("Unharmed Unharmed");
+    detached("ab").pdb(2, 2).ends("Blocks Blocks");
 }
 
 #[test]
