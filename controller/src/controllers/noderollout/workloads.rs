@@ -48,16 +48,20 @@ pub fn key_of(workload: &Workload) -> WorkloadKey {
     (owned.namespace, owned.kind, owned.name)
 }
 
+/// The kind and the name under which the pod's workload is recorded.
+#[must_use]
+pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
+    match pods::workload(&pod.metadata)? {
+        // Argo runs more pods than its replicas during an update. Only each ReplicaSet says how many must come back.
+        ("Rollout", _) => pod.controller_owner(),
+        workload => Some(workload),
+    }
+}
+
 /// The workload that counts the pod as a replica. A Job does not replace each evicted pod.
 #[must_use]
 pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
-    let (kind, name) = match pods::workload(&pod.metadata)? {
-        // Argo runs more pods than its replicas during an update. Only each ReplicaSet says how many must come back.
-        ("Rollout", _) => {
-            pods::controller(&pod.metadata).map(|set| (set.kind.as_str(), set.name.as_str()))?
-        }
-        workload => workload,
-    };
+    let (kind, name) = recorded_owner(pod)?;
     let is_leaving = pod.is_terminal() || pod.is_terminating() || surge::is_marked(&pod.metadata);
     let can_exist = is_name(kind, MAX_KIND_AND_NAME.0) && is_name(name, MAX_KIND_AND_NAME.1);
     (can_exist && kind != "Job" && !is_leaving && !pod.is_mirror()).then(|| (pod.namespace(), kind, name))

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use drydock_client::noderollout::Phase;
 use drydock_drain::budgets::{Health, Verdict, exempts, verdict};
-use drydock_drain::pods;
 use drydock_drain::rollout::{Pool, entries};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::model::Cluster;
+use crate::controllers::noderollout::workloads::recorded_owner;
 
 /// The PDBs of the cluster.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ impl<'a> Started<'a> {
     /// For each pod whose workload was on an active node, whether that node is draining.
     fn uses(&self, selected: &[&Arc<Pod>]) -> Vec<bool> {
         let uses = selected.iter().filter_map(|pod| {
-            let (kind, name) = pods::workload(&pod.metadata)?;
+            let (kind, name) = recorded_owner(pod)?;
             self.workloads.get(&(pod.namespace(), kind, name)).copied()
         });
         uses.collect()
@@ -193,13 +193,14 @@ fn blocked_pods<'a>(
             .as_ref()
             .is_some_and(|status| status.current_healthy >= status.desired_healthy),
     };
-    // The answer may take a pass over all nodes, so one ready pod stands for its workload.
+    // The answer may take a pass over all nodes, so one ready pod stands for those of its controller. A canary may get no surge
+    // where the stable pods do.
     let mut surged = HashMap::new();
     selected.retain(|&pod| {
         let is_freed = opens_with_another_pod
             && pod.is_ready()
             && *surged
-                .entry(pods::workload(&pod.metadata))
+                .entry(pod.controller_owner())
                 .or_insert_with(|| cluster.surges.would_surge(pod));
         !is_freed && !exempts(budget, health(pod))
     });

@@ -29,6 +29,14 @@ fn member(app: &str, kind: &str, node: usize) -> Value {
     })
 }
 
+/// A pod of the Argo Rollout `web`, in the ReplicaSet with this hash.
+fn of_rollout(name: &str, hash: &str, node: usize) -> Value {
+    let mut pod = member(name, "ReplicaSet", node);
+    pod["metadata"]["labels"] = json!({"app": "web", "rollouts-pod-template-hash": hash});
+    pod["metadata"]["ownerReferences"][0]["name"] = json!(format!("web-{hash}"));
+    pod
+}
+
 impl World {
     fn put_budget(&mut self, name: &str, app: &str, [healthy, desired, expected]: [usize; 3]) {
         self.budgets
@@ -123,6 +131,30 @@ fn a_pdb_that_the_rollout_uses_up_does_not_let_a_blocked_node_go_earlier() {
     assert_eq!(world.settle().active(), ["n2", "n4"]);
     world.delete_pod("db-2");
     world.put_budget("db", "db", [1, 1, 2]);
+    assert_eq!(world.complete("n4").active(), ["n2", "n3"]);
+}
+
+#[test]
+fn a_surge_of_stable_pods_does_not_free_the_node_of_a_canary() {
+    let mut world = World::new(2, &json!({}));
+    world.surges.ask(Arc::new(Web));
+    world.put_object(&of_rollout("canary", "c", 1));
+    world.put_object(&of_rollout("web", "s", 2));
+    world.put_budget("web", "web", [2, 2, 2]);
+    assert_eq!(world.settle().active(), ["n2"]);
+}
+
+#[test]
+fn the_pdb_of_an_argo_rollout_that_an_active_node_uses_up_blocks_no_node() {
+    let mut world = World::new(4, &json!({"maxUnavailable": 2}));
+    world.put_object(&member("single", "StatefulSet", 1));
+    world.put_budget("single", "single", [1, 1, 1]);
+    world.put_object(&of_rollout("app", "s", 2));
+    world.put_object(&of_rollout("app", "s", 3));
+    world.put_budget("web", "web", [2, 1, 2]);
+    assert_eq!(world.settle().active(), ["n2", "n4"]);
+    world.delete_pod("app-2");
+    world.put_budget("web", "web", [1, 1, 2]);
     assert_eq!(world.complete("n4").active(), ["n2", "n3"]);
 }
 
