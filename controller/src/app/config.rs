@@ -526,6 +526,10 @@ mod tests {
                 &["--eviction-bridge-deadline=0"],
                 "--eviction-bridge-deadline: must be positive",
             ),
+            (
+                &["--eviction-bridge-deadline=99999999999h"],
+                "for '--eviction-bridge-deadline",
+            ),
             (&["--allowed-reserved-names=No"], "--allowed-reserved-names: "),
             (
                 &["--default-ttl-after-finished=soon"],

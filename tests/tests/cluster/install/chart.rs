@@ -145,6 +145,7 @@ const BAD_VALUES: &[(&str, &str)] = &[
     ("surge.mode=on", "mode"),
     ("bridge.mode=drain", "mode"),
     ("bridge.mode=drains,bridge.deadline=15", "deadline"),
+    ("bridge.mode=drains,bridge.deadline=99999999999h", "deadline"),
     ("bridge.deadline=15m", "bridge.mode=drains"),
     ("noticeTaints={spot:NoExecute}", "noticeTaints"),
     ("noticeTaints={node.kubernetes.io/unreachable}", "a short outage"),
