@@ -59,6 +59,9 @@ impl Program {
                 flags.options.kubectl_compatible.get_or_insert(true);
             }
         }
+        if matches!(&program.command, Command::Check(flags) if flags.all_namespaces) {
+            program.connection.namespace = None;
+        }
         match program.command.conflict() {
             Some(conflict) => Err(Self::command().error(ErrorKind::ArgumentConflict, conflict)),
             None => Ok(program),
@@ -271,6 +274,9 @@ pub struct CheckFlags {
     /// A label selector of nodes; all nodes by default.
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
+    /// Check all namespaces, which is the default. As in kubectl, it overrides -n.
+    #[arg(short = 'A', long, switch())]
+    pub all_namespaces: bool,
     /// Assume this many empty copies of the drained node, as a managed upgrade or an autoscaler adds.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(..=100))]
     pub spare_nodes: u8,
@@ -535,6 +541,20 @@ mod tests {
             "kubectl-drydock evict web-1 --withdraw --wait",
         ] {
             assert!(parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn all_namespaces_overrides_the_namespace_of_check() {
+        for (flags, expected) in [
+            ("-A", None),
+            ("-n shop -A", None),
+            ("-n shop --all-namespaces=false", Some("shop")),
+        ] {
+            let line = format!("kubectl-drydock check {flags}");
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            let program = Program::read(&words).unwrap();
+            assert_eq!(program.connection.namespace.as_deref(), expected, "{flags}");
         }
     }
 }
