@@ -42,6 +42,8 @@ pub(super) struct Nodes {
     pub(super) all: Vec<Arc<Node>>,
     /// The names of those with a pod of the hook that is not terminating.
     pub(super) hosts: HashSet<String>,
+    /// Whether the hook has a DaemonSet's pod or a static one. Those are evicted while their node has the drain taint.
+    pub(super) has_node_pods: bool,
 }
 
 impl Nodes {
@@ -49,6 +51,17 @@ impl Nodes {
     /// scheduler finds room on it, unless a pod of the hook has to leave first.
     fn is_ruled_out(&self, node: &Node) -> bool {
         is_drained(node) || (is_draining(node) && !self.hosts.contains(&node.name_any()))
+    }
+
+    /// Whether a pod of the hook may be evicted from a node with the drain taint. If not, the Job does not tolerate it. The
+    /// scheduler then keeps the Job off a node that is drained before the Job can be replaced.
+    fn needs_drain_taint(&self) -> bool {
+        let is_tainted = |node: &Node| {
+            let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+            taints.any(|taint| taint.key == DRAIN_TAINT)
+        };
+        let is_tainted_host = |node: &Node| is_tainted(node) && self.hosts.contains(&node.name_any());
+        self.has_node_pods || self.all.iter().map(Arc::as_ref).any(is_tainted_host)
     }
 }
 
@@ -117,15 +130,21 @@ pub(super) fn of(
     job
 }
 
-/// All nodes may be cordoned, so the Job can run on those too. It avoids them, and never goes to one that is ruled out.
-fn place(pod: &mut PodSpec, own_node: &str, nodes: &Nodes) {
-    let tolerations = [UNSCHEDULABLE_TAINT, DRAIN_TAINT].map(|key| Toleration {
+fn tolerate(pod: &mut PodSpec, key: &str) {
+    pod.tolerations.get_or_insert_default().push(Toleration {
         key: Some(key.to_owned()),
         operator: Some("Exists".to_owned()),
         effect: Some(DRAIN_TAINT_EFFECT.to_owned()),
         ..Toleration::default()
     });
-    pod.tolerations.get_or_insert_default().extend(tolerations);
+}
+
+/// All nodes may be cordoned, so the Job can run on those too. It avoids them, and never goes to one that is ruled out.
+fn place(pod: &mut PodSpec, own_node: &str, nodes: &Nodes) {
+    tolerate(pod, UNSCHEDULABLE_TAINT);
+    if nodes.needs_drain_taint() {
+        tolerate(pod, DRAIN_TAINT);
+    }
     let mut cordoned = Vec::from_iter((!own_node.is_empty()).then(|| own_node.to_owned()));
     let mut drained = Vec::new();
     for node in &nodes.all {
@@ -224,7 +243,13 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
         .iter()
         .map(Arc::as_ref)
         .filter(|node| nodes.is_ruled_out(node));
-    if !has_node && template.is_some_and(|pod| Constraints::of(pod).allow_any(drained, [])) {
+    // A drain may lift its taint, so the Job must avoid those nodes without it too.
+    let may_use_drained = |pod: &PodSpec| {
+        let mut pod = pod.clone();
+        tolerate(&mut pod, DRAIN_TAINT);
+        Constraints::of(&pod).allow_any(drained, [])
+    };
+    if !has_node && template.is_some_and(may_use_drained) {
         return Progress::Misplaced;
     }
     live.iter()

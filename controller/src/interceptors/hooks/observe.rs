@@ -128,6 +128,9 @@ impl Observed {
         let staying = selected.filter(|pod| !pod.is_terminating());
         Nodes {
             all: stores.nodes.all(),
+            has_node_pods: staying
+                .clone()
+                .any(|pod| pod.is_daemon_set_pod() || pod.is_mirror()),
             hosts: staying.filter_map(|pod| pod.spec.node_name.clone()).collect(),
         }
     }

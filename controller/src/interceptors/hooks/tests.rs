@@ -6,7 +6,7 @@ use drydock_client::evictionhook::{EvictionHook, Phase, Slot};
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION, TAINT_REQUESTER};
 use drydock_client::interceptor::{Feed, Turn};
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
-use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+use drydock_client::nodemaintenance::{DRAIN_TAINT, STATUS_ANNOTATION};
 use drydock_drain::hooks::slots;
 use drydock_drain::scheduling_gate::GATE;
 use drydock_drain::surge::RELEASE_MARK;
@@ -485,4 +485,18 @@ async fn a_job_that_may_not_be_read_has_failed_and_a_missing_one_is_absent() {
     assert_eq!(progress().await, Progress::Absent);
     scene.serve("jobs/j", failure(403, "Forbidden", "no", json!({})).1);
     assert!(matches!(progress().await, Progress::Failed(_)));
+}
+
+#[tokio::test]
+async fn only_daemon_set_pods_make_a_job_tolerate_the_drain_taint() {
+    for (kind, expected) in [("StatefulSet", false), ("DaemonSet", true)] {
+        let mut scene = Scene::new();
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": kind, "name": "db", "uid": "o", "controller": true});
+        scene.pod("db-1", &json!({"metadata": {"ownerReferences": [owner]}}));
+        let _verdict = scene.request("db-0", &[DB], &json!({})).await;
+        assert_eq!(scene.reconcile("db").await.last().unwrap(), "POST jobs");
+        let created = scene.received.lock().unwrap().last().unwrap().body.to_string();
+        assert_eq!(created.contains(DRAIN_TAINT), expected, "{kind}");
+    }
 }

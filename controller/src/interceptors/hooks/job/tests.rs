@@ -18,6 +18,7 @@ fn cluster(nodes: &[Value]) -> Nodes {
     Nodes {
         all: nodes.iter().map(|node| Arc::new(typed(node.clone()))).collect(),
         hosts: ["own".to_owned()].into(),
+        has_node_pods: false,
     }
 }
 
@@ -95,7 +96,6 @@ fn the_job_can_run_on_cordoned_nodes_prefers_others_and_avoids_drained_ones() {
     );
     let tolerations: Vec<Toleration> = typed(spec["tolerations"].clone());
     assert!(tolerations.iter().any(drydock_drain::pods::tolerates_cordon));
-    assert!(tolerations.iter().any(drydock_drain::pods::tolerates_drain_taint));
     let avoided = |term: &Value| -> Vec<Value> {
         let fields = term["matchFields"].as_array().unwrap();
         fields.iter().map(|one| one["values"][0].clone()).collect()
@@ -200,4 +200,40 @@ fn a_job_without_a_pod_is_misplaced_once_a_node_that_it_may_use_is_drained_or_ab
             expected
         );
     }
+}
+
+#[test]
+fn the_drain_taint_keeps_the_job_away_unless_a_pod_of_the_hook_is_evicted_under_it() {
+    let drained = |name: &str| {
+        cluster(&[json!({
+            "metadata": {"name": name}, "spec": {"taints": [{"key": DRAIN_TAINT, "effect": DRAIN_TAINT_EFFECT}]},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}, {"type": DRAINED, "status": "True"}]},
+        })])
+    };
+    let template = typed(json!({"spec": {"template": {"spec": {"containers": []}}}}));
+    let rules = RequestLabels::default();
+    let job = |nodes: &Nodes| of(&hook("db"), (&slot("r"), ""), &template, &rules, nodes);
+    let of_daemon_set = Nodes {
+        has_node_pods: true,
+        ..cluster(&[])
+    };
+    for (nodes, expected) in [
+        (cluster(&[]), false),
+        (drained("other"), false),
+        (drained("own"), true),
+        (of_daemon_set, true),
+    ] {
+        let pod = job(&nodes).spec.unwrap().template.spec.unwrap();
+        let tolerates = pod
+            .tolerations
+            .unwrap()
+            .iter()
+            .any(drydock_drain::pods::tolerates_drain_taint);
+        assert_eq!(tolerates, expected, "{nodes:?}");
+    }
+    let old = job(&cluster(&[]));
+    assert_eq!(
+        progress(Some(&old), &[], &drained("other"), Timestamp::UNIX_EPOCH),
+        Progress::Misplaced
+    );
 }
