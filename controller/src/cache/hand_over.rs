@@ -27,8 +27,9 @@ const JOB_DELETION_POLL: SignedDuration = SignedDuration::from_millis(200);
 #[must_use]
 pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
     let may_start = |slot: &Slot| {
-        let is_abandoned = slot.phase == Phase::Canceling && slot.cause == Some(SlotCause::Error);
-        slot.uid == pod.uid() && !slot.job.is_empty() && (slot.phase == Phase::Running || is_abandoned)
+        slot.uid == pod.uid()
+            && !slot.job.is_empty()
+            && matches!(slot.phase, Phase::Running | Phase::Canceling)
     };
     stores.hooks.in_namespace(pod.namespace()).iter().any(|hook| {
         slots(hook)
@@ -36,10 +37,15 @@ pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
             .find(|slot| may_start(slot))
             .is_some_and(|slot| {
                 let pods = stores.pods.in_namespace(pod.namespace());
-                let mut own = pods.iter().filter(|one| job_of(hook, one) == Some(&slot.job));
-                !own.any(|one| {
-                    one.status.work == Work::Running && !one.is_terminal() && !one.is_terminating()
-                })
+                let own = pods.iter().filter(|one| job_of(hook, one) == Some(&slot.job));
+                let mut live = own.filter(|one| !one.is_terminal() && !one.is_terminating());
+                let has_timed_out = slot.phase == Phase::Canceling && slot.cause != Some(SlotCause::Error);
+                if has_timed_out {
+                    // The Job is deleted, but its pod can be scheduled until the garbage collector has removed it.
+                    live.any(|one| one.spec.node_name.is_none())
+                } else {
+                    !live.any(|one| one.status.work == Work::Running)
+                }
             })
     })
 }

@@ -465,6 +465,14 @@ async fn an_eviction_waits_for_the_deletion_of_a_job_that_has_not_begun_but_not_
         );
         assert_eq!(is_held(), expected, "{phase}");
     }
+    let timed_out = slot(&json!({"phase": "Canceling", "cause": "TimedOut"}));
+    scene.hook("db", &json!({"status": {"slots": [timed_out]}}));
+    for (node, expected) in [(None, true), (Some("one"), false)] {
+        let runner =
+            json!({"metadata": metadata, "spec": {"nodeName": node}, "status": {"phase": "Pending"}});
+        scene.pod("runner", &runner);
+        assert_eq!(is_held(), expected, "{node:?}");
+    }
     assert_eq!(
         [9, 10].map(|now| next_job_check(Some(at(0)), at(now)).is_some()),
         [true, false]
