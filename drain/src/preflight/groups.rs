@@ -1,18 +1,22 @@
 //! The group of a hook as the drain uses it up: a slot is freed only by a replacement that runs. [`Group`] decides, as it
 //! does in the controller.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use drydock_client::evictionhook::EvictionHookSpec;
+use drydock_client::evictionhook::{EvictionHook, EvictionHookSpec, Slot};
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::capacity::Capacity;
 use super::disruptions::is_stuck;
+use super::facts::Facts;
 use crate::hooks::group::{self, Census, Group, Health, Member};
+use crate::hooks::slots;
 use crate::pod_fields;
 use crate::scheduling_gate::GATE;
+use crate::surge::Mode;
 
 const LOST: &str = "gets no running replacement";
 
@@ -25,9 +29,80 @@ pub(super) enum NoSlot {
     ForGood(String),
 }
 
+/// The owners of the pods of one namespace, by UID.
+#[derive(Default)]
+pub(super) struct Owners<'a> {
+    pods: HashMap<String, Vec<&'a Pod>>,
+    /// How many pods each wants, where that is known.
+    replicas: HashMap<String, usize>,
+}
+
+impl<'a> Owners<'a> {
+    /// `pods` must be all those of the namespace, or the others would count as missing.
+    pub(super) fn new(facts: &Facts, pods: &[&'a Pod]) -> Self {
+        let mut owners = Self::default();
+        let mut workloads: HashMap<_, BTreeSet<String>> = HashMap::new();
+        for pod in pods.iter().copied().filter(|pod| !pod_fields::is_terminal(pod)) {
+            let Some(owner) = group::owner(&pod.metadata).filter(|uid| !uid.is_empty()) else {
+                continue;
+            };
+            if let Some(workload) = facts.workloads.of(pod) {
+                let uids = workloads.entry((&workload.name, workload.replicas));
+                uids.or_default().insert(owner.to_string());
+            }
+            owners.pods.entry(owner.into_owned()).or_default().push(pod);
+        }
+        // Without surge the controller watches no workloads. In a rolling update, the share of each ReplicaSet is unknown here.
+        workloads.retain(|_, uids| facts.surge != Mode::Off && uids.len() == 1);
+        for ((_, replicas), mut uids) in workloads {
+            owners
+                .replicas
+                .extend(uids.pop_first().zip(usize::try_from(replicas).ok()));
+        }
+        owners
+    }
+
+    /// The group of a hook that selects these pods.
+    pub(super) fn roster(&self, hook: &'a EvictionHook, selected: Vec<&'a Pod>) -> Roster<'a> {
+        let of_slots = slots(hook).iter().map(|slot| Cow::from(&slot.owner_uid));
+        let of_pods = selected
+            .iter()
+            .copied()
+            .filter_map(|pod| group::owner(&pod.metadata));
+        let uids: BTreeSet<Cow<'a, str>> = of_slots.chain(of_pods).collect();
+        let names: HashSet<&str> = selected.iter().copied().map(pod_fields::name).collect();
+        let owned = uids
+            .iter()
+            .filter_map(|uid| self.pods.get(&**uid))
+            .flatten()
+            .copied();
+        let replicas = uids.iter().filter_map(|uid| self.replicas.get_key_value(&**uid));
+        Roster {
+            siblings: owned
+                .filter(|pod| !names.contains(pod_fields::name(pod)))
+                .collect(),
+            replicas: replicas.map(|(uid, count)| (uid.clone(), *count)).collect(),
+            slots: slots(hook).iter().collect(),
+            selected,
+        }
+    }
+}
+
+/// The group of a hook before any drain.
+pub(super) struct Roster<'a> {
+    /// The pods that the hook selects, and that have not ended.
+    pub(super) selected: Vec<&'a Pod>,
+    /// The other pods of their owners.
+    siblings: Vec<&'a Pod>,
+    slots: Vec<&'a Slot>,
+    replicas: HashMap<String, usize>,
+}
+
 /// The members under one assumption about those that are unavailable.
 struct Outlook<'a> {
     members: Vec<Member<'a>>,
+    /// Without it, no slot is taken and no pod is missing.
+    roster: Option<&'a Roster<'a>>,
     /// Those that were evicted, and whose replacement cannot run.
     lost: Vec<Member<'a>>,
     group: Group,
@@ -37,23 +112,22 @@ pub(super) struct Groups<'a> {
     spec: &'a EvictionHookSpec,
     capacity: &'a Capacity<'a>,
     now: Timestamp,
-    /// No member recovers.
+    /// No member recovers, no missing one is created, and no slot is freed.
     worst: Outlook<'a>,
     /// Each member recovers that still can.
     best: Outlook<'a>,
 }
 
 impl<'a> Groups<'a> {
-    /// `pods` are those that the hook selects and that have not ended.
     pub(super) fn new(
         spec: &'a EvictionHookSpec,
-        pods: &[&'a Pod],
+        roster: &'a Roster<'a>,
         drained: &BTreeSet<&str>,
         capacity: &'a Capacity<'a>,
         now: Timestamp,
     ) -> Self {
         let (mut worst, mut best) = (Vec::new(), Vec::new());
-        for pod in pods.iter().filter(|pod| !is_gated(pod)) {
+        for pod in roster.selected.iter().filter(|pod| !is_gated(pod)) {
             let member = member(spec, capacity, pod);
             // A pod that is evicted starts anew elsewhere.
             let stays_down = is_stuck(pod, now) && !drained.contains(pod_fields::node(pod));
@@ -66,17 +140,22 @@ impl<'a> Groups<'a> {
             }
             worst.push(member);
         }
-        let outlook = |members: Vec<Member<'a>>| Outlook {
-            group: count(spec, &members, now),
+        worst.extend(roster.siblings.iter().map(|pod| Member {
+            is_selected: false,
+            ..member(spec, capacity, pod)
+        }));
+        let outlook = |members: Vec<Member<'a>>, roster: Option<&'a Roster<'a>>| Outlook {
+            group: count(spec, &members, roster, now),
             members,
+            roster,
             lost: Vec::new(),
         };
         Self {
             spec,
             capacity,
             now,
-            worst: outlook(worst),
-            best: outlook(best),
+            worst: outlook(worst, Some(roster)),
+            best: outlook(best, None),
         }
     }
 
@@ -99,6 +178,10 @@ impl<'a> Groups<'a> {
 
     pub(super) fn check(&self, selection: &Selection, pod: &'a Pod, is_surged: bool) -> Option<NoSlot> {
         let member = member(self.spec, self.capacity, pod);
+        let mut taken = self.worst.roster.iter().flat_map(|roster| &roster.slots);
+        if taken.any(|slot| slot.uid == member.uid) {
+            return None;
+        }
         let obstacle = |outlook: &Outlook<'a>| {
             let without_surge = outlook.group.obstacle(selection, &member)?;
             if is_surged {
@@ -125,16 +208,22 @@ impl<'a> Groups<'a> {
             uid: "replacement",
             ..surged.clone()
         });
-        count(self.spec, &members, self.now)
+        count(self.spec, &members, outlook.roster, self.now)
     }
 }
 
-fn count(spec: &EvictionHookSpec, members: &[Member<'_>], now: Timestamp) -> Group {
+fn count(
+    spec: &EvictionHookSpec,
+    members: &[Member<'_>],
+    roster: Option<&Roster<'_>>,
+    now: Timestamp,
+) -> Group {
+    let unknown = HashMap::new();
     Group::count(&Census {
         spec,
         members,
-        slots: &[],
-        replicas: &HashMap::new(),
+        slots: roster.map(|roster| roster.slots.as_slice()).unwrap_or_default(),
+        replicas: roster.map_or(&unknown, |roster| &roster.replicas),
         now,
     })
 }

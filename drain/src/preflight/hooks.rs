@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::capacity::Capacity;
 use super::facts::{Facts, FoundPod};
-use super::groups::{Groups, NoSlot};
+use super::groups::{Groups, NoSlot, Owners, Roster};
 use super::index::by_namespace;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::report::{Finding, Severity};
@@ -23,8 +23,7 @@ use crate::pods::Profile;
 struct Account<'a> {
     hook: &'a EvictionHook,
     selection: Selection,
-    /// The pods that it selects, and that have not ended.
-    members: Vec<&'a Pod>,
+    roster: Roster<'a>,
     /// Which other hook wants other pods last.
     conflict: Option<String>,
 }
@@ -102,6 +101,7 @@ impl<'a> AllHooks<'a> {
         let rankings: BTreeMap<_, _> = all
             .map(|(namespace, hooks)| (namespace, Ranking::new(hooks, compile)))
             .collect();
+        let mut owners = BTreeMap::new();
         let mut accounts: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for hook in &facts.hooks {
             let Ok(selection) = Selection::of(hook) else {
@@ -113,10 +113,14 @@ impl<'a> AllHooks<'a> {
             let labels: Vec<_> = members.iter().map(|pod| Profile::of(pod).labels).collect();
             let ranking = rankings.get(namespace);
             let conflict = ranking.and_then(|ranking| ranking.conflict(hooks::name(hook), &labels));
+            let neighbours = pods.get(namespace).map(Vec::as_slice).unwrap_or_default();
+            let of_namespace = owners
+                .entry(namespace)
+                .or_insert_with(|| Owners::new(facts, neighbours));
             accounts.entry(namespace).or_default().push(Account {
                 hook,
                 selection,
-                members,
+                roster: of_namespace.roster(hook, members),
                 conflict,
             });
         }
@@ -163,7 +167,7 @@ impl<'a> Hooks<'a> {
             for account in hooks.of(&found.pod) {
                 let spec = &account.hook.spec;
                 if spec.effective_group().is_some() {
-                    let count = || Groups::new(spec, &account.members, &drain.nodes, capacity, now);
+                    let count = || Groups::new(spec, &account.roster, &drain.nodes, capacity, now);
                     hooks.groups.entry(account.key()).or_insert_with(count);
                 }
             }

@@ -87,7 +87,7 @@ fn a_hook_is_described_with_its_slots_and_needs_a_pdb() {
         "message": crate::hooks::job_failure("shop", "j", "exit code 1.")});
     let failed = protected.with("hooks.0.status.slots", json!([slot]));
     failed
-        .finds("Hook Protected")
+        .finds("?HookGroupExhausted Hook Protected")
         .says("held by web-1 (Failed, retried at 2026-01-01T00:00:00Z)");
     failed.says("kubectl logs job/j -n shop");
     protected
@@ -257,4 +257,41 @@ fn an_invalid_annotation_about_surge_is_named() {
             .finds("?InvalidAnnotation FewerReplicas")
             .says("lots");
     }
+}
+
+#[test]
+fn a_slot_that_is_taken_holds_back_every_pod_but_its_own() {
+    let taken = |pod: &str, phase: &str| {
+        let slot = json!({"pod": format!("web-{pod}"), "uid": pod, "ownerUID": "rs", "phase": phase});
+        hooked("ab")
+            .with("pods.*.metadata.ownerReferences.0.uid", "rs")
+            .with("hooks.0.status.slots", json!([slot]))
+    };
+    let other = taken("1", "Running");
+    assert_eq!(checks(&other), ["HookGroupExhausted"]);
+    other.says("web-1 has a slot");
+    assert!(checks(&other.with("hooks.0.spec.group.maxUnavailable", 2)).is_empty());
+    assert!(checks(&taken("0", "Running")).is_empty());
+    let gone = taken("9", "Replacing");
+    assert!(checks(&gone).is_empty());
+    gone.with("deployment.spec.replicas", 3)
+        .says("web-9 has no replacement yet");
+}
+
+#[test]
+fn a_missing_replica_counts_where_the_controller_counts_it() {
+    let whole = hooked("abb").with("pods.*.metadata.ownerReferences.0.uid", "rs");
+    assert!(checks(&whole).is_empty());
+    assert!(checks(&whole.with("pods.2.metadata.labels.app", "unselected")).is_empty());
+    let short = whole.with("deployment.spec.replicas", 4);
+    assert_eq!(checks(&short), ["HookGroupExhausted"]);
+    short.says("a pod is missing");
+    assert!(checks(&short.with("surge", "off")).is_empty());
+    assert!(checks(&short.with("pods.2.metadata.ownerReferences.0.uid", "next")).is_empty());
+
+    // `check` does not repeat the pods of the drained nodes among the others.
+    let mut split = whole.facts();
+    split.all_pods.remove(0);
+    let findings = predict(&split, NOW.parse().unwrap()).findings;
+    assert!(findings.iter().all(|one| one.check != "HookGroupExhausted"));
 }
