@@ -20,6 +20,8 @@ pub(super) struct Move<'a> {
     pub(super) budget: Option<&'a PodDisruptionBudget>,
     /// Whether a hook limits how many pods like it are evicted at a time.
     pub(super) has_group: bool,
+    /// That limit and the name of the hook, if it holds for the whole drain.
+    pub(super) group_limit: Option<(usize, &'a str)>,
     /// Whether the handover rests on an assumption about the controller's `--surge`.
     pub(super) is_assumed: bool,
 }
@@ -114,6 +116,10 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
             .and_then(|status| status.disruptions_allowed);
         usize::try_from(allowed.unwrap_or_default()).unwrap_or_default() < ready
     };
+    let is_one_group = exposed.iter().all(|one| one.group_limit == last.group_limit);
+    let pacing = last
+        .group_limit
+        .filter(|(limit, _)| is_one_group && *limit < ready && exposed.len() == ready);
     if ready == 1 {
         let workload = facts.workloads.of(last.pod);
         let has_more = workload.is_some_and(|workload| workload.replicas > 1);
@@ -139,6 +145,12 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
         Notes
             .finding("Paced", message)
             .because("its pods are evicted maxUnavailable at a time")
+    } else if let Some((limit, hook)) = pacing {
+        let message =
+            format!("EvictionHook {hook} lets the pods of {name} be evicted {limit} at a time.{why}");
+        Notes
+            .finding("Paced", message)
+            .because("a hook's group keeps some of its pods")
     } else if exposed.len() == ready && !matches!(last.handover, Handover::Aborted(_)) {
         let message = format!(
             "{name} will be down: all {ready} ready replicas are evicted, and no PDB keeps one.{why}"

@@ -194,6 +194,18 @@ impl<'a> Hooks<'a> {
             .any(|one| self.groups.contains_key(&one.key()))
     }
 
+    /// The hook that lets the fewest pods like this one be unavailable, with that number. An escalation ends every limit.
+    pub(super) fn limit(&self, pod: &Pod) -> Option<(usize, &'a str)> {
+        if self.skip_after.is_some() || self.ignore_budgets_after.is_some() {
+            return None;
+        }
+        let limits = self.of(pod).into_iter().filter_map(|one| {
+            let limit = one.selection.max_unavailable(one.roster.selected.len())?;
+            Some((limit, hooks::name(one.hook)))
+        });
+        limits.min()
+    }
+
     /// Records that the pod is evicted, and that no replacement runs.
     pub(super) fn lose(&mut self, pod: &'a Pod) {
         for account in self.of(pod) {

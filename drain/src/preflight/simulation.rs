@@ -123,6 +123,7 @@ impl<'a> Simulation<'a> {
                 handover,
                 budget,
                 has_group: self.hooks.has_group(pod),
+                group_limit: self.hooks.limit(pod),
                 is_assumed: follows_mode && facts.assumes_surge_mode(found),
             });
         }
@@ -172,11 +173,16 @@ impl<'a> Simulation<'a> {
             );
         }
         let skip = self.drain.escalation().skip_interceptors_after_seconds;
+        // A hook with a group itself waits for the PDB.
+        let awaits_budget = |name: &str| {
+            let hook = crate::hooks::find(&self.cluster.facts.hooks, pod_fields::namespace(pod), name);
+            hook.is_some_and(|hook| hook.spec.effective_group().is_some())
+        };
         if skip != Some(0)
             && let Some(own) = declared
                 .interceptors
                 .iter()
-                .find(|one| pods::is_application_interceptor(&one.name))
+                .find(|one| pods::is_application_interceptor(&one.name) && !awaits_budget(&one.name))
         {
             let limit = skip.map(|seconds| format!(", but is skipped {}", when(seconds)));
             finding.message = format!(

@@ -295,3 +295,31 @@ fn a_missing_replica_counts_where_the_controller_counts_it() {
     let findings = predict(&split, NOW.parse().unwrap()).findings;
     assert!(findings.iter().all(|one| one.check != "HookGroupExhausted"));
 }
+
+#[test]
+fn a_workload_is_not_down_while_a_group_keeps_one_of_its_pods() {
+    let grouped = hooked("aa");
+    grouped
+        .finds("?HookWithoutBudget Hook Paced")
+        .says("EvictionHook db lets the pods of deployment/web be evicted 1 at a time");
+    for (path, value) in [
+        ("hooks.0.spec.group.maxUnavailable", json!(2)),
+        ("hooks.0.spec.group.maxUnavailable", json!("100%")),
+        ("pods.0.metadata.labels.app", json!("unselected")),
+        ("spec.escalation.ignoreBudgetsAfterSeconds", json!(0)),
+        ("spec.escalation.skipInterceptorsAfterSeconds", json!(60)),
+    ] {
+        grouped.with(path, value).says("will be down");
+    }
+}
+
+#[test]
+fn a_hook_that_waits_for_a_pdb_is_not_said_to_open_it() {
+    let closed = hooked("ab").pdb(2, 2);
+    closed.finds("!BudgetNever Hook Protected");
+    assert!(!format!("{:?}", closed.predict()).contains("may change that"));
+    closed
+        .with("hooks.0.spec.job", Value::Null)
+        .with("hooks.0.spec.wait", json!({}))
+        .says("db.hook.drydock may change that");
+}
