@@ -128,6 +128,11 @@ impl Refusal {
                         budget.name
                     ),
                 ),
+                // Its numbers are not the cause: it selects only pods without a controller, or has yet to count an eviction.
+                None if budget.healthy > budget.desired_healthy => (
+                    Reason::Budget,
+                    format!("PodDisruptionBudget {} allows no disruption.", budget.name),
+                ),
                 None => (
                     Reason::Budget,
                     format!(
@@ -233,6 +238,15 @@ mod tests {
                 vec![budget("db")],
                 Reason::Budget,
                 "PodDisruptionBudget db allows no disruption: 2 healthy, 3 required.",
+            ),
+            (
+                &needs,
+                vec![Budget {
+                    desired_healthy: 0,
+                    ..budget("db")
+                }],
+                Reason::Budget,
+                "PodDisruptionBudget db allows no disruption.",
             ),
             (
                 &needs,
