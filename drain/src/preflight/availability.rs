@@ -81,6 +81,14 @@ fn cause(state: &str, last: &Move<'_>) -> String {
     format!("{state}, and {why}")
 }
 
+/// The limit and the name of the hook that keeps a pod of a workload whose `ready` replicas are all evicted without a surge.
+fn pacing<'a>(moves: &[&Move<'a>], ready: usize) -> Option<(usize, &'a str)> {
+    let (limit, hook) = moves.first()?.group_limit?;
+    let is_paced = |one: &&Move<'a>| !one.handover.is_surged() && one.group_limit == Some((limit, hook));
+    let are_all_paced = moves.len() == ready && moves.iter().all(is_paced);
+    (are_all_paced && limit < ready).then_some((limit, hook))
+}
+
 fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Finding {
     let exposed: Vec<_> = moves.iter().filter(|one| !one.handover.is_surged()).collect();
     let Some(last) = exposed.last() else {
@@ -116,10 +124,6 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
             .and_then(|status| status.disruptions_allowed);
         usize::try_from(allowed.unwrap_or_default()).unwrap_or_default() < ready
     };
-    let is_one_group = exposed.iter().all(|one| one.group_limit == last.group_limit);
-    let pacing = last
-        .group_limit
-        .filter(|(limit, _)| is_one_group && *limit < ready && exposed.len() == ready);
     if ready == 1 {
         let workload = facts.workloads.of(last.pod);
         let has_more = workload.is_some_and(|workload| workload.replicas > 1);
@@ -145,7 +149,7 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
         Notes
             .finding("Paced", message)
             .because("its pods are evicted maxUnavailable at a time")
-    } else if let Some((limit, hook)) = pacing {
+    } else if let Some((limit, hook)) = pacing(moves, ready) {
         let message =
             format!("EvictionHook {hook} lets the pods of {name} be evicted {limit} at a time.{why}");
         Notes

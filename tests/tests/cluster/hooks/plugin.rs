@@ -54,6 +54,7 @@ async fn the_plugin_shows_a_hook_its_slot_and_the_log_of_its_failed_job() -> Res
     ] {
         shows(&plugin, line, &held).await?;
     }
+    shows(&plugin, "preflight shown-a", "HookGroupExhausted").await?;
 
     // The backoff after the fourth failure is long enough for the commands below.
     for _ in 0..3 {
