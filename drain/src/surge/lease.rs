@@ -10,15 +10,10 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::ABORT_AFTER;
 use super::startup::{self, Startup, containers};
-use super::timeout::MAX_STARTUP;
 use crate::pod_fields;
 
 /// A pod that was ready for longer than this before it acquired a Lease does not need it to be ready.
 const READY_WITHOUT_LEASE: SignedDuration = SignedDuration::from_secs(5);
-
-/// How long a replacement runs before the old pod's Lease starts to expire: [`ABORT_AFTER`], the usual grace period, and a
-/// margin. If this counted as a slow start, each drain of a leader would take twice as long as the one before.
-const HANDOVER: Duration = Duration::from_secs(90);
 
 /// Since when all containers of the pod have run, if they have passed their startup probes.
 #[must_use]
@@ -72,24 +67,6 @@ pub fn needed<'a>(
     own.into_iter()
         .filter(|lease| acquired(lease).is_none_or(|time| time.duration_since(ready) <= READY_WITHOUT_LEASE))
         .max_by_key(|lease| acquired(lease))
-}
-
-/// Whether `old` has waited for its [`needed`] Lease as a standby. A slow starter that asks for a free Lease at the end of its
-/// start leaves the same times behind, so this needs more evidence.
-///
-/// `unready_peer` is when the oldest running, unready pod of its template was created. `timeout` is the flag or the
-/// workload's own.
-#[must_use]
-pub fn was_standby(old: &Pod, lease: &LeaseSpec, unready_peer: Option<Timestamp>, timeout: Duration) -> bool {
-    let Some(acquired) = lease.acquire_time.as_ref().map(|time| time.0) else {
-        return false;
-    };
-    let waited = running_since(old).map_or(Duration::ZERO, |since| startup::between(since, acquired));
-    let term = Duration::from_secs(lease.lease_duration_seconds.unwrap_or(0).unsigned_abs().into());
-    let is_handover = waited <= HANDOVER + term;
-    let exceeds_any_start = waited > timeout.max(MAX_STARTUP);
-    let has_standby = unready_peer.is_some_and(|created| created <= acquired);
-    is_handover || exceeds_any_start || has_standby
 }
 
 /// From when only the [`needed`] Lease explains that the replacement is not ready. `None` if it has crashed.
@@ -219,27 +196,6 @@ mod tests {
             let found = needed(&old, "web-2", &[], &leases, now)
                 .and_then(|lease| awaited_from(Startup::of(&old, lease.spec.as_ref()), &new, now));
             assert_eq!(found, wait.map(|wait| at(10_000 + wait)), "{case}");
-        }
-    }
-
-    #[test]
-    fn a_late_takeover_may_be_a_slow_start_unless_there_is_more_evidence() {
-        for (case, acquired, peer, minutes, expected) in [
-            ("the handover of an earlier drain", 105, None, 10, true),
-            ("longer than a handover", 106, None, 10, false),
-            ("a start of 15 minutes", 899, None, 10, false),
-            ("longer than any start", 2701, None, 10, true),
-            ("within the workload's own timeout", 2701, None, 120, false),
-            ("a peer that has been unready since", 899, Some(898), 10, true),
-            ("a peer that may be starting", 899, Some(2000), 10, false),
-        ] {
-            let spec = json!({"acquireTime": format!("{:.6}", at(acquired)), "leaseDurationSeconds": 15});
-            let (old, spec) = (
-                pod(0, Some(acquired + 1), &json!({}), true),
-                lease(&spec).spec.unwrap(),
-            );
-            let found = was_standby(&old, &spec, peer.map(at), Duration::from_mins(minutes));
-            assert_eq!(found, expected, "{case}");
         }
     }
 

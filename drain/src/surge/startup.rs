@@ -26,7 +26,7 @@ pub struct Startup {
 }
 
 impl Startup {
-    /// `lease` is one that the pod has [waited for](super::lease::was_standby). That wait does not count.
+    /// `lease` is one that the pod may [need](super::lease::needed) to be ready. Its wait for that Lease does not count.
     #[must_use]
     pub fn of(pod: &Pod, lease: Option<&LeaseSpec>) -> Self {
         let (took, warm_up) = measured(pod, lease).unwrap_or_default();
@@ -83,7 +83,7 @@ fn initialization(pod: &Pod) -> Duration {
     runs.fold(Duration::ZERO, Duration::saturating_add)
 }
 
-pub(super) fn between(from: Timestamp, to: Timestamp) -> Duration {
+fn between(from: Timestamp, to: Timestamp) -> Duration {
     Duration::from_secs(to.duration_since(from).as_secs().try_into().unwrap_or_default())
 }
 

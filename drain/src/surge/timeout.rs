@@ -7,7 +7,7 @@ use super::Startup;
 use crate::times;
 
 /// The most that the evidence of a slow start counts for. It is less than the default drain timeout of a rollout.
-pub(super) const MAX_STARTUP: Duration = Duration::from_mins(45);
+const MAX_STARTUP: Duration = Duration::from_mins(45);
 
 /// What sets a [`Timeout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -216,13 +216,9 @@ impl Reconciler {
         });
         let workload = self.observe(&key, &busy);
         let (host, clock) = (&context.clients.host, &*context.clock);
-        let limit = self
-            .cluster
-            .timer(self.cluster.owner(&key).as_deref().map(|owner| &owner.metadata))
-            .timeout;
         if let Some(startups) = busy
             .startups
-            .check(host, clock, &key.namespace, &workload.members, limit)
+            .check(host, clock, &key.namespace, &workload.members)
             .await
         {
             self.update(&key, |busy| busy.startups = startups);

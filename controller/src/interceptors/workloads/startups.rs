@@ -2,7 +2,6 @@
 //! so both are read only for a wait that needs them. [`drydock_drain::surge`] has the rules.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use drydock_drain::surge::{ABORT_AFTER, Startup, lease};
 use drydock_machinery::clock::Clock;
@@ -50,14 +49,13 @@ impl Startups {
         }
     }
 
-    /// What is known after further reads; `None` if none is due. `timeout` is the flag or the workload's own.
+    /// What is known after further reads; `None` if none is due.
     pub(super) async fn check(
         &self,
         host: &Client,
         clock: &dyn Clock,
         namespace: &str,
         members: &[Member],
-        timeout: Duration,
     ) -> Option<Self> {
         let now = clock.now();
         let turns = old_pods(members);
@@ -78,7 +76,6 @@ impl Startups {
             leases: Api::namespaced(host.clone(), namespace),
             old: &old,
             members,
-            timeout,
             now,
         };
         // The intervals count from the end of the calls, so that slow ones leave time for decisions.
@@ -103,7 +100,6 @@ struct Reader<'a> {
     leases: Api<Lease>,
     old: &'a [&'a Member],
     members: &'a [Member],
-    timeout: Duration,
     now: Timestamp,
 }
 
@@ -153,12 +149,12 @@ impl Reader<'_> {
                 continue;
             }
             let old = call(self.pods.get(&member.name)).await?;
-            let (ready_peers, unready_peer) = peers(member, self.members);
-            let needed = lease::needed(&old, &replacement.name, &ready_peers, &leases, now);
-            let waited_for = needed
-                .and_then(|one| one.spec.as_ref())
-                .filter(|spec| lease::was_standby(&old, spec, unready_peer, self.timeout));
-            let startup = Startup::of(&old, waited_for);
+            let peers = self.members.iter().filter(|one| {
+                one.uid != member.uid && one.ready_since.is_some() && one.source() == member.source()
+            });
+            let peers: Vec<_> = peers.map(|one| one.name.as_str()).collect();
+            let needed = lease::needed(&old, &replacement.name, &peers, &leases, now);
+            let startup = Startup::of(&old, needed.and_then(|one| one.spec.as_ref()));
             known.old_pods.insert(member.request_uid.clone(), startup);
             if let Some((needed, from)) = needed.zip(lease::awaited_from(startup, &new, idling_since)) {
                 let awaited = AwaitedLease {
@@ -173,19 +169,6 @@ impl Reader<'_> {
         }
         Ok(interval)
     }
-}
-
-/// Of the other pods of its template: the names of the ready ones, and when the oldest that runs unready was created.
-fn peers<'a>(old: &Member, members: &'a [Member]) -> (Vec<&'a str>, Option<Timestamp>) {
-    let all = members
-        .iter()
-        .filter(|one| one.uid != old.uid && one.source() == old.source());
-    let ready = all.clone().filter(|one| one.ready_since.is_some());
-    let unready = all.filter(|one| one.is_running() && !one.needs_replacement());
-    (
-        ready.map(|one| one.name.as_str()).collect(),
-        unready.map(|one| one.created).min(),
-    )
 }
 
 /// The waiting pods that tell how their replacements start: those that are detached, or else the first.
@@ -215,6 +198,8 @@ fn replacement<'a>(old: &Member, members: &'a [Member]) -> Option<&'a Member> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use drydock_machinery::clock::ManualClock;
     use serde_json::{Value, json};
 
@@ -273,12 +258,8 @@ mod tests {
             Startups::default(),
             Course::default(),
         );
-        let timeout = timer(START).timeout;
         for second in (0..3000).step_by(10) {
-            if let Some(next) = known
-                .check(&clients.host, &clock, "shop", &members, timeout)
-                .await
-            {
+            if let Some(next) = known.check(&clients.host, &clock, "shop", &members).await {
                 known = next;
             }
             known.annotate(&mut members);
@@ -311,13 +292,6 @@ mod tests {
                 "a slow starter with a Lease",
                 Some(900),
                 Some(0),
-                Some(1800),
-                Some(1800),
-            ),
-            (
-                "a slow starter that took over at the end",
-                Some(900),
-                Some(899),
                 Some(1800),
                 Some(1800),
             ),
