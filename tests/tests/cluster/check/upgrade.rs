@@ -168,7 +168,12 @@ impl Upgrade<'_> {
                 .find(|one| one["metadata"]["name"] == pod["metadata"]["uid"]);
             self.drainer == Drainer::Kubectl || request.is_some_and(|one| is_active(one, IMPERATIVE_EVICTION))
         };
-        if left.iter().all(awaits_eviction) && (has_two || (is_closed && has_settled)) {
+        // No pod with two PDBs can be evicted, so the surge of its sibling would wait for it.
+        if has_two {
+            left.retain(awaits_eviction);
+        }
+        let is_stuck = has_two || (is_closed && has_settled);
+        if is_stuck && !left.is_empty() && left.iter().all(awaits_eviction) {
             self.harms.insert(app.name.clone(), Harm::Blocks);
             for pod in left {
                 self.scene.scope.delete(&path_of(pod)).await?;
