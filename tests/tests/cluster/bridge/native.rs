@@ -86,7 +86,7 @@ async fn respond(scope: &Scope, pod: &Value) -> Result<()> {
 async fn a_responder_is_asked_once(scope: &Scope) -> Result<()> {
     scope.add_node(node(&scope.name)).await?;
     let rule =
-        interceptor("saver.example.com", "no-pod-has-this-name").spec(json!({"interceptorName": RESPONDER}));
+        interceptor("example.com.saver", "no-pod-has-this-name").spec(json!({"interceptorName": RESPONDER}));
     scope
         .becomes(&path_of(&scope.create(rule).await?), "Accepted")
         .await?;
