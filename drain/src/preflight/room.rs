@@ -14,7 +14,7 @@ use super::index::namespace;
 use super::pools::{NEW_NODE, next_of_pool};
 use super::resources::{Amounts, requests};
 use super::scope::{Drain, Luck, Scarce};
-use crate::surge::{Constraints, Layout, Obstacle, Topology};
+use crate::surge::{Constraints, Layout, Obstacle, Topology, selects_one_node};
 use crate::{pod_fields, pods};
 
 /// Why a replacement fits nowhere. Later variants are closer to a fit.
@@ -209,7 +209,13 @@ impl<'a> Room<'a> {
     pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<&'a str, NoRoom> {
         let capacity = self.capacity;
         if capacity.nodes.is_empty() {
-            return Ok("");
+            // A pod that names its node has no other, whatever the nodes are.
+            let is_pinned = pod.spec.as_ref().is_some_and(selects_one_node);
+            return if is_pinned {
+                Err(NoRoom::Constraints)
+            } else {
+                Ok("")
+            };
         }
         let (replacement, needed) = (replacement(pod), requests(pod));
         let placement = Placement::new(&[], &[], &[], &capacity.volumes);

@@ -193,6 +193,12 @@ fn hundredths(value: &IntOrString, total: usize) -> usize {
 }
 
 fn is_pinned(pod: &PodSpec) -> bool {
+    pod.node_name.as_ref().is_some_and(|name| !name.is_empty()) || selects_one_node(pod)
+}
+
+/// Whether the node selector or the node affinity names a single node.
+#[must_use]
+pub fn selects_one_node(pod: &PodSpec) -> bool {
     let affinity_nodes = || -> Option<BTreeSet<_>> {
         let affinity = pod.affinity.as_ref()?.node_affinity.as_ref()?;
         let required = affinity
@@ -200,11 +206,9 @@ fn is_pinned(pod: &PodSpec) -> bool {
             .as_ref()?;
         required.node_selector_terms.iter().map(only_node).collect()
     };
-    pod.node_name.as_ref().is_some_and(|name| !name.is_empty())
-        || pod
-            .node_selector
-            .as_ref()
-            .is_some_and(|labels| labels.contains_key(HOSTNAME_LABEL))
+    pod.node_selector
+        .as_ref()
+        .is_some_and(|labels| labels.contains_key(HOSTNAME_LABEL))
         || affinity_nodes().is_some_and(|nodes| nodes.len() == 1)
 }
 

@@ -27,7 +27,7 @@ pub use self::argo::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout};
 pub use self::constraints::Constraints;
 pub use self::deployment::{
     COSTS, Consent, Deployment, Method, PodFacts, Skip, Template, ignored_opt_in, is_exclusive, method,
-    needs_every_replica, never_allows, scaled, select,
+    needs_every_replica, never_allows, scaled, select, selects_one_node,
 };
 pub use self::double_count::DoubleCount;
 pub use self::raise::{RAISE_ANNOTATION, Raise};

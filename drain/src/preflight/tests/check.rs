@@ -170,6 +170,10 @@ fn without_nodes_the_findings_that_need_none_remain() {
     let blind = |pods| upgraded(pods).with("nodes", json!([]));
     blind("a").ends("Down Unharmed").pdb(1, 1).ends("Blocks Unharmed");
     blind("aa").owned_by("StatefulSet").ends("Down Down");
+    let protected = blind("aa").pdb(2, 1);
+    protected.ends("Unharmed Unharmed");
+    let pinned = protected.with("pods.*.spec.nodeSelector", json!({"kubernetes.io/hostname": "a"}));
+    pinned.ends("Blocks Blocks");
 }
 
 #[test]
