@@ -112,6 +112,8 @@ pub(super) struct Groups<'a> {
     spec: &'a EvictionHookSpec,
     capacity: &'a Capacity<'a>,
     now: Timestamp,
+    /// The UIDs of the pods that have a slot already.
+    admitted: HashSet<&'a str>,
     /// No member recovers, no missing one is created, and no slot is freed.
     worst: Outlook<'a>,
     /// Each member recovers that still can.
@@ -154,6 +156,7 @@ impl<'a> Groups<'a> {
             spec,
             capacity,
             now,
+            admitted: roster.slots.iter().map(|slot| slot.uid.as_str()).collect(),
             worst: outlook(worst, Some(roster)),
             best: outlook(best, None),
         }
@@ -178,8 +181,7 @@ impl<'a> Groups<'a> {
 
     pub(super) fn check(&self, selection: &Selection, pod: &'a Pod, is_surged: bool) -> Option<NoSlot> {
         let member = member(self.spec, self.capacity, pod);
-        let mut taken = self.worst.roster.iter().flat_map(|roster| &roster.slots);
-        if taken.any(|slot| slot.uid == member.uid) {
+        if self.admitted.contains(member.uid) {
             return None;
         }
         let obstacle = |outlook: &Outlook<'a>| {
