@@ -95,6 +95,11 @@ async fn the_stateful_set_is_evicted_one_zone_at_a_time() -> Result<()> {
             .iter()
             .flat_map(|zone| vec![format!("hook-zones-old-{zone}"); 2]);
         assert_eq!(nodes, expected.collect::<Vec<_>>());
+        // A simulated pod is recreated so quickly that the PDB can miss its end, and count it as disrupted for two minutes.
+        let budget = format!("{}/status", scope.path("PodDisruptionBudget", "store"));
+        scope
+            .patch(&budget, json!({"status": {"disruptedPods": null}}))
+            .await?;
         add_node("new", &zone).await?;
     }
     scope.ready_pods(6).await?;
