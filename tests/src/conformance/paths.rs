@@ -47,10 +47,13 @@ pub async fn unknown_paths_are_404(api: &Endpoint) -> Result<()> {
         "/nothing",
         "/apis/coordination.k8s.io/v9/evictionrequests",
     ];
-    // For the group of its leases kube-apiserver answers itself, with a Status.
-    let known = outside.len() - usize::from(api.through_host);
-    for path in outside.into_iter().take(known) {
+    for path in outside {
         let response = api.caller.get(path).await?;
+        // kube-apiserver answers these itself: with a Status for the group of its leases, and from 1.38 on for all.
+        if api.through_host {
+            assert_eq!(response.status, 404, "{path}");
+            continue;
+        }
         assert_eq!(
             (response.status, response.text().as_str()),
             (404, "404 page not found\n"),

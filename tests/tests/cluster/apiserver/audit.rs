@@ -338,7 +338,11 @@ async fn events_are_those_of_kube_apiserver_for_the_same_requests() -> Result<()
         caller: cluster.host_as(Some(&user))?.with_header("user-agent", AGENT)?,
         log: &host_log,
     };
-    let (mut ours, theirs) = tokio::try_join!(ours.run(), theirs.run())?;
+    let (mut ours, mut theirs) = tokio::try_join!(ours.run(), theirs.run())?;
+    theirs
+        .iter_mut()
+        .filter_map(|event| event.get_mut("responseObject"))
+        .for_each(oracle::side::forget_revision_of_delete);
     let key = |event: &Value| format!("{} {}", event["auditID"], event["stage"]);
     let (lost, releases) = LOST;
     if releases.contains(&cluster.control_plane().options().minor_release()) {

@@ -13,14 +13,14 @@ pub(super) struct Deviation {
 }
 
 /// The heading of the second table.
-const OLDER_HOSTS: &str = "## Older hosts";
+const OTHER_HOSTS: &str = "## Other hosts";
 
 /// The deviations by the name of their row: the lines `| name | ours | custom resource | reason |` of the first table.
 ///
 /// # Errors
 /// A line has no status, or no reason.
 pub(super) fn deviations() -> Result<BTreeMap<&'static str, Deviation>> {
-    let (table, _) = TABLE.split_once(OLDER_HOSTS).context(OLDER_HOSTS)?;
+    let (table, _) = TABLE.split_once(OTHER_HOSTS).context(OTHER_HOSTS)?;
     let mut deviations = BTreeMap::new();
     for [name, ours, _, reason] in rows(table)? {
         anyhow::ensure!(!reason.is_empty(), "no reason: {name}");
@@ -31,12 +31,12 @@ pub(super) fn deviations() -> Result<BTreeMap<&'static str, Deviation>> {
     Ok(deviations)
 }
 
-/// The rows whose responses differ since the host is older: the lines `| name | releases | reason |` of the second table.
+/// The rows whose responses differ since the host is of another release: the lines `| name | releases | reason |` of the second table.
 ///
 /// # Errors
 /// A line has no reason.
 pub(super) fn of_host(release: &str) -> Result<BTreeSet<&'static str>> {
-    let (_, table) = TABLE.split_once(OLDER_HOSTS).context(OLDER_HOSTS)?;
+    let (_, table) = TABLE.split_once(OTHER_HOSTS).context(OTHER_HOSTS)?;
     let mut names = BTreeSet::new();
     for [name, releases, reason] in rows(table)? {
         anyhow::ensure!(!reason.is_empty(), "no reason: {name}");

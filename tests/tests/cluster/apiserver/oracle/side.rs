@@ -148,9 +148,12 @@ impl Side {
         // The same document may be quoted in another way.
         let is_yaml = response.header("content-type") == "application/yaml";
         let yaml = is_yaml.then(|| serde_saphyr::from_str(&text).ok()).flatten();
-        let body = yaml
+        let mut body = yaml
             .or_else(|| response.json().ok())
             .unwrap_or_else(|| json!(text));
+        if self.group != OURS {
+            forget_revision_of_delete(&mut body);
+        }
         if response.status < 300 && body["metadata"]["uid"].is_string() {
             if self.group != OURS {
                 self.pass_over_unchanged_write(&body);
@@ -158,7 +161,6 @@ impl Side {
             self.last = body.clone();
         }
         self.note_identities(&body);
-        let mut body = body;
         self.normalize("", &mut body);
         Outcome {
             status: response.status,
@@ -255,6 +257,16 @@ impl Side {
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
+    }
+}
+
+/// From 1.38 on, the Status that confirms a delete has a resourceVersion. The server does what 1.37 does.
+pub(crate) fn forget_revision_of_delete(body: &mut Value) {
+    if body["kind"] == "Status"
+        && body["status"] == "Success"
+        && let Some(metadata) = body.get_mut("metadata").and_then(Value::as_object_mut)
+    {
+        metadata.remove("resourceVersion");
     }
 }
 
