@@ -478,6 +478,17 @@ fn a_pod_that_drydock_needs_is_no_deadlock() {
 }
 
 #[test]
+fn the_advice_to_lower_a_pdb_says_what_is_lost() {
+    let mut scene = Scene::blocked_by("Budget", "");
+    scene.budgets = vec![budget("db", &json!({}), &counts(3, 3, 3, 0))];
+    scene.says("one pod less", "go down");
+    scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 1, 0))];
+    scene.says("may go down", "one pod less");
+    scene.pod = Some(pod(&json!({"/metadata/ownerReferences": []})));
+    scene.says("Nothing recreates the pod", "may go down");
+}
+
+#[test]
 fn the_pdb_of_drydock_is_never_lowered() {
     let labels = json!({"app.kubernetes.io/part-of": "drydock"});
     let mut scene = Scene::blocked_by("Budget", "");

@@ -101,10 +101,21 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
             if let (Verdict::Never { expected }, []) = (verdict, unready.as_slice()) {
                 advice.extend(scale(facts, pod, budget, expected));
             }
-            advice.push(change("If the application can do with one pod less, lower the PDB:", all_but_one(healthy)));
+            advice.push(change(lowering(pod, healthy), all_but_one(healthy)));
         }
     }
     advice
+}
+
+/// What it costs to lower a PDB that has this many healthy pods.
+fn lowering(pod: &Pod, healthy: usize) -> &'static str {
+    if pods::workload(&pod.metadata).is_none() {
+        "Nothing recreates the pod. If it may be lost, lower the PDB:"
+    } else if healthy <= 1 {
+        "If the application may go down, lower the PDB until the pod has moved:"
+    } else {
+        "If the application can do with one pod less, lower the PDB:"
+    }
 }
 
 /// For a PDB that counts a pod as disrupted which still runs. The eviction API records that before it deletes the pod.
