@@ -22,6 +22,8 @@ pub(super) struct Move<'a> {
     pub(super) has_group: bool,
     /// That limit and the name of the hook, if it holds for the whole drain.
     pub(super) group_limit: Option<(usize, &'a str)>,
+    /// Whether quotas and LimitRanges admit a further pod like it.
+    pub(super) admits_another: bool,
     /// Whether the handover rests on an assumption about the controller's `--surge`.
     pub(super) is_assumed: bool,
 }
@@ -127,6 +129,7 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
     if ready == 1 {
         let workload = facts.workloads.of(last.pod);
         let has_more = workload.is_some_and(|workload| workload.replicas > 1);
+        let scalable = workload.filter(|_| last.admits_another);
         let message = format!("{name} will be down when its only ready replica is evicted.{why}");
         Warns
             .finding("SingleReplica", message)
@@ -138,7 +141,7 @@ fn judge(facts: &Facts, name: &str, ready: usize, moves: &[&Move<'_>]) -> Findin
                 },
                 last,
             ))
-            .with_command(workload.and_then(|workload| workload.scale(2)))
+            .with_command(scalable.and_then(|workload| workload.scale(2)))
     } else if let Some(budget) = last.budget.filter(keeps_one) {
         let message = format!("{name} is protected by the PDB {}.{why}", budgets::name(budget));
         Notes

@@ -21,6 +21,7 @@ const STARTUP: SignedDuration = SignedDuration::from_mins(10);
 
 const ONLY_REPLICA: &str = "its PDB needs the only replica";
 const EVERY_REPLICA: &str = "its PDB needs every replica";
+const EVERY_POD: &str = "its PDB needs every pod, and they cannot be scaled";
 const OF_OPERATOR: &str = "its PDB allows no disruption unless its operator relaxes it";
 const UNREADY: &str = "its PDB protects a pod that is failing";
 const OTHERS_FAIL: &str = "its PDB is used up by pods that are missing or failing";
@@ -34,6 +35,9 @@ pub fn remedy(cause: &str) -> Option<&'static str> {
     Some(match cause {
         ONLY_REPLICA => "maxUnavailable: 1 in the PDB lets the drain go on, and the workload go down.",
         EVERY_REPLICA => "If the application can do with one pod less, use maxUnavailable: 1 in the PDB.",
+        EVERY_POD => {
+            "If a pod may be lost, lower minAvailable in the PDB. A pod without a controller is not recreated."
+        }
         UNREADY => "Repair the pod, or set unhealthyPodEvictionPolicy: AlwaysAllow in the PDB.",
         OTHERS_FAIL => "Repair those pods first.",
         USED_UP => "Add a node first.",
@@ -41,6 +45,11 @@ pub fn remedy(cause: &str) -> Option<&'static str> {
         SEVERAL => "Narrow their selectors, so that each pod has one PDB.",
         _ => return None,
     })
+}
+
+/// Whether the pod has no controller with a scale subresource, which `maxUnavailable` in a PDB needs.
+fn lacks_scale(pod: &Pod) -> bool {
+    pods::workload(&pod.metadata).is_none_or(|(kind, _)| ["DaemonSet", "Job"].contains(&kind))
 }
 
 pub(super) fn is_stuck(pod: &Pod, now: Timestamp) -> bool {
@@ -224,6 +233,7 @@ impl<'a> Disruptions<'a> {
                     (Warns.finding("BudgetNever", message), OF_OPERATOR)
                 }
                 None if expected == 0 => (Blocks.finding("BudgetNever", state), NOT_COMPUTABLE),
+                None if lacks_scale(pod) => (Blocks.finding("BudgetNever", state), EVERY_POD),
                 None if expected == 1 => (Blocks.finding("BudgetNever", state), ONLY_REPLICA),
                 None => (Blocks.finding("BudgetNever", state), EVERY_REPLICA),
             },
@@ -238,8 +248,8 @@ impl<'a> Disruptions<'a> {
                 (Blocks.finding("BudgetExhausted", message), OTHERS_FAIL)
             }
         };
-        let is_kept_unready =
-            later == Health::Unready && [ONLY_REPLICA, EVERY_REPLICA, OTHERS_FAIL].contains(&cause);
+        let is_kept_unready = later == Health::Unready
+            && [ONLY_REPLICA, EVERY_REPLICA, EVERY_POD, OTHERS_FAIL].contains(&cause);
         let cause = if is_kept_unready { UNREADY } else { cause };
         Some(finding.because(cause).with_command(format!(
             "kubectl describe {}",

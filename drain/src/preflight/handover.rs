@@ -230,6 +230,15 @@ impl Moment<'_, '_> {
                 Handover::None(format!("its {kind} could not be read, so this is an assumption"))
             }
             (None, _) => none(ONLY_DEPLOYMENTS),
+            // Nobody should add the annotation only to learn that it does not help.
+            (Some((deployment, Err(skip @ Skip::NotAnnotated(_)))), _) => {
+                match self.of_deployment(pod, deployment, Consent::Explicit) {
+                    Err(lasting @ (Skip::Recreate | Skip::Pinned | Skip::ExclusiveClaim(_))) => {
+                        skipped(lasting)
+                    }
+                    _ => skipped(skip),
+                }
+            }
             (Some((_, Err(skip))), _) => skipped(skip),
             _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(Skip::OtherController),
             (Some((deployment, Ok(consent))), _) => {

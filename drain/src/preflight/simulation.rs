@@ -104,6 +104,7 @@ impl<'a> Simulation<'a> {
         let by_hooks = self.hooks.check(found, has_budget, handover.is_surged());
         let is_evicted = unless_blocked(&by_hooks, end) == End::Gone;
         findings.extend(by_hooks);
+        let admits_another = self.admission.rejection(pod, true).is_none();
         let replacement = self.replace(pod, is_evicted, handover.is_surged());
         // The advice for applications does not fit own pods, which have their finding.
         if drain.is_plain || !facts.is_own(pod) {
@@ -124,6 +125,7 @@ impl<'a> Simulation<'a> {
                 budget,
                 has_group: self.hooks.has_group(pod),
                 group_limit: self.hooks.limit(pod),
+                admits_another,
                 is_assumed: follows_mode && facts.assumes_surge_mode(found),
             });
         }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{NOW, PAST, Scene, anti_affinity, scene, typed};
 use crate::preflight::check::{Upgrade, predict};
+use crate::preflight::remedy;
 use crate::surge::RELEASE_MARK;
 use crate::workloads::Workloads;
 
@@ -219,6 +220,7 @@ fn no_advice_scales_what_allows_no_second_instance() {
         single.with("deployment.spec.strategy.type", "Recreate"),
         single.with("deployment.spec.strategy.rollingUpdate.maxSurge", 0),
         single.volume(&json!({})),
+        single.with("quotas", super::surges::quota("1", "1")),
     ] {
         assert!(!scene.mentions("kubectl scale"), "{}", scene.0);
     }
@@ -228,6 +230,34 @@ fn no_advice_scales_what_allows_no_second_instance() {
     let findings = crate::preflight::predict(&facts, NOW.parse().unwrap()).findings;
     let down = findings.iter().find(|one| one.check == "SingleReplica").unwrap();
     assert_eq!(down.command, None);
+}
+
+#[test]
+fn no_remedy_has_max_unavailable_for_pods_without_a_scale_subresource() {
+    let closed = upgraded("a").pdb(1, 1);
+    let advises = |scene: &Scene| {
+        let workload = scene.upgrade(0).workloads.remove(0);
+        remedy(&workload.findings[0].cause)
+            .unwrap()
+            .contains("maxUnavailable")
+    };
+    assert!(advises(&closed));
+    assert!(!advises(&closed.owned_by("Job")));
+    assert!(!advises(
+        &closed.with("pods.0.metadata.ownerReferences", json!([]))
+    ));
+}
+
+#[test]
+fn a_missing_annotation_is_the_cause_only_if_it_would_help() {
+    let single = upgraded("a").with("surge", "annotated");
+    assert!(single.mentions("has the annotation"));
+    for scene in [
+        single.with("deployment.spec.strategy.type", "Recreate"),
+        single.volume(&json!({})),
+    ] {
+        assert!(scene.ends("Down Down").mentions("no second instance"));
+    }
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn an_annotation_about_surge_on_the_pod_template_is_named() {
         .finds("FewerReplicas");
 }
 
-fn quota(used: &str, hard: &str) -> Value {
+pub(super) fn quota(used: &str, hard: &str) -> Value {
     json!([{"metadata": {"namespace": "shop"}, "status": {"hard": {"pods": hard}, "used": {"pods": used}}}])
 }
 
