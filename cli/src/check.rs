@@ -177,7 +177,8 @@ impl Forecast {
                     format!(", except in {}", abridged(&except))
                 };
                 format!(
-                    " Drydock is installed, and other drainers are bridged: its column applies to them too{except}."
+                    " Drydock is installed, and other drainers are bridged: its column applies to them too{except}. \
+                     A start that outlasts bridge.deadline is not waited for."
                 )
             }
         };
