@@ -22,7 +22,7 @@ pub(super) struct Move<'a> {
     pub(super) has_group: bool,
     /// That limit and the name of the hook, if it holds for the whole drain.
     pub(super) group_limit: Option<(usize, &'a str)>,
-    /// Whether quotas and LimitRanges admit a further pod like it.
+    /// Whether quotas and limit ranges admit a further pod like it.
     pub(super) admits_another: bool,
     /// Whether the handover rests on an assumption about the controller's `--surge`.
     pub(super) is_assumed: bool,
