@@ -15,10 +15,10 @@ install -d "$rootfs"/{etc/ssl/certs,usr/local/bin}
 [ -z "${IMAGE_BASE:-}" ] || cp -a "$IMAGE_BASE/." "$rootfs"
 for program in "$@"; do
   install --strip --strip-program="${STRIP:-strip}" "$program" "$rootfs/usr/local/bin/"
-  [ -z "${IMAGE_BASE:-}" ] || continue
   # ldd fails for a static program.
   { ldd "$program" 2>/dev/null || true; } | sed -n 's#^[^/]*\(/[^ ]*\) (0x.*#\1#p' | while read -r library; do
-    install -D "$library" "$rootfs$library"
+    # The base has the system's libraries, but not those that an unoptimized build loads from the cache.
+    [[ -n ${IMAGE_BASE:-} && $library =~ ^(/usr)?/lib ]] || install -D "$library" "$rootfs$library"
   done
 done
 # Not the bundle in /etc/ssl, which also has the private CAs of the build machine.
