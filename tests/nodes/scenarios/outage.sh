@@ -43,7 +43,8 @@ cut=$SECONDS
 kubectl delete namespace doomed --wait=false
 eventually 100 is_served_by drydock-stand-in
 echo "The stand-in took over after $((SECONDS - cut)) s."
-eventually 30 stand_in_answers
+# kube-apiserver may first dial the dead server for its OpenAPI documents, for 30 s each.
+eventually 70 stand_in_answers
 hosts restart kube-controller-manager
 is_gone_within_two_minutes doomed "$cut"
 
