@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{Endpoint, ROOT};
 use crate::calls::Caller;
 use crate::clients::Protocol;
+use crate::cluster::Options;
 
 const NO_PATH: &str = "the server could not find the requested resource";
 const NO_METHOD: &str = "the server does not allow this method on the requested resource";
@@ -47,10 +48,11 @@ pub async fn unknown_paths_are_404(api: &Endpoint) -> Result<()> {
         "/nothing",
         "/apis/coordination.k8s.io/v9/evictionrequests",
     ];
+    let is_from_1_38 = Options::default().minor_release() >= "1.38";
     for path in outside {
         let response = api.caller.get(path).await?;
         // kube-apiserver answers these itself: with a Status for the group of its leases, and from 1.38 on for all.
-        if api.through_host {
+        if api.through_host && (path.starts_with("/apis/coordination.k8s.io/") || is_from_1_38) {
             assert_eq!(response.status, 404, "{path}");
             continue;
         }

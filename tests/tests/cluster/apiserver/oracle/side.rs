@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
 use drydock_tests::calls::{Caller, Response};
+use drydock_tests::cluster::Options;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -262,7 +263,8 @@ impl Side {
 
 /// From 1.38 on, the Status that confirms a delete has a resourceVersion. The server does what 1.37 does.
 pub(crate) fn forget_revision_of_delete(body: &mut Value) {
-    if body["kind"] == "Status"
+    if Options::default().minor_release() >= "1.38"
+        && body["kind"] == "Status"
         && body["status"] == "Success"
         && let Some(metadata) = body.get_mut("metadata").and_then(Value::as_object_mut)
     {
