@@ -137,12 +137,12 @@ copy_stages() {
   done
 }
 
-# copy_crds MODULE TARGET DEPENDENCY PATTERN: the files of a dependency whose paths match.
+# copy_crds MODULE TARGET DEPENDENCY PATTERN: the files of a dependency that match a glob, whose * stays within one folder.
 copy_crds() {
   local source
   source=$(cd "$1" && go list -mod=readonly -m -f '{{.Dir}}' "$3")
   mkdir "$2"
-  find "$source" -path "$source/$4" -exec cp -t "$2" {} +
+  compgen -G "$source/$4" | xargs -d '\n' cp -t "$2"
 }
 
 leftovers=()
