@@ -59,7 +59,7 @@ fn alerting_metrics() -> Result<BTreeSet<String>> {
     Ok(names)
 }
 
-/// A Prometheus that scrapes both programs each second.
+/// A Prometheus that scrapes both programs.
 struct Prometheus {
     programs: PathBuf,
     url: String,
@@ -74,9 +74,10 @@ impl Prometheus {
         let token = token(cluster).await?;
         let authority = folder.path().join("drydock-ca.crt");
         std::fs::write(&authority, cluster.control_plane().pki().drydock.certificate())?;
-        let job = |name: &str, address: String, tls: Value| {
+        let job = |name: &str, interval: &str, address: String, tls: Value| {
             json!({
                 "job_name": name,
+                "scrape_interval": interval,
                 "scheme": "https",
                 "static_configs": [{ "targets": [address] }],
                 "authorization": { "credentials": token },
@@ -84,16 +85,19 @@ impl Prometheus {
             })
         };
         let configuration = json!({
-            "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
+            "global": { "evaluation_interval": "1s" },
             "rule_files": [deployed("alerts.yaml")],
             "scrape_configs": [
                 job(
                     "drydock-apiserver",
+                    // The interval is also the timeout, and other tests have given the shared server many series.
+                    "10s",
                     cluster.drydock.address().to_string(),
                     json!({ "ca_file": authority, "server_name": SERVER_NAME }),
                 ),
                 job(
                     "drydock-controller",
+                    "1s",
                     cluster.drydock.controller_address().to_string(),
                     json!({ "insecure_skip_verify": true }),
                 ),
