@@ -66,8 +66,8 @@ if [ "$mode" = run ]; then
   cat <<TEXT
 
 Drydock runs without a cluster: nodes and pods are simulated. All files are in $state.
-On node-b runs web, a Deployment with one replica. On node-a runs database-0, which a hook keeps there until it has a
-backup, and whose PodDisruptionBudget (PDB) allows no eviction. In two more terminals:
+On node-b runs web, a Deployment with one replica. On node-a runs database-0, whose eviction a hook delays until it has
+a backup, and whose PodDisruptionBudget (PDB) allows no eviction. In two more terminals:
 
   export KUBECONFIG=$state/kubeconfig PATH=$bin:$(dirname "$kubectl_path"):\$PATH
 
@@ -86,7 +86,7 @@ And try these in the other:
   kubectl annotate pod database-0 example.com/backup=done  # ends the hook's wait
   kubectl delete pdb database                              # allows the eviction
   kubectl drydock drain node-a --wait                      # waits until the node is empty
-  kubectl drydock complete drain-node-a --wait             # returns node-a to service
+  kubectl drydock complete node-a --wait                   # returns node-a to service
 
 Ctrl-C stops everything.
 TEXT
@@ -140,9 +140,11 @@ report() {
 bold() { if [[ -t 1 && -z ${NO_COLOR:-} ]]; then printf '\033[1m%s\033[0m\n' "$*"; else echo "$*"; fi; }
 heading() { echo; bold "$*"; }
 # Runs a command, and prints it with its output. Of the advice of explain, the alternatives are left out.
+# A patch is too long for one line, so it is continued with a backslash and can still be pasted.
 show() {
   echo "  \$ kubectl $*"
-  kubectl "$@" 2>&1 | sed -e '/^ *Or[ ,]/,$d' -e 's/^/    /' | fold -s -w 120 || fail "kubectl $*"
+  kubectl "$@" 2>&1 | sed -e '/^ *Or[ ,]/,$d' -e 's/^/    /' -e 's/^\( *\)\(kubectl patch .*\) -p /\1\2 \\\n\1  -p /' |
+    fold -s -w 120 || fail "kubectl $*"
 }
 # The same for a command whose output says nothing new.
 show_quietly() {

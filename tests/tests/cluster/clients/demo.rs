@@ -24,6 +24,8 @@ async fn the_demo_shows_a_surge_on_two_screens() -> Result<()> {
     ensure!(printed.contains("and for 0.0 s with Drydock"), "{printed}");
     let fits = printed.lines().count() <= 80 && printed.lines().all(|line| line.chars().count() <= 120);
     ensure!(fits, "{printed}");
+    // Wrapped without a backslash, the remedy could not be pasted.
+    ensure!(printed.contains("--type=merge \\\n"), "{printed}");
     Ok(())
 }
 
