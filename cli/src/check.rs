@@ -164,7 +164,7 @@ impl Forecast {
                 " Drydock is not installed; its column assumes the chart's defaults.".to_owned()
             }
             Installation::Installed => {
-                " Drydock is installed, but other drainers are not bridged.".to_owned()
+                " Drydock is installed, but kubectl drain and autoscalers are not bridged: they get no surge or hooks.".to_owned()
             }
             Installation::Unknown => {
                 " Drydock is installed; it is unknown whether other drainers are bridged.".to_owned()

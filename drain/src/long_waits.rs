@@ -200,7 +200,7 @@ mod tests {
         let plain = json!({});
         for (nodes, start, annotations, limit, expected) in [
             ("aaaa", 0, &plain, 11, None),
-            ("a", 0, &plain, 5, Some("--surge-timeout is 10m")),
+            ("a", 0, &plain, 5, Some("the controller's --surge-timeout is 10m")),
             ("ab", 15, &plain, 60, None),
             ("ab", 15, &plain, 20, Some("of a for 30m")),
             ("abb", 20, &plain, 60, Some("of b for 80m")),

@@ -66,7 +66,7 @@ impl fmt::Display for Timeout {
         let length = text(self.length);
         match self.basis {
             Basis::Own => write!(f, "the workload's surge-timeout is {length}"),
-            Basis::Flag => write!(f, "--surge-timeout is {length}"),
+            Basis::Flag => write!(f, "the controller's --surge-timeout is {length}"),
             Basis::StartupProbe(probe) if probe == self.length => {
                 write!(f, "the startup probe allows {length}")
             }
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn the_longest_of_flag_probe_and_twice_the_start_applies_unless_the_workload_has_its_own() {
         for (own, flag, probe, took, expected, why) in [
-            (None, 10, 10, 5, 10, "--surge-timeout is 10m"),
+            (None, 10, 10, 5, 10, "the controller's --surge-timeout is 10m"),
             (None, 10, 20, 9, 20, "probe allows 20m"),
             (
                 None,
@@ -106,7 +106,7 @@ mod tests {
             ),
             (None, 10, 60, 0, 45, "allows 60m, of which 45m count"),
             (None, 10, 0, 40, 45, "took 40m"),
-            (None, 90, 120, 120, 90, "--surge-timeout is 90m"),
+            (None, 90, 120, 120, 90, "the controller's --surge-timeout is 90m"),
             (Some(1), 10, 20, 15, 1, "the workload's surge-timeout is 60s"),
             (Some(120), 10, 0, 0, 120, "the workload's surge-timeout is 120m"),
         ] {

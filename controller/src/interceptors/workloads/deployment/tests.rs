@@ -616,7 +616,11 @@ fn only_a_running_replacement_gets_longer_and_its_time_counts_from_its_node() {
         (|_| {}, 1801, "00:30:01Z at most: the old pod took 15m"),
         (|pod| pod.bound_at = Some(at(481)), 2281, "00:38:01Z"),
         (|pod| pod.bound_at = Some(at(9000)), 2401, "00:40:01Z"),
-        (unschedulable, 601, "00:10:01Z at most: --surge-timeout is 10m"),
+        (
+            unschedulable,
+            601,
+            "00:10:01Z at most: the controller's --surge-timeout is 10m",
+        ),
         (|pod| pod.is_failing = true, 601, "--surge-timeout"),
     ];
     for (change, end, words) in cases {
