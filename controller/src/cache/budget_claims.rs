@@ -42,20 +42,12 @@ pub fn may_bind(stores: &Stores, pod: &Pod) -> bool {
     !holders(stores, pod).is_empty()
 }
 
-/// Admits another program's eviction if the pod's PDB has a disruption to spare. Else it returns why not, as a clause.
-#[must_use]
-pub fn admit(context: &Context, pod: &Pod, is_dry_run: bool) -> Option<String> {
-    admit_beside(context, pod, is_dry_run, |_| true)
-}
-
-/// Admits the eviction for a request in the same way, unless its pod ends in any case. Else it returns why the pod stays.
+/// Admits the eviction for a request, or returns why its pod stays. No claim binds a pod that ends in any case.
 #[must_use]
 pub fn admit_request(context: &Context, request: &EvictionRequest, pod: &Pod) -> Option<Unfinished> {
     let (stores, now) = (&context.stores, context.clock.now());
     let ignores_budgets = request.spec.ignore_budgets_after().is_some_and(|at| at <= now);
-    if ignores_budgets || half_time(stores, request, pod).is_some() {
-        return None;
-    }
+    let may_wait = !ignores_budgets && half_time(stores, request, pod).is_none();
     // An interceptor that holds the other pod back may be waiting for this one to go.
     let moves_on = |holder: &Pod| {
         stores
@@ -69,7 +61,7 @@ pub fn admit_request(context: &Context, request: &EvictionRequest, pod: &Pod) ->
                 active.any(|name| name == IMPERATIVE_EVICTION) || now < moves_until(stores, &theirs, holder)
             })
     };
-    let cause = admit_beside(context, pod, false, moves_on)?;
+    let cause = admit(context, pod, false, |holder| may_wait && moves_on(holder))?;
     Some(Unfinished {
         reason: Some(Reason::Budget),
         message: format!("The eviction must wait: {cause}."),
@@ -77,13 +69,12 @@ pub fn admit_request(context: &Context, request: &EvictionRequest, pod: &Pod) ->
     })
 }
 
-/// `binds` says whether the claim of a pod with a slot counts.
-fn admit_beside(
-    context: &Context,
-    pod: &Pod,
-    is_dry_run: bool,
-    binds: impl Fn(&Pod) -> bool,
-) -> Option<String> {
+/// Admits an eviction if the pod's PDB has a disruption to spare. Else it returns why not, as a clause.
+///
+/// `binds` says whether the claim of a pod with a slot counts. An eviction that no claim binds is remembered too, since it takes
+/// a disruption from those that are bound.
+#[must_use]
+pub fn admit(context: &Context, pod: &Pod, is_dry_run: bool, binds: impl Fn(&Pod) -> bool) -> Option<String> {
     let (stores, now) = (&context.stores, context.clock.now());
     let holders = holders(stores, pod);
     if holders.is_empty() {
@@ -94,7 +85,6 @@ fn admit_beside(
     let mut members = stores.pods.in_namespace(pod.namespace());
     members.retain(|other| other.uid() != pod.uid() && stores.selectors.budget_selects(&budget, other));
     let has_claim = |member: &Pod| holders.contains(member.uid()) && binds(member);
-    let holder = members.iter().find(|member| has_claim(member))?;
     let desired = usize::try_from(budget.status.as_ref()?.desired_healthy?).ok()?;
 
     // Pods are counted here, since the PDB's status lags behind a hand-over that ends readiness.
@@ -103,7 +93,9 @@ fn admit_beside(
         let is_leaving = has_claim(member) || admitted.contains_key(member.uid());
         member.is_ready() && !member.is_terminating() && !is_leaving
     };
-    if members.iter().filter(|member| stays(member)).count() < desired {
+    if let Some(holder) = members.iter().find(|member| has_claim(member))
+        && members.iter().filter(|member| stays(member)).count() < desired
+    {
         return Some(format!(
             "the disruption that PodDisruptionBudget {} allows is taken by pod {}, whose hook has started",
             budgets::name(&budget),

@@ -274,10 +274,8 @@ impl Bridge {
         let is_doomed = drain.is_some_and(|drain| drain.terms.notice.is_some());
         // Without the server the slots of hooks are stale, and would hold evictions for as long as it is away.
         let is_stale = || self.server.outage().is_some_and(|outage| outage.is_too_long());
-        if !is_doomed
-            && let Some(cause) = budget_claims::admit(&self.context, pod, review.is_dry_run)
-            && !is_stale()
-        {
+        let binds = |_: &Pod| !is_doomed && !is_stale();
+        if let Some(cause) = budget_claims::admit(&self.context, pod, review.is_dry_run, binds) {
             return (
                 "claimed",
                 later(&format!("pod {} must wait: {cause}", name_of(pod))),
@@ -314,14 +312,14 @@ impl Bridge {
         let written = self.writer.start(eviction, asked, is_paced);
         let written = written.by(eviction.until).await;
         // A request that cannot be canceled goes on without the write.
-        let goes_on = eviction
+        let needs_no_write = eviction
             .request
             .is_some_and(|request| !request.is_finished() && request.is_cancellation_forbidden());
         // The descheduler counts only evictions in progress against its limits, and would go on to request every pod.
-        let may_go_on = review.is_by_descheduler && written == Written::Pending;
-        let Some(outage) = self.server.outage_for(pod, goes_on) else {
+        let is_presumed_stored = review.is_by_descheduler && written == Written::Pending;
+        let Some(outage) = self.server.outage_for(pod, needs_no_write) else {
             return Ok(match written {
-                _ if goes_on || may_go_on => ("waiting", wait.answer(&name)),
+                _ if needs_no_write || is_presumed_stored => ("waiting", wait.answer(&name)),
                 Written::Stored => ("waiting", wait.answer(&name)),
                 Written::Pending => (
                     "waiting",
@@ -335,7 +333,7 @@ impl Bridge {
             && replicas::is_replaced(pod, &self.context.stores.pods.in_namespace(pod.namespace()));
         match in_outage(&outage, pod.namespace(), is_replaced) {
             InOutage::Pass(pass) => Ok(self.pass(eviction, drain, pass)),
-            InOutage::Wait if may_go_on => Ok(("waiting", wait.answer(&name))),
+            InOutage::Wait if is_presumed_stored => Ok(("waiting", wait.answer(&name))),
             InOutage::Wait => Ok(("refused", cannot_request(&name, &outage.cause))),
             InOutage::Fail => Err(Failure::Unavailable(outage.cause)),
         }

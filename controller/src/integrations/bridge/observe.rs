@@ -87,8 +87,11 @@ impl Bridge {
             let request = stores.requests.get(pod.namespace(), pod.uid());
             matches!(request.as_deref().and_then(by_request), Some(Verdict::Pass(_)))
         };
+        // An unready replica would pass without a surge, but it may have become ready a moment ago.
+        let is_unready_replica = |pod: &Pod| !pod.is_ready() && pod.controller_owner().is_some();
         if let Some(pod) = &cached
             && !is_done(pod)
+            && !is_unready_replica(pod)
             && passes_anyway(pod, review.precondition.as_deref()).is_none()
         {
             return cached;

@@ -81,6 +81,12 @@ fn intercepted() -> Value {
     json!({"metadata": {"annotations": {"evictionrequest.coordination.k8s.io/interceptors": "a.example.com"}}})
 }
 
+fn ready_and_intercepted() -> Value {
+    let mut pod = intercepted();
+    pod["status"] = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    pod
+}
+
 /// A request of the pod, changed by a merge patch.
 fn request(patch: &Value) -> Value {
     let mut request = json!({
@@ -617,7 +623,7 @@ async fn only_a_rejected_attempt_confirms_that_the_caller_accepts_a_failure() {
 /// The outcome of an eviction of `web` on this node, while the server has a request of the bridge for its sibling.
 async fn beside_a_sibling(node: Value, is_cached: bool, patch: &Value, caller: &Value) -> &'static str {
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "set", "controller": true});
-    let mut member = intercepted();
+    let mut member = ready_and_intercepted();
     merge(
         &mut member,
         &json!({"metadata": {"ownerReferences": [owner], "labels": {"app": "web"}}}),
@@ -694,7 +700,7 @@ async fn drains_and_the_descheduler_request_all_pods_of_a_workload_at_once() {
 async fn the_replica_sets_of_one_owner_are_one_workload() {
     let owner = |kind: &str, name: &str| json!([{"apiVersion": "v1", "kind": kind, "name": name, "uid": name, "controller": true}]);
     let member = |name: &str, uid: &str, set: &str| {
-        let mut member = intercepted();
+        let mut member = ready_and_intercepted();
         let metadata = json!({"name": name, "uid": uid, "ownerReferences": owner("ReplicaSet", set)});
         merge(&mut member, &json!({ "metadata": metadata }));
         member

@@ -499,21 +499,42 @@ async fn a_hand_over_keeps_its_disruption_from_evictions_on_any_node() {
 
 #[tokio::test(start_paused = true)]
 async fn an_eviction_by_the_controller_takes_the_spare_disruption_from_the_bridge() {
-    let stores = stores(&replica("StatefulSet", 1, "one"), None);
-    for number in 2..=4 {
-        stores.pods.put(pod(&replica("StatefulSet", number, "one")));
+    let evicting = json!({"activeInterceptors": ["imperative-eviction.k8s.io"]});
+    // Without a request of the holder, its claim binds the bridge, but not the controller.
+    for theirs in [
+        Some(json!({"metadata": {"name": "uid-2"}, "status": evicting})),
+        None,
+    ] {
+        let stores = stores(&replica("StatefulSet", 1, "one"), theirs.as_ref().map(request));
+        for number in 2..=4 {
+            stores.pods.put(pod(&replica("StatefulSet", number, "one")));
+        }
+        stores.budgets.put(typed(budget(4, 2)));
+        stores.hooks.put(typed(hook("http", "Running", "uid-2")));
+        let (bridge, _, _) = on_node(stores, &json!({}));
+        let (request, evicted) = (typed(json!({})), pod(&replica("StatefulSet", 3, "one")));
+        assert_eq!(
+            budget_claims::admit_request(&bridge.context, &request, &evicted),
+            None
+        );
+        assert_eq!(outcome(&bridge, &json!({})).await, "claimed", "{theirs:?}");
     }
-    stores.budgets.put(typed(budget(4, 2)));
-    stores.hooks.put(typed(hook("http", "Running", "uid-2")));
-    let status = json!({"activeInterceptors": ["imperative-eviction.k8s.io"]});
-    stores.requests.put(typed(request(
-        &json!({"metadata": {"name": "uid-2"}, "status": status}),
-    )));
-    let (bridge, _, _) = on_node(stores, &json!({}));
-    let (request, evicted) = (typed(json!({})), pod(&replica("StatefulSet", 3, "one")));
-    assert_eq!(
-        budget_claims::admit_request(&bridge.context, &request, &evicted),
-        None
-    );
-    assert_eq!(outcome(&bridge, &json!({})).await, "claimed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cache_is_not_trusted_to_show_that_a_replica_is_unready() {
+    let ready = replica("StatefulSet", 1, "one");
+    let unready = all(&[&ready, &json!({"status": {"conditions": []}})]);
+    for (latest, expected) in [(ready, "claimed"), (unready.clone(), "no_interceptors")] {
+        let stores = stores(&unready, None);
+        stores.pods.put(pod(&replica("StatefulSet", 2, "one")));
+        stores.budgets.put(typed(budget(2, 1)));
+        stores.hooks.put(typed(hook("http", "Running", "uid-2")));
+        let latest = all(&[&json!({"metadata": {"namespace": "shop"}}), &latest]);
+        let (bridge, _, _) = bridge(stores, move |request| match request.last_segment() {
+            "web" => (200, latest.clone()),
+            _ => answers(request),
+        });
+        assert_eq!(outcome(&bridge, &json!({})).await, expected);
+    }
 }

@@ -94,12 +94,20 @@ async fn slow_writes_outlive_their_reviews_and_are_no_outage() {
 
 #[tokio::test(start_paused = true)]
 async fn the_descheduler_is_told_that_a_slow_write_is_an_eviction_in_progress() {
-    for (annotations, is_in_progress) in [
-        (json!({"requested-by": "sigs.k8s.io/descheduler"}), true),
-        (json!({}), false),
+    let descheduler = json!({"requested-by": "sigs.k8s.io/descheduler"});
+    for (annotations, has_failed_before, is_in_progress) in [
+        (&descheduler, false, true),
+        (&descheduler, true, true),
+        (&json!({}), false, false),
+        (&json!({}), true, false),
     ] {
         let stores = on_cordoned_node(stores(&intercepted(), None));
         let (bridge, _, _) = slow(stores, "PATCH", Duration::from_millis(1200));
+        if has_failed_before {
+            bridge
+                .server
+                .record_write("uid-1", Err(&crate::runtime::api::Error::Timeout(ANSWER_TIME)));
+        }
         let asked = review(&json!({"request": {"object": {"metadata": {"annotations": annotations}}}}));
         let Ok((_, Answer::Later { message })) = bridge.ask(&asked).await else {
             panic!("it waits")
