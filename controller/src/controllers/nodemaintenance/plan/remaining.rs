@@ -93,6 +93,11 @@ impl<'a> Remaining<'a> {
         self.next_entry.is_none() && !self.returning.values().any(|one| one.is_settling)
     }
 
+    /// Whether no pod is left, but a successor may still follow.
+    pub(super) fn is_only_settling(&self) -> bool {
+        self.next_entry.is_none() && !self.is_empty()
+    }
+
     /// Whether something is left that a node has to wait for at this entry.
     pub(super) fn has_targets_at(&self, entry: Option<&PlanPosition>) -> bool {
         self.next_entry

@@ -28,6 +28,8 @@ const MAX_NAMED: usize = 10;
 
 /// The message of nodes whose pods are gone, during `loadBalancers.delaySeconds`.
 const LOAD_BALANCER_MESSAGE: &str = "Waiting for load balancers.";
+/// The message of nodes whose pods are gone, while a controller that ignores the cordon may create another.
+const SETTLING_MESSAGE: &str = "Waiting to see whether evicted pods come back.";
 
 /// The first names, and how many more there are.
 pub(crate) fn first_names(names: impl IntoIterator<Item: ToString, IntoIter: ExactSizeIterator>) -> String {
@@ -53,6 +55,9 @@ pub(super) fn node_message(progress: &Progress<'_>, one: NodeProgress<'_>) -> St
     }
     if one.awaits_load_balancers().is_some() {
         return LOAD_BALANCER_MESSAGE.to_owned();
+    }
+    if one.remaining.is_only_settling() {
+        return SETTLING_MESSAGE.to_owned();
     }
     let limiting = progress.entries.limiting(one.node.id);
     if !one.has_targets() && one.node.unconfirmed.is_none() {
@@ -84,6 +89,9 @@ pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Mainten
     if only_load_balancers_remain(&nodes) {
         return LOAD_BALANCER_MESSAGE.to_owned();
     }
+    if only_settling_remains(&nodes) {
+        return SETTLING_MESSAGE.to_owned();
+    }
     if !nodes.iter().any(NodeProgress::has_targets) {
         let mut awaited = progress.awaited[id].clone();
         awaited.remove(&id);
@@ -100,6 +108,11 @@ pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Mainten
 
 fn only_load_balancers_remain(nodes: &[NodeProgress<'_>]) -> bool {
     nodes.iter().all(NodeProgress::is_vacated) && !nodes.iter().all(NodeProgress::is_drained)
+}
+
+fn only_settling_remains(nodes: &[NodeProgress<'_>]) -> bool {
+    let mut left = nodes.iter().filter(|one| !one.remaining.is_empty()).peekable();
+    left.peek().is_some() && left.all(|one| one.remaining.is_only_settling())
 }
 
 fn names(cluster: &Cluster<'_>, maintenances: &BTreeSet<MaintenanceId>) -> String {
@@ -174,6 +187,8 @@ fn summarize(
             |one: &NodeProgress<'_>| one.remaining.detach.iter().any(|detach| !detach.has_timed_out);
         let message = if only_load_balancers_remain(nodes) {
             LOAD_BALANCER_MESSAGE
+        } else if only_settling_remains(nodes) {
+            SETTLING_MESSAGE
         } else if nodes.iter().all(|one| one.remaining.is_empty()) {
             if nodes.iter().all(|one| one.node.is_unschedulable) {
                 "No targeted pods are known on the selected nodes."

@@ -178,6 +178,14 @@ fn node_is_drained_when_no_successor_follows() {
     assert!(scenario.evict());
     scenario.cluster.settle();
     assert!(!scenario.is_drained());
+    let status = scenario.cluster.status(scenario.maintenance);
+    for message in [
+        scenario.message(),
+        &status.drain_status.as_ref().unwrap().drain_message,
+        &status.node_statuses[0].drain_message,
+    ] {
+        assert!(message.contains("whether evicted pods come back"), "{message}");
+    }
     let plan = scenario.cluster.execute();
     let settled = scenario.cluster.now().checked_add(SETTLING).unwrap();
     assert_eq!(plan.next, Some(settled));
