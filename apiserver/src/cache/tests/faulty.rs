@@ -19,6 +19,8 @@ pub(super) struct Faults {
     pub(super) break_off: AtomicBool,
     /// Watches cannot be started.
     pub(super) deaf: AtomicBool,
+    /// Tells of each watch that could not be started.
+    pub(super) refused: tokio::sync::Notify,
     /// Damaged values show as sealed, and reads of them wait for ever.
     pub(super) locks: AtomicBool,
     pub(super) watches: AtomicUsize,
@@ -86,6 +88,7 @@ impl Store for FaultyStore {
 
     async fn watch(&self, range: &KeyRange, first: Revision) -> Result<FaultyEvents, StoreError> {
         if self.faults.deaf.load(Ordering::Relaxed) {
+            self.faults.refused.notify_one();
             return Err(StoreError::Busy {
                 retry_after: Duration::from_millis(1),
             });

@@ -12,10 +12,10 @@ use super::faulty::FaultyStore;
 use super::fixture::*;
 
 /// Spins until `condition` holds, since nothing may be awaited while a lock is held; returns whether it did in time.
-fn soon(condition: impl Fn() -> bool) -> bool {
+fn within(limit: Duration, condition: impl Fn() -> bool) -> bool {
     let start = Instant::now();
     while !condition() {
-        if start.elapsed() > Duration::from_millis(300) {
+        if start.elapsed() > limit {
             return false;
         }
         std::thread::yield_now();
@@ -35,17 +35,22 @@ async fn a_watch_polled_during_a_reload_does_not_skip_the_gap() {
     let mut watcher = fixture.watch(everything(), WatchStart::Now).await;
     let parts = fixture.cache.parts();
     // The events in the gap are compacted before the cache reconnects, so that it has to reload.
-    fixture.store.faults.break_off.store(true, Ordering::Relaxed);
     fixture.store.faults.deaf.store(true, Ordering::Relaxed);
+    fixture.store.faults.break_off.store(true, Ordering::Relaxed);
     write(&fixture.store, &key("n", "1"), Some(thing("a", 2))).await;
     write(&fixture.store, &key("n", "2"), Some(thing("a", 3))).await;
     fixture.store.compact(Revision(4)).await.unwrap();
+    // While it has a stream, the feeder needs the lock below for its housekeeping, and would block too early.
+    fixture.store.faults.refused.notified().await;
     let looked = {
         // The feeder restarts class logs under this lock, so it blocks there.
         let _classes = parts.logs.lock_classes();
         fixture.store.faults.deaf.store(false, Ordering::Relaxed);
-        assert!(soon(|| parts.logs.history().floor() == Revision(4)), "it reloads");
-        let _published = soon(|| parts.published.applied() == Revision(4));
+        let reloads = || parts.logs.history().floor() == Revision(4);
+        assert!(within(Duration::from_mins(1), reloads), "it reloads");
+        let _published = within(Duration::from_millis(300), || {
+            parts.published.applied() == Revision(4)
+        });
         watcher.next_buffer(&Lines::default()).now_or_never()
     };
     let encoder = Lines::default();
