@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Fails if a program written against the library crates of the last release, with their default features or with any
-# that the release had, may no longer compile.
+# Fails if a program written against the library crates of the last release, with their default features, without
+# them, or with any that the release had, may no longer compile.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -13,7 +13,7 @@ RUSTUP_TOOLCHAIN=$(rustup show active-toolchain | cut -d ' ' -f 1)
 export RUSTUP_TOOLCHAIN
 
 # Each feature v0_N is compared by itself: a field that is new behind one of them breaks the programs that enable just that one.
-mapfile -t variants < <(echo default && sed -n 's/^\(v0_[0-9]*\) = .*/\1/p' "$release/client/Cargo.toml")
+mapfile -t variants < <(printf '%s\n' default no-default && sed -n 's/^\(v0_[0-9]*\) = .*/\1/p' "$release/client/Cargo.toml")
 
 # describe CHECKOUT DIRECTORY: writes the rustdoc JSON of the crates for each variant. Left to itself, cargo-semver-checks would
 # compile the dependencies once for each crate and checkout.
@@ -24,19 +24,22 @@ describe() (
   rm -rf "$CARGO_TARGET_DIR/doc" "$2" "$2.new"
   mkdir "$2.new"
   for variant in "${variants[@]}"; do
-    features=()
-    # A bare name applies to every package that has such a feature.
-    [ "$variant" = default ] || features=("$variant" conformance failpoints)
+    case $variant in
+      default) features=() ;;
+      no-default) features=(--no-default-features) ;;
+      # A bare name applies to every package that has such a feature.
+      *) features=("--features=$variant,conformance,failpoints") ;;
+    esac
     # Not --workspace, which would turn on the features of unreleased fields.
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow" \
-      "$root/storage/rocksdb/cargo.sh" doc --quiet --locked --lib --no-deps "${crates[@]/#/--package=}" "${features[@]/#/--features=}"
+      "$root/storage/rocksdb/cargo.sh" doc --quiet --locked --lib --no-deps "${crates[@]/#/--package=}" "${features[@]}"
     mv "$CARGO_TARGET_DIR/doc" "$2.new/$variant"
   done
   mv "$2.new" "$2"
 )
 
 baseline=$release/api-$RUSTUP_TOOLCHAIN current=$CARGO_TARGET_DIR/current
-[ -d "$baseline/default" ] || describe "$release" "$baseline"
+[ -d "$baseline/no-default" ] || describe "$release" "$baseline"
 describe "$root" "$current"
 status=0
 for variant in "${variants[@]}"; do
