@@ -55,6 +55,10 @@ async fn drain(cluster: &Installation<'_>, node: &str) -> Result<()> {
     .await
 }
 
+fn is_labeled(node: &Value) -> bool {
+    node["metadata"]["labels"][CORDONED].is_string()
+}
+
 #[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn controllers_stay_off_a_drained_node_and_start_after_an_uncordon_or_under_maintenances() -> Result<()>
@@ -98,7 +102,6 @@ async fn controllers_stay_off_a_drained_node_and_start_after_an_uncordon_or_unde
         cluster.drydock.start_part(Part::Controller).await?;
         for is_cordoned in [false, true] {
             cluster.set_unschedulable("second", is_cordoned).await?;
-            let is_labeled = |node: &Value| node["metadata"]["labels"][CORDONED].is_string();
             cluster
                 .until(&path("Node", "", "second"), |node| {
                     is_labeled(node) == is_cordoned
@@ -138,7 +141,6 @@ async fn a_denied_label_holds_up_no_other_node_and_is_written_once_it_is_allowed
         .await?;
 
         let installer = cluster.run("--certificates=external")?;
-        let is_labeled = |node: &Value| node["metadata"]["labels"][CORDONED].is_string();
         // No later change of the node may repeat the write, so its taint has to be there first.
         cluster.set_unschedulable("denied", true).await?;
         cluster.until(&denied, |node| node["spec"]["taints"].to_string().contains("unschedulable")).await?;

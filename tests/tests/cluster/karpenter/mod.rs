@@ -76,11 +76,7 @@ async fn twenty_nodes_drift_and_are_consolidated_without_a_missing_replica_or_an
         Box::pin(drift_and_consolidate(&bridged)),
         Box::pin(drift_and_consolidate(&plain))
     )?;
-    let aborts = format!(
-        "{}?fieldSelector=reason%3DSurgeAborted",
-        bridged.path("Event", "")
-    );
-    let aborts = json!(bridged.list(&aborts).await?);
+    let aborts = json!(bridged.list(&bridged.aborts()).await?);
     for (surged, plain) in surged.iter().zip(&plain) {
         let both = format!("{surged:?} against {plain:?}, with these aborts: {aborts}");
         ensure!(surged.short.is_empty() && !plain.short.is_empty(), "{both}");

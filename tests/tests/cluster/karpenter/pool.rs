@@ -97,6 +97,11 @@ impl Pool {
         Ok(pod)
     }
 
+    /// The path of the Events about surges that were aborted.
+    pub(super) fn aborts(&self) -> String {
+        format!("{}?fieldSelector=reason%3DSurgeAborted", self.path("Event", ""))
+    }
+
     pub(super) fn node_of(&self, pod: &Value) -> Result<String> {
         Ok(self.path("Node", &text(&pod["spec"]["nodeName"])?))
     }

@@ -128,8 +128,7 @@ async fn a_refusal_aborts_a_surge(cluster: &Cluster) -> Result<()> {
     let pool = Pool::bridged(cluster, "limited", json!({"limits": {"cpu": 4}})).await?;
     let pod = pool.web(2).await?;
     pool.drain_node_of(&pod).await?;
-    let aborts = format!("{}?fieldSelector=reason%3DSurgeAborted", pool.path("Event", ""));
-    pool.shows(&aborts, "SurgeAborted").await?;
+    pool.shows(&pool.aborts(), "SurgeAborted").await?;
     pool.ready_pods(1).await?;
     pool.change(json!({"limits": {"cpu": 8}})).await?;
     let cost = pool.rests_without_node_of(&pod).await?;
