@@ -10,6 +10,28 @@ use anyhow::{Context as _, Result, ensure};
 /// # Errors
 /// The page cannot be read, or has no such block.
 pub fn blocks(page: &str, label: &str) -> Result<Vec<String>> {
+    let blocks = fenced(page, label)?.into_iter();
+    Ok(blocks.map(|(_, body)| body).collect())
+}
+
+/// The lines of the blocks with the label `commands`, each with its exit code: 0, or as in `sh exit=8 test=commands`.
+///
+/// # Errors
+/// The page cannot be read, has no such block, or an exit code is no number.
+pub fn commands(page: &str) -> Result<Vec<(String, i32)>> {
+    let mut commands = Vec::new();
+    for (info, body) in fenced(page, "commands")? {
+        let stated = info.split(' ').find_map(|word| word.strip_prefix("exit="));
+        let code = stated
+            .map_or(Ok(0), str::parse)
+            .with_context(|| format!("{page}: {info}"))?;
+        commands.extend(body.lines().map(|line| (line.to_owned(), code)));
+    }
+    Ok(commands)
+}
+
+/// The text behind the opening fence, and the body, of each block with this label.
+fn fenced(page: &str, label: &str) -> Result<Vec<(String, String)>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
     let text = std::fs::read_to_string(path).with_context(|| format!("read {page}"))?;
     let blocks = labeled(&text, label);
@@ -30,7 +52,7 @@ pub fn block(page: &str, label: &str) -> Result<String> {
     Ok(blocks.concat())
 }
 
-fn labeled(text: &str, label: &str) -> Vec<String> {
+fn labeled(text: &str, label: &str) -> Vec<(String, String)> {
     let suffix = format!(" test={label}");
     let (mut lines, mut blocks) = (text.lines(), Vec::new());
     while let Some(line) = lines.next() {
@@ -40,7 +62,7 @@ fn labeled(text: &str, label: &str) -> Vec<String> {
         if info.ends_with(&suffix) {
             let body = lines.by_ref().take_while(|line| line.trim() != "```");
             let body = body.flat_map(|line| [line.strip_prefix(indent).unwrap_or(line), "\n"]);
-            blocks.push(body.collect());
+            blocks.push((info.to_owned(), body.collect()));
         }
     }
     blocks

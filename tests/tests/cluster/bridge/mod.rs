@@ -26,8 +26,8 @@ use tokio::time::timeout;
 
 use crate::controller::monitoring::token;
 use crate::fixture::{
-    Actor, Build as _, Cluster, GUARD, Scope, TIMEOUT, commands, condition, interceptor, is_active, is_true,
-    name, node, path_of, pdb, pod, request_of, text, texts,
+    Actor, Build as _, Cluster, GUARD, Scope, TIMEOUT, condition, interceptor, is_active, is_true, name,
+    node, path_of, pdb, pod, request_of, text, texts,
 };
 use crate::plugin::Plugin;
 
@@ -305,7 +305,7 @@ async fn the_pages_about_other_programs_can_be_followed() -> Result<()> {
     let ledger = scope.create(guarded("ledger-0")).await?;
     evict_until_requested(&scope, "ledger-0").await?;
     let plugin = Plugin::new(&cluster).await?;
-    for (line, _) in commands("docs/integrations/eviction-bridge.md")? {
+    for (line, _) in manual::commands("docs/integrations/eviction-bridge.md")? {
         let words = line.strip_prefix("kubectl ").context("a kubectl command")?;
         let output = timeout(TIMEOUT, plugin.kubectl_command(words).output())
             .await

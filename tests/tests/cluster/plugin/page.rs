@@ -6,7 +6,7 @@ use drydock_tests::manual;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::fixture::{Cluster, TIMEOUT, commands, repository};
+use crate::fixture::{Cluster, TIMEOUT, repository};
 use crate::plugin::{Plugin, application};
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn the_page_of_the_plugin_can_be_followed() -> Result<()> {
     let folder = tempfile::tempdir().context("a folder")?;
     std::fs::write(folder.path().join("plan.yaml"), manual::block(page, "plan")?)
         .context("write the plan")?;
-    for (line, code) in commands(page)? {
+    for (line, code) in manual::commands(page)? {
         let words = line
             .strip_prefix("kubectl ")
             .with_context(|| format!("{line} is no kubectl command"))?;
