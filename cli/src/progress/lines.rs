@@ -79,26 +79,39 @@ fn nodes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
     for node in &after.nodes {
         let known = nodes.get(node.name.as_str());
         let key = |one: &NodeProgress| (one.left, one.terminating, one.is_cordoned);
-        if known.is_some_and(|known| key(known) == key(node)) {
-            continue;
+        if known.is_none_or(|known| key(known) != key(node)) {
+            lines.push(counts(after, node));
         }
-        let state = match (node.left, node.is_cordoned) {
-            (0, true) if after.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
-            (0, true) if after.stage == Stage::Drain => "no pods left",
-            (_, true) => "cordoned",
-            (_, false) => after.returned(node).unwrap_or("not cordoned"),
-        };
-        lines.push(match (node.left, node.terminating) {
-            (0, _) => format!("{}: {state}", node.name),
-            (left, 0) => format!("{}: {state}, {} left", node.name, counted(left, "pod")),
-            (left, terminating) => format!(
-                "{}: {state}, {} left, {terminating} terminating",
-                node.name,
-                counted(left, "pod")
-            ),
-        });
+        if let Some(wait) = wait_without_pods(node)
+            && known.and_then(|known| wait_without_pods(known)) != Some(wait)
+        {
+            lines.push(printable(&format!("{}: {wait}", node.name)));
+        }
     }
     lines
+}
+
+/// What an empty node still waits for, such as load balancers. No line about a pod would explain that pause.
+fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
+    (node.left == 0 && node.message.starts_with("Waiting")).then_some(&node.message)
+}
+
+fn counts(snapshot: &Snapshot, node: &NodeProgress) -> String {
+    let state = match (node.left, node.is_cordoned) {
+        (0, true) if snapshot.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
+        (0, true) if snapshot.stage == Stage::Drain => "no pods left",
+        (_, true) => "cordoned",
+        (_, false) => snapshot.returned(node).unwrap_or("not cordoned"),
+    };
+    match (node.left, node.terminating) {
+        (0, _) => format!("{}: {state}", node.name),
+        (left, 0) => format!("{}: {state}, {} left", node.name, counted(left, "pod")),
+        (left, terminating) => format!(
+            "{}: {state}, {} left, {terminating} terminating",
+            node.name,
+            counted(left, "pod")
+        ),
+    }
 }
 
 fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {

@@ -197,6 +197,20 @@ fn lines_tell_changes_and_nothing_else() {
 }
 
 #[test]
+fn an_empty_node_says_once_what_it_waits_for() {
+    let empty = snapshot(&[0, 1]);
+    let mut waiting = empty.clone();
+    for node in &mut waiting.nodes {
+        node.message = "Waiting for load balancers.".to_owned();
+    }
+    assert_eq!(
+        lines::changes(Some(&empty), &waiting),
+        ["worker-00.eu-west-1.example.com: Waiting for load balancers."]
+    );
+    assert!(lines::changes(Some(&waiting), &waiting).is_empty());
+}
+
+#[test]
 fn snapshot_counts_pods_that_have_to_leave() {
     let maintenance: NodeMaintenance = serde_json::from_value(json!({
         "metadata": {"name": "m", "creationTimestamp": "2026-01-01T00:00:00Z"},
