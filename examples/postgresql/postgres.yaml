@@ -80,6 +80,8 @@ spec:
     spec:
       serviceAccountName: postgres
       terminationGracePeriodSeconds: 180
+      # As PID 1, Patroni 3.0 reaps children and logs in a signal handler, which can hang it at a start.
+      shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         fsGroup: 999

@@ -36,7 +36,8 @@ if [ ! -d "$tools" ]; then
   printf '#!/bin/sh\nexec crun --cgroup-manager=disabled "$@"\n' >tools/bin/crun-without-cgroups
   chmod +x tools/bin/{crun-without-cgroups,systemd-*}
 
-  printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | cc -static -x c -o pause -
+  # Like the real one, it reaps the orphans of a pod that shares its process namespace.
+  printf '#include <signal.h>\n#include <unistd.h>\nint main(void) { signal(SIGCHLD, SIG_IGN); for (;;) pause(); }\n' | cc -static -x c -o pause -
   pack=$root/deploy/images/pack.sh
   "$pack" tools/images/pause.tar pause:1 pause
   "$pack" tools/images/busybox.tar busybox:1 "$(find debian -path '*/bin/busybox' -type f)"
