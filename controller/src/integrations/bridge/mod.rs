@@ -39,6 +39,7 @@ mod siblings;
 mod upkeep;
 mod verdict;
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -273,8 +274,8 @@ impl Bridge {
         }
         let is_doomed = drain.is_some_and(|drain| drain.terms.notice.is_some());
         // Without the server the slots of hooks are stale, and would hold evictions for as long as it is away.
-        let is_stale = || self.server.outage().is_some_and(|outage| outage.is_too_long());
-        let binds = |_: &Pod| !is_doomed && !is_stale();
+        let is_stale = LazyCell::new(|| self.server.outage().is_some_and(|outage| outage.is_too_long()));
+        let binds = |_: &Pod| !is_doomed && !*is_stale;
         if let Some(cause) = budget_claims::admit(&self.context, pod, review.is_dry_run, binds) {
             return (
                 "claimed",
