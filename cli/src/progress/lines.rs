@@ -80,7 +80,7 @@ fn nodes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
         let known = nodes.get(node.name.as_str());
         let key = |one: &NodeProgress| (one.left, one.terminating, one.is_cordoned);
         if known.is_none_or(|known| key(known) != key(node)) {
-            lines.push(counts(after, node));
+            lines.push(pods_left_line(after, node));
         }
         if let Some(wait) = wait_without_pods(node)
             && known.and_then(|known| wait_without_pods(known)) != Some(wait)
@@ -96,7 +96,7 @@ fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
     (node.left == 0 && node.message.starts_with("Waiting")).then_some(&node.message)
 }
 
-fn counts(snapshot: &Snapshot, node: &NodeProgress) -> String {
+fn pods_left_line(snapshot: &Snapshot, node: &NodeProgress) -> String {
     let state = match (node.left, node.is_cordoned) {
         (0, true) if snapshot.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
         (0, true) if snapshot.stage == Stage::Drain => "no pods left",
