@@ -274,7 +274,7 @@ impl Report {
         parts.extend((more > 0).then(|| format!("and {more} shorter")));
         (!parts.is_empty()).then(|| {
             format!(
-                "Not observed, since no controller was recording: {}.",
+                "Not observed, since no controller was recording, or its watch was late: {}.",
                 parts.join(", ")
             )
         })

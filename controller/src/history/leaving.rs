@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
+use super::marks::Moment;
 use crate::cache::hooks::selects;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
@@ -89,17 +90,22 @@ pub(super) struct Leaving {
 }
 
 impl Leaving {
-    /// `None` if the pod stays, or the node was in service. `deleted` is the node if it was deleted in its drain.
+    pub(super) const fn moment(&self) -> Moment {
+        Moment {
+            at: self.at,
+            revision: self.revision,
+        }
+    }
+
+    /// `None` if the pod stays, or the node was in service. `marked` is the node as it was last seen in this drain.
     pub(super) fn departure(
         &self,
         stores: &Stores,
         replicas: &Replicas,
-        deleted: Option<&Arc<Node>>,
+        marked: Option<&Arc<Node>>,
     ) -> Option<Departure> {
-        let name = self.pod.spec.node_name.as_ref().filter(|_| !self.stays)?;
-        let states = [self.node.clone(), stores.nodes.get("", name), deleted.cloned()];
-        let node = states.into_iter().flatten().find(|node| is_being_drained(node))?;
-        let site = site(stores, &node)?;
+        let node = self.node.as_ref().filter(|node| is_being_drained(node));
+        let site = site(stores, node.or(marked).filter(|_| !self.stays)?)?;
         // Of the drainers, only a maintenance waits for a pod that it has not requested.
         if self.has_finished && self.request.is_none() && site.maintenances.is_empty() {
             return None;

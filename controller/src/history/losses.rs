@@ -1,14 +1,14 @@
 //! Describes a pod that has stopped serving without leaving a drained node, and finds the drains that may be to blame.
 
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use drydock_drain::history::{Census, Loss, Outcome, Site, Suspect, Workload};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Node;
 
 use super::leaving::{Leaving, has_begun_hand_over, is_own, is_replica, site};
+use super::marks::Marks;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
 
@@ -22,8 +22,8 @@ const OWN_MOVE: SignedDuration = SignedDuration::from_mins(10);
 /// What one pass over all pods finds.
 #[derive(Default)]
 struct Placement {
-    /// By the ID of a workload, a drained node on which it has a pod.
-    drained: HashMap<u32, Arc<Node>>,
+    /// By the ID of a workload, the nodes on which it has a pod, and that are being drained or were recently.
+    drained: HashMap<u32, BTreeSet<String>>,
     /// By node, the pods that are nominated for it or have just been bound to it; under `None`, other pods without a node.
     /// The highest priority comes first.
     arriving: HashMap<Option<String>, Vec<Arc<Pod>>>,
@@ -33,8 +33,7 @@ struct Placement {
 pub(super) struct Surroundings<'a> {
     pub(super) stores: &'a Stores,
     pub(super) census: &'a Census,
-    /// The nodes that are being drained.
-    pub(super) marked: &'a HashMap<String, Arc<Node>>,
+    pub(super) marks: &'a Marks,
     /// Drydock's namespace, and the drained node that one of its pods has left last.
     pub(super) own: (&'a str, Option<&'a (Site, Timestamp)>),
     pub(super) now: Timestamp,
@@ -51,12 +50,9 @@ impl Surroundings<'_> {
         let mut placement = Placement::default();
         for pod in self.stores.pods.all() {
             let node = pod.spec.node_name.as_ref();
-            if let Some(node) = node
-                .and_then(|name| self.marked.get(name))
-                .filter(|_| !pod.is_terminal())
-            {
+            if let Some(node) = node.filter(|name| self.marks.contains(name) && !pod.is_terminal()) {
                 let id = Workload::of(&pod.metadata).id();
-                placement.drained.insert(id, Arc::clone(node));
+                placement.drained.entry(id).or_default().insert(node.clone());
             }
             let is_new = pod
                 .bound_at
@@ -83,11 +79,18 @@ impl Surroundings<'_> {
         let name = pod.spec.node_name.clone()?;
         let suspect = |pod: &Pod| {
             let workload = Workload::of(&pod.metadata);
-            let node = (!self.marked.is_empty()).then(|| placement().drained.get(&workload.id()));
+            let nodes = (!self.marks.is_empty()).then(|| placement().drained.get(&workload.id()));
+            // The pod itself may be gone by now.
+            let mut nodes = pod
+                .spec
+                .node_name
+                .iter()
+                .chain(nodes.flatten().into_iter().flatten());
+            let node = nodes.find_map(|node| self.marks.during(node, leaving.moment()));
             let (namespace, left) = self.own;
             let left =
                 left.filter(|(_, at)| is_own(pod, namespace) && self.now.duration_since(*at) < OWN_MOVE);
-            let site = node.flatten().and_then(|node| site(self.stores, node));
+            let site = node.and_then(|node| site(self.stores, node));
             Suspect {
                 site: site.or_else(|| Some(left?.0.clone())),
                 unstable_since: if is_replica(pod) && !is_own(pod, namespace) {

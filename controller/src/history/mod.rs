@@ -11,6 +11,7 @@
 mod config_map;
 mod leaving;
 mod losses;
+mod marks;
 mod observer;
 mod owners;
 mod recorder;

@@ -1,6 +1,6 @@
 //! Follows pods and nodes in every replica, and knows since when it has missed nothing.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use super::leaving::{
     Leaving, has_begun_hand_over, is_own, is_recorded, is_replica, is_server_unavailable, request_of, site,
 };
 use super::losses::Surroundings;
+use super::marks::{LAG, Marks, revision};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
@@ -27,14 +28,10 @@ use crate::runtime::sync::lock;
 
 /// How often the observer and the recorder work.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// How far the watches of nodes and requests may lag behind that of pods. A drain evicts right after its cordon.
-const LAG: SignedDuration = SignedDuration::from_millis(500);
 /// A process that did not run for this long has seen everything late.
 const STALL: SignedDuration = SignedDuration::from_secs(10);
 /// How long observations are kept for a change of the recorder, whose last write may be a heartbeat ago.
 const MEMORY: SignedDuration = SignedDuration::from_mins(2);
-/// How long the pods of a deleted node may outlast it.
-const ORPHANS: SignedDuration = SignedDuration::from_mins(5);
 /// The bound of each queue.
 const CAPACITY: usize = 8192;
 
@@ -43,9 +40,8 @@ const CAPACITY: usize = 8192;
 pub(super) struct Seen {
     pub(super) census: Census,
     pub(super) occupancy: Occupancy,
-    /// The nodes that are being drained.
-    marked: HashMap<String, Arc<Node>>,
-    /// The last of them that one of Drydock's own pods has left.
+    marks: Marks,
+    /// The last drained node that one of Drydock's own pods has left.
     own_departure: Option<(Site, Timestamp)>,
     /// The pods that have left or stopped serving, on any node, for [`LAG`].
     leaving: VecDeque<Leaving>,
@@ -55,15 +51,13 @@ pub(super) struct Seen {
     pub(super) complete_since: Option<Timestamp>,
     /// Until when.
     pub(super) complete_until: Timestamp,
+    /// Since when something was missing after all, which a late watch has shown.
+    pub(super) missed_since: Option<Timestamp>,
     last_tick: Timestamp,
     is_listing_pods: bool,
     is_listing_nodes: bool,
     /// The resource version of the deletion that the handlers are being told.
     deletion: u64,
-    /// The nodes whose drain has just ended, as they were before, for [`LAG`].
-    returned: HashMap<String, (Arc<Node>, Timestamp)>,
-    /// The nodes that were deleted in their drain.
-    deleted_nodes: HashMap<String, (Arc<Node>, Timestamp)>,
     /// The hooks and interceptors whose deletion a watch has reported.
     pub(super) deleted_hooks: HashSet<String>,
     /// Whether one was created or has gone.
@@ -83,13 +77,6 @@ pub(super) struct Observer {
     pub(super) namespace: String,
     replicas: Arc<Replicas>,
     seen: Mutex<Seen>,
-}
-
-fn revision(pod: &Pod) -> u64 {
-    let version = pod.metadata.resource_version.as_ref();
-    version
-        .and_then(|version| version.parse().ok())
-        .unwrap_or_default()
 }
 
 /// The pod of a request.
@@ -189,32 +176,10 @@ impl Observer {
     }
 
     fn on_node(&self, change: &Change<Node>) {
-        if let Some(node) = change.new.as_ref().filter(|node| is_being_drained(node)) {
-            let mut seen = self.seen();
-            if seen.marked.insert(node.name_any(), Arc::clone(node)).is_none() {
-                // The mark may be gone again before these pods are interpreted.
-                let since = self.context.clock.now() - LAG;
-                let recent = seen.leaving.iter_mut().rev().take_while(|one| one.at >= since);
-                for leaving in recent.filter(|one| one.pod.spec.node_name == node.metadata.name) {
-                    leaving.node = Some(Arc::clone(node));
-                }
-            }
-        } else if let Some(node) = &change.old {
-            let mut seen = self.seen();
-            if let Some((name, marked)) = seen.marked.remove_entry(&node.name_any())
-                && change.new.is_some()
-            {
-                seen.returned.insert(name, (marked, self.context.clock.now()));
-            }
-        }
-        match (&change.old, &change.new) {
-            (Some(node), None) if is_being_drained(node) => {
-                let deleted = (Arc::clone(node), self.context.clock.now());
-                self.seen().deleted_nodes.insert(node.name_any(), deleted);
-            }
-            // An upgrade may bring a node back under its old name.
-            (None, Some(node)) => drop(self.seen().deleted_nodes.remove(&node.name_any())),
-            _ => {}
+        let (now, mut seen) = (self.context.clock.now(), self.seen());
+        if let Some(since) = seen.marks.observe(change.old.as_ref(), change.new.as_ref(), now) {
+            seen.missed_since = seen.missed_since.into_iter().chain([since]).min();
+            seen.miss(now);
         }
     }
 
@@ -265,7 +230,7 @@ impl Observer {
     /// The state of the nodes that are being drained.
     pub(super) fn progress(&self, now: Timestamp) -> Vec<Progress> {
         let stores = &self.context.stores;
-        let marked: Vec<_> = self.seen().marked.values().cloned().collect();
+        let marked: Vec<_> = self.seen().marks.current().cloned().collect();
         let of = |node: &Arc<Node>| Some((node.name_any(), Progress::new(site(stores, node)?, node, now)));
         let mut nodes: BTreeMap<_, _> = marked.iter().filter_map(of).collect();
         if nodes.is_empty() {
@@ -330,19 +295,10 @@ impl Observer {
             return seen.miss(now);
         }
         let mut conditions = last.unwrap_or(pod).status.conditions.iter();
-        // The watch of nodes may be ahead too.
-        let returned = pod
-            .spec
-            .node_name
-            .as_ref()
-            .and_then(|name| seen.returned.get(name));
-        let returned = returned
-            .filter(|(_, at)| now.duration_since(*at) <= LAG)
-            .map(|(node, _)| Arc::clone(node));
         seen.leaving.push_back(Leaving {
             at: now,
-            revision: last.map_or(deletion, |last| revision(last)),
-            node: returned.or_else(node),
+            revision: last.map_or(deletion, |last| revision(&**last)),
+            node: node(),
             is_preempted: conditions.any(PodCondition::is_preempted)
                 || request.as_deref().and_then(Preemption::of).is_some(),
             request,
@@ -363,19 +319,25 @@ impl Observer {
         let surroundings = Surroundings {
             stores,
             census: &seen.census,
-            marked: &seen.marked,
+            marks: &seen.marks,
             own: (&self.namespace, seen.own_departure.as_ref()),
             now,
         };
         let loss = surroundings.losses();
+        let mut dismissed = Vec::new();
         while let Some(leaving) = seen.leaving.pop_front_if(|leaving| leaving.at <= until) {
-            let name = leaving.pod.spec.node_name.as_ref();
-            let deleted = name.and_then(|name| seen.deleted_nodes.get(name));
-            let departure = leaving.departure(stores, &self.replicas, deleted.map(|(node, _)| node));
+            let name = leaving.pod.spec.node_name.as_deref().unwrap_or_default();
+            let marked = seen.marks.during(name, leaving.moment());
+            if marked.is_none() && !leaving.has_finished {
+                dismissed.push((name.to_owned(), leaving.moment()));
+            }
+            let departure = leaving.departure(stores, &self.replicas, marked);
             let departure = departure.map(Observation::Departure);
             seen.observations
                 .extend(departure.or_else(|| loss(&leaving).map(Observation::Loss)));
         }
+        drop(loss);
+        seen.marks.dismiss(dismissed);
     }
 
     /// Turns changes of pods into observations. The last tick of a process does not wait for other watches.
@@ -397,9 +359,7 @@ impl Observer {
         if !is_listing && stores.pods.failure().is_none() && stores.nodes.failure().is_none() {
             seen.complete_until = until;
         }
-        seen.deleted_nodes
-            .retain(|_, (_, at)| now.duration_since(*at) < ORPHANS);
-        seen.returned.retain(|_, (_, at)| now.duration_since(*at) <= LAG);
+        seen.marks.expire(now);
         seen.occupancy.expire(now);
         self.interpret(&mut seen, until, now);
         while let Some(oldest) = seen.observations.front().map(Observation::at)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drydock_drain::history::{Effect, History, Outcome, Watermark};
 use drydock_machinery::clock::ManualClock;
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -193,6 +193,86 @@ async fn a_deletion_counts_if_a_brief_cordon_is_seen_just_before_or_after_it() {
         world.pass(3, Some(&mut recorder)).await;
         assert_eq!(world.outages().len(), outages, "{is_before} {pause}");
     }
+}
+
+impl World {
+    /// The next version of a node, which no watch has shown yet.
+    fn node(&mut self, name: &str, is_cordoned: bool) -> Event<Node> {
+        self.revision += 1;
+        let metadata = json!({"name": name, "resourceVersion": self.revision.to_string()});
+        Event::Apply(typed(
+            json!({"metadata": metadata, "spec": {"unschedulable": is_cordoned}}),
+        ))
+    }
+}
+
+#[tokio::test]
+async fn a_late_watch_of_pods_still_shows_what_happened_between_cordon_and_uncordon() {
+    let mut world = World::new(&Value::Null);
+    let (observer, clients) = (
+        world.start(&["before", "left", "failed", "after"]),
+        world.clients.clone(),
+    );
+    let mut recorder = recorder(&observer, &clients).await;
+    let mut late = vec![Event::Apply(world.pod("before", &pending()))];
+    let cordon = world.node("one", true);
+    late.push(Event::Delete(world.pod("left", &json!({}))));
+    late.extend(["left", "failed"].map(|name| Event::Apply(world.pod(name, &pending()))));
+    let uncordon = world.node("one", false);
+    late.push(Event::Apply(world.pod("after", &pending())));
+    for event in [cordon, uncordon] {
+        world.replicas[0].0.nodes.deliver(event);
+        world.pass(20, Some(&mut recorder)).await;
+    }
+    for event in late {
+        world.replicas[0].0.pods.deliver(event);
+    }
+    world.pass(3, Some(&mut recorder)).await;
+    let down: Vec<_> = world.outages().into_iter().map(|(name, ..)| name).collect();
+    assert_eq!(down, ["left", "failed"]);
+}
+
+#[tokio::test]
+async fn a_cordon_that_is_seen_after_its_pods_have_left_is_a_gap() {
+    for (node, is_cordon_first, expected) in [
+        ("one", true, Some((5, 25))),
+        ("one", false, None),
+        ("two", true, None),
+    ] {
+        let mut world = World::new(&Value::Null);
+        let (observer, clients) = (world.start(&["db"]), world.clients.clone());
+        let mut recorder = recorder(&observer, &clients).await;
+        world.pass(5, Some(&mut recorder)).await;
+        let cordon = is_cordon_first.then(|| world.node(node, true));
+        world.deliver(Event::Delete, "db", &json!({}));
+        world.pass(20, Some(&mut recorder)).await;
+        let cordon = cordon.unwrap_or_else(|| world.node(node, true));
+        world.replicas[0].0.nodes.deliver(cordon);
+        world.pass(3, Some(&mut recorder)).await;
+        let gaps = world.history().gaps.into_iter();
+        let gaps = gaps.map(|gap| (gap.from.as_second() - START, gap.until.as_second() - START));
+        assert_eq!(
+            gaps.collect::<Vec<_>>(),
+            Vec::from_iter(expected),
+            "{node} {is_cordon_first}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn nodes_in_an_etcd_of_their_own_do_not_seem_to_be_late() {
+    let mut world = World::new(&Value::Null);
+    let cordon = world.node("one", true);
+    world.revision = 1_000_000;
+    let (observer, clients) = (world.start(&["old", "recent"]), world.clients.clone());
+    let mut recorder = recorder(&observer, &clients).await;
+    for (name, seconds) in [("old", 300), ("recent", 5)] {
+        world.deliver(Event::Delete, name, &json!({}));
+        world.pass(seconds, Some(&mut recorder)).await;
+    }
+    world.replicas[0].0.nodes.deliver(cordon);
+    world.pass(3, Some(&mut recorder)).await;
+    assert_eq!(world.history().gaps, []);
 }
 
 #[tokio::test]

@@ -170,7 +170,9 @@ impl History {
         let has_gap = from > self.observed_until;
         if has_gap {
             match self.gaps.last_mut() {
-                Some(last) if last.until >= self.observed_until => last.until = from,
+                Some(last) if last.until >= self.observed_until => {
+                    (last.from, last.until) = (last.from.min(self.observed_until), from);
+                }
                 _ => self.gaps.push(Gap {
                     from: self.observed_until,
                     until: from,

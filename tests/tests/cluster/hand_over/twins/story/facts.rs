@@ -15,8 +15,6 @@ use crate::hand_over::twins::plot::Drainer;
 pub(super) struct Facts {
     pub(super) drains: Vec<Drained>,
     pub(super) faults: Vec<Period>,
-    /// The indexes of those in which the watch of pods or of nodes lagged.
-    pub(super) lags: Vec<usize>,
     /// The UIDs of the pods whose eviction by another program has passed.
     pub(super) passed: BTreeSet<String>,
     /// The names of the tasks' pods.

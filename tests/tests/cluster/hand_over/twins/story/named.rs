@@ -26,6 +26,8 @@ pub(crate) const NAMED: &[Named] = named![
     every_node_is_cordoned,
     hook_begins_on_an_unready_member,
     probe_fails_behind_a_closed_pdb,
+    pods_are_seen_after_the_uncordon,
+    cordon_is_seen_after_the_drain,
 ];
 
 /// A Deployment that is surged, with a replica on each of these nodes.
@@ -266,4 +268,32 @@ fn probe_fails_behind_a_closed_pdb() -> Story {
         vec![member("db", vec![hook]), member("queue", Vec::new())],
         acts,
     )
+}
+
+/// A whole drain passes while one watch is late without an error. The report must not say that nothing was down.
+fn drain_during_a_lag(resource: &'static str) -> Story {
+    let db = App {
+        kind: Kind::StatefulSet,
+        ..app("db", &[0])
+    };
+    let acts = vec![
+        (
+            0,
+            Act::Fault(Fault::Lag {
+                resource,
+                seconds: 40,
+            }),
+        ),
+        (5, drain(Drainer::Patient, 0, 20, Ending::Returns)),
+        (30, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+fn pods_are_seen_after_the_uncordon() -> Story {
+    drain_during_a_lag("pods")
+}
+
+fn cordon_is_seen_after_the_drain() -> Story {
+    drain_during_a_lag("nodes")
 }

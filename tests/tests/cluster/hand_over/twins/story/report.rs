@@ -66,12 +66,6 @@ impl Audit<'_> {
         gaps.any(|gap| instant(&gap["from"]) <= until + BLIND && since <= instant(&gap["until"]) + BLIND)
     }
 
-    /// A limit of the report: it does not notice a watch that is late without an error, and then may not connect a pod with its drain.
-    fn is_in_lag(&self, at: Instant) -> bool {
-        let mut lags = self.facts.lags.iter();
-        lags.any(|index| self.facts.faults[*index].reaches(at, BLIND))
-    }
-
     /// The latest time that the report may give for this moment: it has the time at which a watch that lags shows a change.
     fn latest(&self, at: Instant) -> Instant {
         let faults = self.facts.faults.iter();
@@ -145,7 +139,6 @@ impl Audit<'_> {
             };
             ensure!(
                 rows.iter().any(covers)
-                    || self.is_in_lag(since)
                     || is_removed(since - BLIND, until)
                     || self.is_unobserved(since - FOLLOWED, until),
                 "{} was down for {:.0?} without {}, and the report omits it: {report}",
@@ -169,7 +162,7 @@ impl Audit<'_> {
                 let is_running = end.object["status"]["phase"] == "Running";
                 let is_due = is_running && is_eviction(end) && was_drained(self.trial, &end.object);
                 ensure!(
-                    is_named || !is_due || self.is_in_lag(end.seen) || self.is_unobserved(end.seen, end.seen),
+                    is_named || !is_due || self.is_unobserved(end.seen, end.seen),
                     "{task} was evicted, and the report omits it: {report}"
                 );
             }

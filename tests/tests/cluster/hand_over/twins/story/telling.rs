@@ -188,14 +188,6 @@ impl Narrator<'_> {
             Act::Fault(fault) => {
                 let index = self.facts.borrow().faults.len();
                 self.facts.borrow_mut().faults.push(Period::begin());
-                let is_lag = matches!(
-                    fault,
-                    Fault::Lag {
-                        resource: "pods" | "nodes",
-                        ..
-                    }
-                );
-                self.facts.borrow_mut().lags.extend(is_lag.then_some(index));
                 inject(fault).await;
                 self.facts.borrow_mut().faults[index].end();
                 self.note(&format!("{fault:?} is over"));

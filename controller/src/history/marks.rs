@@ -1,0 +1,154 @@
+//! Which drain a change of a pod belongs to, although the watches of pods and nodes may lag behind each other.
+//!
+//! Changes that are seen within [`LAG`] belong together. Beyond that, resource versions give their order, since pods and nodes
+//! nearly always share one etcd. Where they do not, a version of one kind is not likely to lie between two recent ones of the other.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use drydock_drain::node_drain::is_being_drained;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Node;
+use kube::{Resource, ResourceExt as _};
+
+/// How long a change of a pod waits for the watches of nodes and requests. A drain evicts right after its cordon.
+pub(super) const LAG: SignedDuration = SignedDuration::from_millis(500);
+/// How late a watch may be, and how long the pods of a deleted node may outlast it.
+const MEMORY: SignedDuration = SignedDuration::from_mins(5);
+/// How many ended drains of one node are kept.
+const MAX_ENDED: usize = 4;
+/// How many changes of pods on nodes in service are kept.
+const MAX_DISMISSED: usize = 8192;
+
+pub(super) fn revision(object: &impl Resource) -> u64 {
+    let version = object.meta().resource_version.as_ref();
+    version
+        .and_then(|version| version.parse().ok())
+        .unwrap_or_default()
+}
+
+/// When a change was seen, and its resource version.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Moment {
+    pub(super) at: Timestamp,
+    pub(super) revision: u64,
+}
+
+/// A drain whose node has returned to service, or was deleted.
+#[derive(Debug)]
+struct Ended {
+    /// As it was before.
+    node: Arc<Node>,
+    at: Timestamp,
+    /// A change of a pod belongs to the drain if it is in either range.
+    times: RangeInclusive<Timestamp>,
+    revisions: Range<u64>,
+}
+
+/// The nodes that are being drained, or were recently.
+#[derive(Debug, Default)]
+pub(super) struct Marks {
+    /// Each with the change that marked it.
+    current: HashMap<String, (Arc<Node>, Moment)>,
+    ended: HashMap<String, VecDeque<Ended>>,
+    /// The changes of pods whose node seemed to be in service, in order.
+    dismissed: VecDeque<(String, Moment)>,
+    /// The resource version of the last of them that was forgotten.
+    forgotten: u64,
+}
+
+impl Marks {
+    /// Follows a change of a node. If it shows a drain too late, returns when the first pod that was missed had left.
+    pub(super) fn observe(
+        &mut self,
+        old: Option<&Arc<Node>>,
+        new: Option<&Arc<Node>>,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let name = new.or(old)?.name_any();
+        if old.is_none() {
+            // An upgrade may bring a node back under its old name.
+            self.ended.remove(&name);
+        }
+        let revision = new.map_or(0, |node| revision(&**node));
+        match (
+            self.current.remove(&name),
+            new.filter(|node| is_being_drained(node)),
+        ) {
+            (Some((_, began)), Some(node)) => drop(self.current.insert(name, (Arc::clone(node), began))),
+            (None, Some(node)) => {
+                let missed = self.first_dismissed_after(&name, revision);
+                self.current
+                    .insert(name, (Arc::clone(node), Moment { at: now, revision }));
+                return missed;
+            }
+            (Some((node, began)), None) => {
+                let ended = self.ended.entry(name).or_default();
+                ended.push_front(Ended {
+                    node,
+                    at: now,
+                    times: began.at - LAG..=now + if new.is_some() { LAG } else { MEMORY },
+                    revisions: began.revision..revision,
+                });
+                ended.truncate(MAX_ENDED);
+            }
+            (None, None) => {}
+        }
+        None
+    }
+
+    fn first_dismissed_after(&self, node: &str, revision: u64) -> Option<Timestamp> {
+        if revision <= self.forgotten {
+            return None;
+        }
+        let later = self.dismissed.iter().rev();
+        let later = later.take_while(|(_, change)| change.revision > revision);
+        later
+            .filter(|(own, _)| own == node)
+            .map(|(_, change)| change.at)
+            .min()
+    }
+
+    /// Notes that these changes of pods were taken to have happened on nodes in service.
+    pub(super) fn dismiss(&mut self, changes: Vec<(String, Moment)>) {
+        self.dismissed.extend(changes);
+    }
+
+    /// The node with its marks, if it was being drained when a pod changed.
+    pub(super) fn during(&self, node: &str, change: Moment) -> Option<&Arc<Node>> {
+        let ended = || self.ended.get(node).into_iter().flatten();
+        let by_order = ended().find(|one| one.revisions.contains(&change.revision));
+        by_order
+            .map(|one| &one.node)
+            .or_else(|| Some(&self.current.get(node)?.0))
+            .or_else(|| Some(&ended().find(|one| one.times.contains(&change.at))?.node))
+    }
+
+    /// The nodes that are being drained now.
+    pub(super) fn current(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.current.values().map(|(node, _)| node)
+    }
+
+    pub(super) fn contains(&self, node: &str) -> bool {
+        self.current.contains_key(node) || self.ended.contains_key(node)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.current.is_empty() && self.ended.is_empty()
+    }
+
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        let is_old = |at: Timestamp| now.duration_since(at) >= MEMORY;
+        self.ended.retain(|_, ended| {
+            ended.retain(|one| !is_old(one.at));
+            !ended.is_empty()
+        });
+        while let Some(&(_, oldest)) = self.dismissed.front()
+            && (self.dismissed.len() > MAX_DISMISSED || is_old(oldest.at))
+        {
+            self.forgotten = oldest.revision;
+            self.dismissed.pop_front();
+        }
+    }
+}
