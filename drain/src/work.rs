@@ -73,6 +73,13 @@ fn is_stuck(state: &ContainerState) -> bool {
     stuck_reason(state).is_some()
 }
 
+/// Whether a container has ended without an exit, as in a reboot. The first reason is containerd's, and the second the kubelet's.
+#[must_use]
+pub fn is_lost(state: &ContainerState) -> bool {
+    let reason = state.terminated.as_ref().and_then(|end| end.reason.as_deref());
+    matches!(reason, Some("Unknown" | "ContainerStatusUnknown"))
+}
+
 /// Why a container cannot start, such as `ImagePullBackOff`. The kubelet has two reasons for one that waits in the ordinary way.
 /// All others name an error or a backoff.
 #[must_use]

@@ -6,7 +6,7 @@ use drydock_drain::busy::{self, Busy};
 use drydock_drain::pods::{self, ComesBack, MIRROR_ANNOTATION};
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
 use drydock_drain::surge::{DETACHED_MARK, WORKLOAD_ANNOTATIONS, deletion_cost, is_start_failure};
-use drydock_drain::work::{Work, stuck_reason};
+use drydock_drain::work::{Work, is_lost, stuck_reason};
 use drydock_drain::{balance, karpenter, taints};
 use drydock_machinery::excerpt;
 use drydock_machinery::interceptors::{declares_interceptors, is_misspelled_key};
@@ -315,6 +315,8 @@ pub struct PodStatus {
     pub has_failing_container: bool,
     /// Whether an init container has.
     pub has_failing_init_container: bool,
+    /// Whether a container has ended without an exit, as in a reboot.
+    pub has_lost_container: bool,
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub stuck_reason: Option<Box<str>>,
     /// What its containers do.
@@ -350,6 +352,7 @@ impl From<SentStatus> for PodStatus {
         Self {
             has_failing_container: has_start_failure(&main),
             has_failing_init_container: has_start_failure(&init),
+            has_lost_container: init.iter().chain(&main).any(|state| is_lost(state)),
             stuck_reason: init
                 .iter()
                 .chain(&main)

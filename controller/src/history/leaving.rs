@@ -78,6 +78,8 @@ pub(super) struct Leaving {
     /// Why the bridge of this replica let it pass.
     pub(super) pass: Option<Outcome>,
     pub(super) is_evicted: bool,
+    /// Whether the scheduler, its kubelet, a taint or a reboot has stopped it.
+    pub(super) was_stopped: bool,
     /// Whether it has failed without a deletion, as in a node's shutdown.
     pub(super) has_ended: bool,
     /// Whether it is a task that has ended by itself.
@@ -125,7 +127,8 @@ impl Leaving {
             regarding: Workload::reference(&self.pod.metadata),
             is_task,
             has_finished: self.has_finished,
-            has_wait: is_task && !self.is_preempted && has_wait(),
+            has_wait: is_task && has_wait(),
+            was_stopped: self.was_stopped || self.is_preempted,
             is_evicted: self.is_evicted,
             was_running: !self.pod.is_pending(),
             impact: self.impact,

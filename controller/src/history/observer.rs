@@ -276,8 +276,9 @@ impl Observer {
         };
         let has_ended = !is_deleted && last.is_some_and(|last| last.is_terminal());
         let has_succeeded = last.is_some_and(|last| last.status.phase.as_deref() == Some("Succeeded"));
-        let was_stopped =
-            last.is_some_and(|last| last.status.conditions.iter().any(PodCondition::is_disruption));
+        let status = &last.unwrap_or(pod).status;
+        let was_stopped = status.conditions.iter().any(PodCondition::is_disruption)
+            || (has_ended && status.has_lost_container);
         // A task that fails by itself on a working node has run to its end too.
         let has_finished = has_ended
             && pod.spec.can_finish
@@ -294,16 +295,16 @@ impl Observer {
         if seen.is_listing_pods || seen.leaving.len() >= CAPACITY {
             return seen.miss(now);
         }
-        let mut conditions = last.unwrap_or(pod).status.conditions.iter();
         seen.leaving.push_back(Leaving {
             at: now,
             revision: last.map_or(deletion, |last| revision(&**last)),
             node: node(),
-            is_preempted: conditions.any(PodCondition::is_preempted)
+            is_preempted: status.conditions.iter().any(PodCondition::is_preempted)
                 || request.as_deref().and_then(Preemption::of).is_some(),
             request,
             pass: stores.outcomes.pass(pod.uid(), now),
             is_evicted: pod.is_evicted || last.is_some_and(|last| last.is_evicted),
+            was_stopped,
             has_ended,
             has_finished,
             stays,

@@ -582,6 +582,28 @@ async fn a_task_that_its_kubelet_stops_has_not_finished() {
 }
 
 #[tokio::test]
+async fn a_task_that_is_found_dead_after_a_reboot_was_interrupted() {
+    for (reason, is_interrupted) in [
+        ("Error", false),
+        ("Unknown", true),
+        ("ContainerStatusUnknown", true),
+    ] {
+        let mut world = World::new(&Value::Null);
+        let (observer, clients) = (world.start(&[]), world.clients.clone());
+        let mut recorder = recorder(&observer, &clients).await;
+        let task = |status: Value| json!({"spec": {"restartPolicy": "Never"}, "status": status});
+        world.deliver(Event::Apply, "task", &task(json!({"phase": "Running"})));
+        world.cordon();
+        let container = json!({"state": {"terminated": {"exitCode": 255, "reason": reason}}});
+        let failed = json!({"phase": "Failed", "containerStatuses": [container]});
+        world.deliver(Event::Apply, "task", &task(failed));
+        world.pass(3, Some(&mut recorder)).await;
+        let expected = is_interrupted.then(|| ("task".to_owned(), None, Outcome::NodeLost));
+        assert_eq!(world.outages(), Vec::from_iter(expected), "{reason}");
+    }
+}
+
+#[tokio::test]
 async fn a_history_that_is_replaced_is_restored_soon_and_by_the_last_write_of_a_term() {
     let mut world = World::new(&Value::Null);
     let (observer, clients) = (world.start(&["db"]), world.clients.clone());

@@ -50,6 +50,8 @@ pub struct Departure {
     pub has_wait: bool,
     /// Whether it left through the eviction API.
     pub is_evicted: bool,
+    /// Whether Kubernetes has stopped it, as in a preemption, and not its owner.
+    pub was_stopped: bool,
     /// Whether it had started.
     pub was_running: bool,
     /// What its workload has lost.
@@ -69,13 +71,14 @@ impl Departure {
             return Some(Effect::Down);
         }
         if self.is_task {
-            // The drainer was still waiting, so the owner has deleted the pod. A Job does that only to abort it.
-            let is_awaited = self.has_wait && hook == Hook::Unfinished;
-            if is_awaited && outcome == Outcome::Deleted && self.workload.kind != JOB {
+            // A CI runner deletes its pods when they are done. A Job does that only to abort them.
+            let may_be_done = outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB;
+            // The drainer was still waiting, so the owner has deleted the pod.
+            if may_be_done && self.has_wait && hook == Hook::Unfinished {
                 return Some(Effect::Finished);
             }
-            // A CI runner deletes its pods when they are done. Of the drainers, kubectl deletes with --disable-eviction.
-            let is_by_owner = outcome == Outcome::Deleted && self.site.drainer != "kubectl";
+            // Of the drainers, kubectl deletes with --disable-eviction.
+            let is_by_owner = may_be_done && self.site.drainer != "kubectl";
             let effect = if hook == Hook::Completed {
                 Effect::HandedOver
             } else {
@@ -303,13 +306,14 @@ impl History {
                 if !harm.is_ongoing() || harm.workload != *workload {
                     return true;
                 }
+                let may_be_by_owner = !harm.is_evicted && harm.account.outcome != Outcome::Preempted;
                 let is_removed = match wanted {
                     Wanted::No => true,
-                    Wanted::Unknown if !harm.is_evicted => {
+                    Wanted::Unknown if may_be_by_owner => {
                         harm.is_unconfirmed && now.duration_since(harm.since) > UNCONFIRMED_FOR
                     }
                     Wanted::Yes
-                        if !harm.is_evicted && now.duration_since(harm.since) < FOREGROUND_DELETION =>
+                        if may_be_by_owner && now.duration_since(harm.since) < FOREGROUND_DELETION =>
                     {
                         false
                     }

@@ -100,7 +100,7 @@ impl World {
             workload: Workload::of(&pod),
             regarding: Workload::reference(&pod),
             is_task: is_task(&pod),
-            is_evicted: account.outcome != Outcome::Deleted,
+            is_evicted: !matches!(account.outcome, Outcome::Deleted | Outcome::Preempted),
             impact,
             account,
             ..departure("a", second)
@@ -203,6 +203,11 @@ fn a_workload_without_pods_is_down_only_if_it_is_still_wanted() {
         (
             Outcome::Deleted,
             vec![(Wanted::Yes, 11), (Wanted::Yes, 80)],
+            open.clone(),
+        ),
+        (
+            Outcome::Preempted,
+            vec![(Wanted::Unknown, 11), (Wanted::Unknown, 700)],
             open.clone(),
         ),
         (Outcome::BridgeOff, vec![(Wanted::Unknown, 11)], open),
@@ -373,6 +378,27 @@ fn a_task_that_its_owner_deletes_under_a_wait_was_allowed_to_finish() {
         assert_eq!(world.history.notices(9).is_empty(), expected == Finished);
         // Release 0.4 takes an effect that it does not know for a corruption.
         assert!(world.history.drains[0].tallies.is_empty());
+    }
+}
+
+#[test]
+fn a_deleted_task_is_interrupted_unless_its_runner_may_have_been_done_with_it() {
+    for (kind, was_stopped, is_interrupted) in [
+        ("Runner", false, false),
+        ("Runner", true, true),
+        ("Job", false, true),
+    ] {
+        let mut world = World::default();
+        world.history.add_all([Departure {
+            site: site("a", "karpenter"),
+            workload: Workload::of(&pod(kind, "ci.task")),
+            is_task: true,
+            was_stopped,
+            account: Outcome::Deleted.into(),
+            ..departure("a", 1)
+        }]);
+        let expected = is_interrupted.then_some(Effect::Interrupted);
+        assert_eq!(world.effects(), Vec::from_iter(expected), "{kind} {was_stopped}");
     }
 }
 
