@@ -11,7 +11,7 @@ use drydock_drain::shell;
 use drydock_machinery::clock::Clock;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node};
 use kube::ResourceExt as _;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::report::{Reading, Report, Scope, Subject, text};
-use crate::terminal::{Terminal, note};
+use crate::terminal::{Terminal, note, printable};
 
 /// What a report of all nodes covers by default.
 const DEFAULT_PERIOD: SignedDuration = SignedDuration::from_hours(24);
@@ -54,6 +54,15 @@ pub(super) async fn run(
         let name = subject.name();
         return Err(Error::NotFound(format!(
             "no drain of {name} is recorded in this period, and there is no node, maintenance or rollout of that name"
+        )));
+    }
+    // A mistyped namespace must not pass for an unharmed one.
+    if let Some(name) = namespace.filter(|name| !name.is_empty() && report.rows().next().is_none())
+        && matches!(session.find::<Namespace>(None, name).await, Ok(None))
+    {
+        return Err(Error::NotFound(format!(
+            "there is no namespace {}, and no harm in it is recorded in this period",
+            printable(name)
         )));
     }
     if print_as(flags.output, &report)? {

@@ -109,6 +109,8 @@ async fn a_plain_drain_is_reported_to_operators_and_owners() -> Result<()> {
     assert_eq!(texts(&events["items"], "/reason"), ["DownInDrain"]);
     let (_, error) = plugin.ends("report no-such-node", 3).await?;
     ensure!(error.contains("no node, maintenance or rollout"), "{error}");
+    let (_, error) = plugin.ends("report -n no-such-namespace", 3).await?;
+    ensure!(error.contains("there is no namespace"), "{error}");
     scope.remove().await
 }
 
