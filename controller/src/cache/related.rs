@@ -159,19 +159,23 @@ impl Stores {
         let budgets = self.budgets_of_any(pod.namespace(), &[pod]);
         budgets
             .iter()
-            .map(|budget| self.budget_for(budget, pod))
+            .map(|budget| Self::budget_for(budget, pod, || self.healthy_pods(budget)))
             .collect()
     }
 
     /// A PDB as it applies to one of its pods. Its status follows the pods with a delay, so it still counts a pod that has just
     /// failed a probe. It would then seem to have enough healthy pods without that one, and to let it go.
     #[must_use]
-    pub fn budget_for(&self, budget: &Arc<PodDisruptionBudget>, pod: &Pod) -> Arc<PodDisruptionBudget> {
+    pub fn budget_for(
+        budget: &Arc<PodDisruptionBudget>,
+        pod: &Pod,
+        healthy_pods: impl FnOnce() -> i32,
+    ) -> Arc<PodDisruptionBudget> {
         let mut budget = Arc::clone(budget);
         if pod.is_ready() || pod.is_pending() || pod.is_terminating() {
             return budget;
         }
-        let healthy = self.healthy_pods(&budget);
+        let healthy = healthy_pods();
         let counted = budget.status.as_ref().and_then(|status| status.current_healthy);
         if counted > Some(healthy)
             && let Some(status) = &mut Arc::make_mut(&mut budget).status

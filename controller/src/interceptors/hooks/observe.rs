@@ -1,8 +1,8 @@
 //! Turns cached objects into the members of a hook.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::iter::repeat;
 use std::sync::Arc;
 
 use drydock_client::evictionhook::{EvictionHook, JOB_RUNNING, Slot, hook_name, interceptor_name};
@@ -154,11 +154,8 @@ impl Observed {
             replicas,
             hook,
             interceptor: interceptor_name(&hook.name_any()),
-            room: if turns.is_empty() {
-                Vec::new()
-            } else {
-                self.room(stores)
-            },
+            healthy: vec![OnceCell::new(); self.budgets.len()],
+            has_turns: !turns.is_empty(),
             raised: replicas.raised_pods(namespace),
             surges: HashMap::new(),
             now,
@@ -191,18 +188,6 @@ impl Observed {
         members.sort_by(|a, b| (&a.name, &a.uid).cmp(&(&b.name, &b.uid)));
         members
     }
-
-    /// How many healthy pods each PDB can spare, by the pods themselves. Its status follows them with a delay.
-    fn room(&self, stores: &Stores) -> Vec<i32> {
-        let room = self.budgets.iter().map(|(budget, _)| {
-            let desired = budget.status.as_ref().and_then(|status| status.desired_healthy);
-            stores
-                .healthy_pods(budget)
-                .saturating_sub(desired.unwrap_or_default())
-                .max(0)
-        });
-        room.collect()
-    }
 }
 
 /// Makes members of pods.
@@ -212,8 +197,10 @@ struct Observer<'a> {
     replicas: &'a Replicas,
     hook: &'a EvictionHook,
     interceptor: String,
-    /// For each of [`Observed::budgets`]; empty while no pod is at the hook.
-    room: Vec<i32>,
+    /// The healthy pods of each of [`Observed::budgets`], by the pods themselves. Its status follows them with a delay.
+    healthy: Vec<OnceCell<i32>>,
+    /// Whether any pod is at the hook.
+    has_turns: bool,
     /// The UIDs of the pods for which an autoscaler adds one.
     raised: HashSet<String>,
     /// Whether an interceptor would surge a pod. It is the same for the pods of one owner on one node.
@@ -260,23 +247,23 @@ impl Observer<'_> {
         if self.stores.unwatched_budgets().is_some() || pod.is_pending() {
             return Vec::new();
         }
-        let all = self
-            .observed
-            .budgets
-            .iter()
-            .zip(self.room.iter().chain(repeat(&i32::MAX)));
+        let all = self.observed.budgets.iter().zip(&self.healthy);
         let selecting: Vec<_> = all
             .filter(|((_, selector), _)| selects(Some(selector), pod))
+            .map(|((budget, _), count)| (budget, || *count.get_or_init(|| self.stores.healthy_pods(budget))))
             .collect();
-        if let [((only, _), _)] = selecting.as_slice()
-            && (budget_of(&self.stores.budget_for(only, pod), pod).lets_pod_go
+        if let [(only, healthy)] = selecting.as_slice()
+            && (budget_of(&Stores::budget_for(only, pod, healthy), pod).lets_pod_go
                 || (requires_no_pod(only) && is_handed_over(self.stores, pod)))
         {
             return Vec::new();
         }
-        let allowed = selecting.into_iter().map(|((budget, _), room)| {
+        let allowed = selecting.into_iter().map(|(budget, healthy)| {
             let mut budget = budget_of(budget, pod);
-            budget.disruptions_allowed = budget.disruptions_allowed.min(*room);
+            if self.has_turns {
+                let room = healthy().saturating_sub(budget.desired_healthy).max(0);
+                budget.disruptions_allowed = budget.disruptions_allowed.min(room);
+            }
             budget
         });
         allowed.collect()

@@ -28,7 +28,7 @@ impl DoubleCounts {
     ) -> Self {
         let mut counts = HashMap::new();
         if owner.facts.kind == Owner::Rollout {
-            let budgets = pods.flat_map(|pod| cluster.budgets(pod));
+            let budgets = pods.flat_map(|pod| cluster.context.stores.budgets_of_any(pod.namespace(), &[pod]));
             for budget in budgets.filter(|budget| DoubleCount::affects(budget)) {
                 counts
                     .entry(budget.name_any())
