@@ -3,7 +3,7 @@
 bridge:
   # kubectl drain, autoscalers and managed upgrades wait for surge and hooks,
   mode: drains
-  # but not past the time limit of an EKS, AKS or GKE upgrade.
+  # but not past a known time limit, such as that of an EKS, AKS or GKE upgrade.
   deadline: auto
   # CoreDNS and the other Deployments in kube-system are protected too.
   excludedNamespaces: []

@@ -133,7 +133,7 @@ bridge:
   mode: "off"
   # true means the mode all, whatever mode says.
   enabled: false
-  # How long an upgrade or kubectl drain waits for a node, in h, m or s. auto: the limits of EKS, AKS and GKE upgrades, and none for other drainers. Empty: no limit.
+  # How long an upgrade or kubectl drain waits for a node, in h, m or s. auto: the limits of EKS, AKS and GKE upgrades, of NVIDIA's operators and of aws-node-termination-handler, and none for other drainers. Empty: no limit.
   deadline: ""
   # Namespaces whose evictions the bridge never sees. Drydock's own is always left out.
   excludedNamespaces: [kube-system]

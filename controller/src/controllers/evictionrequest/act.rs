@@ -245,7 +245,7 @@ impl RequestWriter {
             .of::<RequestMetrics>()
             .count_eviction("accepted");
         let note = format!(
-            "Deleted pod {} for eviction request {}: its hook has made it unready, and its PDB requires no healthy pod.",
+            "Deleted pod {} for eviction request {}: it is unready after its hook, and its PDB requires no healthy pod.",
             pod.name(),
             name(request)
         );

@@ -37,7 +37,7 @@ pub struct Flags {
     )]
     eviction_bridge_mode: Mode,
     /// How long the drainer, such as a managed upgrade, waits for a node: evictions pass in time for it. auto knows the limits of
-    /// EKS, AKS and GKE. Never applies to autoscalers.
+    /// EKS, AKS, GKE, NVIDIA's operators and aws-node-termination-handler. Never applies to autoscalers.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE_DEADLINE", value_name = "DURATION")]
     eviction_bridge_deadline: Option<DeadlineSetting>,
     /// Field managers of drainers that do not retry a rejected eviction, separated by commas. Evictions from a node that one of
