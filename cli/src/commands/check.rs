@@ -109,7 +109,7 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
     let lacks = |subject| forecast.absent_kinds.is_some() && forecast.not_checked.has(subject);
     if lacks(Subject::Pods) || lacks(Subject::Nodes) {
         let what = if lacks(Subject::Pods) {
-            "most pods. Were they listed without -A?"
+            "pods. Were they listed with a filter, or without -A?"
         } else {
             "nodes."
         };

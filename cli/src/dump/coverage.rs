@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::pod_fields;
+use drydock_drain::names::shown;
 use drydock_drain::preflight::FoundPod;
+use drydock_drain::{budgets, pod_fields};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
 use super::api::Objects;
@@ -23,6 +25,7 @@ struct Counting {
 #[serde(default, rename_all = "camelCase")]
 struct Counts {
     replicas: u32,
+    ready_replicas: u32,
     current_healthy: u32,
 }
 
@@ -30,6 +33,7 @@ struct Counts {
 #[derive(Default)]
 struct Pods {
     of_owners: u64,
+    ready: u64,
     /// A PDB's `expectedPods` includes those that could not be created.
     of_budgets: u64,
     present: u64,
@@ -41,6 +45,7 @@ pub(super) fn lacks(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
     let is_of_owner = namespace.is_some() && objects.contains_key("poddisruptionbudgets");
     let nodes = missing_nodes(objects, pods).filter(|_| !is_of_owner || objects.contains_key("nodes"));
     let pods = missing_pods(objects, pods, namespace)
+        .or_else(|| missing_blockers(objects, pods, namespace))
         .or_else(|| missing_namespaces(objects).filter(|_| namespace.is_none()));
     [(Subject::Nodes, nodes), (Subject::Pods, pods)]
         .into_iter()
@@ -85,7 +90,9 @@ fn missing_pods(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -
     };
     let mut namespaces: BTreeMap<&str, Pods> = BTreeMap::new();
     for (name, status) in OWNERS.into_iter().flat_map(counts) {
-        namespaces.entry(name).or_default().of_owners += u64::from(status.replicas);
+        let own = namespaces.entry(name).or_default();
+        own.of_owners += u64::from(status.replicas);
+        own.ready += u64::from(status.ready_replicas);
     }
     for (name, status) in counts("poddisruptionbudgets") {
         namespaces.entry(name).or_default().of_budgets += u64::from(status.current_healthy);
@@ -103,6 +110,42 @@ fn missing_pods(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -
         all += counted;
         missing += counted.saturating_sub(own.present);
     }
-    (missing * 2 > all)
-        .then(|| format!("the dump lacks {missing} of the {all} that its workloads and PDBs count"))
+    if missing * 2 > all {
+        return Some(format!(
+            "the dump lacks {missing} of the {all} that its workloads and PDBs count"
+        ));
+    }
+    // A namespace that is newer than the list of pods hardly has a ready one yet.
+    let (name, _) = namespaces
+        .iter()
+        .find(|(_, own)| own.present == 0 && own.ready + own.of_budgets > 0)?;
+    Some(format!("the dump lacks all of the namespace {}", shown(name)))
+}
+
+/// However few pods are missing, those of a PDB that allows no disruption decide the result.
+fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -> Option<String> {
+    let mut by_namespace: BTreeMap<&str, Vec<&FoundPod>> = BTreeMap::new();
+    for found in pods {
+        by_namespace
+            .entry(pod_fields::namespace(&found.pod))
+            .or_default()
+            .push(found);
+    }
+    let all = objects.get("poddisruptionbudgets")?;
+    all.iter().find_map(|((within, name), json)| {
+        let budget: PodDisruptionBudget = serde_json::from_str(json).ok()?;
+        let (status, selector) = (budget.status.as_ref()?, budgets::selector_of(&budget)?);
+        let mut present = by_namespace.get(within.as_str()).into_iter().flatten();
+        let is_missed = namespace.is_none_or(|own| own == within.as_str())
+            && status.current_healthy > Some(0)
+            && status.disruptions_allowed <= Some(0)
+            && !present.any(|found| selector.matches(|key| pod_fields::label(&found.pod, key)));
+        is_missed.then(|| {
+            format!(
+                "the dump lacks those of the PDB {}/{}",
+                shown(within),
+                shown(name)
+            )
+        })
+    })
 }
