@@ -46,7 +46,7 @@ pub(super) fn lacks(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
     let nodes = missing_nodes(objects, pods).filter(|_| !is_of_owner || objects.contains_key("nodes"));
     let pods = missing_pods(objects, pods, namespace)
         .or_else(|| missing_blockers(objects, pods, namespace))
-        .or_else(|| missing_namespaces(objects).filter(|_| namespace.is_none()));
+        .or_else(|| missing_namespaces(objects, namespace));
     [(Subject::Nodes, nodes), (Subject::Pods, pods)]
         .into_iter()
         .filter_map(|(subject, why)| Some((subject, why?)))
@@ -54,13 +54,21 @@ pub(super) fn lacks(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
 }
 
 /// Without `-A` the owners are missing with their pods. But the namespaces are all there, and `kube-system` is never empty.
-fn missing_namespaces(objects: &Objects) -> Option<String> {
+fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<String> {
     const SYSTEM: &str = "kube-system";
     let keys = objects.values().flat_map(BTreeMap::keys);
     let mut seen: BTreeSet<&str> = keys.map(|(namespace, _)| namespace.as_str()).collect();
     seen.remove("");
-    let has_system = objects.get("namespaces")?.keys().any(|(_, name)| name == SYSTEM);
-    (has_system && seen.len() <= 1 && !seen.contains(SYSTEM))
+    let has_system = match objects.get("namespaces") {
+        Some(all) => all.keys().any(|(_, name)| name == SYSTEM),
+        // Only a made-up cluster has no such namespace, and no kubelets.
+        None => objects
+            .get("nodes")?
+            .values()
+            .any(|json| json.contains("kubeletVersion")),
+    };
+    let needs_others = namespace.is_none_or(|own| !seen.contains(own));
+    (has_system && needs_others && seen.len() <= 1 && !seen.contains(SYSTEM))
         .then(|| format!("the dump has at most one namespace's objects, and none of {SYSTEM}"))
 }
 

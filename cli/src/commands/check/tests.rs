@@ -462,11 +462,16 @@ async fn a_dump_of_one_namespace_is_complete_only_for_a_check_of_that_namespace(
         namespace("shop"),
         namespace("kube-system")
     );
+    objects.0["nodes"][0]["status"]["nodeInfo"] = json!({"kubeletVersion": "v1.34.0"});
+    let without_namespaces = objects.dump().to_string();
     objects.0["nodes"] = json!([]);
     let of_owner = objects.dump().to_string();
     for (dump, namespace, expected) in [
         (&without_all, None, ExitStatus::Forbidden),
         (&without_all, Some("shop"), ExitStatus::Success),
+        (&without_all, Some("kube-system"), ExitStatus::Forbidden),
+        (&without_namespaces, None, ExitStatus::Forbidden),
+        (&without_namespaces, Some("shop"), ExitStatus::Success),
         (&of_owner, None, ExitStatus::Forbidden),
         (&of_owner, Some("shop"), ExitStatus::Success),
     ] {
