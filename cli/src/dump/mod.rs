@@ -39,6 +39,15 @@ use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
 use crate::unread::Subject;
 
+/// The resources whose objects show that something protects the pods.
+const PROTECTING: [&str; 5] = [
+    "apiservices",
+    "evictionhooks",
+    "evictioninterceptors",
+    "mutatingwebhookconfigurations",
+    "validatingwebhookconfigurations",
+];
+
 /// A namespace and a name.
 type Key = (String, String);
 
@@ -107,7 +116,21 @@ impl Dump {
                 names.join(", ")
             )));
         }
+        dump.drop_unapplied();
         Ok(dump)
+    }
+
+    /// A manifest protects nothing until it is applied. In a made-up or redacted dump, manifests cannot be told from the rest.
+    fn drop_unapplied(&mut self) {
+        let is_stored = |found: &FoundPod| found.pod.metadata.resource_version.is_some();
+        if self.pods.iter().any(is_stored) {
+            self.objects.retain(|plural, all| {
+                if PROTECTING.contains(plural) {
+                    all.retain(|_, json| !versions::is_manifest(json));
+                }
+                !all.is_empty()
+            });
+        }
     }
 
     /// Adds the pods without a status to `manifests`, each with its error.

@@ -300,3 +300,22 @@ fn the_fuzzing_corpus_is_handled() {
         fuzz_read(&input);
     }
 }
+
+#[test]
+fn a_manifest_installs_nothing() {
+    for (of_pod, of_service, is_kept) in [
+        (Some("1"), None, false),
+        (Some("1"), Some("2"), true),
+        (None, None, true),
+    ] {
+        let mut running = pod("a");
+        running["metadata"]["resourceVersion"] = json!(of_pod);
+        let metadata = json!({"name": "a", "resourceVersion": of_service});
+        let service =
+            json!({"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": metadata});
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, format!("{running}{service}")).unwrap();
+        let dump = Dump::read(&[file.path().to_owned()]).unwrap();
+        assert_eq!(dump.objects.contains_key("apiservices"), is_kept);
+    }
+}

@@ -56,3 +56,8 @@ pub(super) fn choose(earlier: &str, later: &str) -> Choice {
         _ => Choice::Ambiguous,
     }
 }
+
+/// Whether nothing shows that the object is from a cluster.
+pub(super) fn is_manifest(json: &str) -> bool {
+    serde_json::from_str::<Value>(json).is_ok_and(|object| origin(&object) == Origin::Manifest)
+}
