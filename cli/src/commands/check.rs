@@ -96,7 +96,10 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
         return Err(Error::Blocked);
     }
     if forecast.not_checked.has(Subject::Budgets) {
-        let why = match forecast.absent_kinds {
+        let why = match &forecast.absent_kinds {
+            Some(absent) if !absent.contains(&"PodDisruptionBudget") => {
+                "the dump lacks their status. kubectl drydock check --help shows how to make a whole dump"
+            }
             Some(_) => {
                 "kubectl cluster-info dump leaves them out. kubectl drydock check --help shows how to make a whole dump"
             }

@@ -11,6 +11,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
 use super::api::Objects;
+use super::versions::is_manifest;
 use crate::unread::Subject;
 
 const OWNERS: [&str; 3] = ["deployments", "statefulsets", "rollouts"];
@@ -47,10 +48,14 @@ pub(super) fn lacks(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
     let pods = missing_pods(objects, pods, namespace)
         .or_else(|| missing_blockers(objects, pods, namespace))
         .or_else(|| missing_namespaces(objects, namespace));
-    [(Subject::Nodes, nodes), (Subject::Pods, pods)]
-        .into_iter()
-        .filter_map(|(subject, why)| Some((subject, why?)))
-        .collect()
+    [
+        (Subject::Nodes, nodes),
+        (Subject::Pods, pods),
+        (Subject::Budgets, missing_statuses(objects)),
+    ]
+    .into_iter()
+    .filter_map(|(subject, why)| Some((subject, why?)))
+    .collect()
 }
 
 /// Without `-A` the owners are missing with their pods. But the namespaces are all there, and `kube-system` is never empty.
@@ -156,4 +161,12 @@ fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
             )
         })
     })
+}
+
+/// Only its status says whether a PDB blocks.
+fn missing_statuses(objects: &Objects) -> Option<String> {
+    let mut found = objects.get("poddisruptionbudgets")?.values();
+    found
+        .all(|json| is_manifest(json))
+        .then(|| "the dump has only their manifests".to_owned())
 }

@@ -593,3 +593,13 @@ async fn a_few_missing_pods_count_if_they_are_a_namespace_or_would_block() {
         assert_eq!(exit_status(&forecast), expected, "{name} {wanted}");
     }
 }
+
+#[tokio::test]
+async fn manifests_do_not_stand_in_for_the_pdbs_of_the_cluster() {
+    let mut objects = three_nodes();
+    objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
+    objects.pdb("shop/web", 1, 1);
+    objects.0["poddisruptionbudgets"][0]["status"] = Value::Null;
+    let forecast = check_file(&objects.dump().to_string(), "").await.unwrap();
+    assert_eq!(exit_status(&forecast), ExitStatus::Forbidden);
+}
