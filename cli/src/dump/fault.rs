@@ -37,6 +37,10 @@ pub(super) enum Fault {
     Incomplete(usize, String),
     #[error("this is a {0} file. Unpack it first")]
     Packed(&'static str),
+    #[error("it is empty. Did the command fail that wrote it?")]
+    Empty,
+    #[error("line {0}: this is a table. Dump the objects with -o json")]
+    Table(usize),
     #[error("line {0}: this is a line of kubectl's log. Dump only its standard output, without 2>&1")]
     Log(usize),
     #[error("line {0}: there is text above the dump, such as a shell's prompt. Remove it")]

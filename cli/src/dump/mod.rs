@@ -136,6 +136,7 @@ impl Dump {
     /// Adds the pods without a status to `manifests`, each with its error.
     fn read_path(&mut self, path: &Path, manifests: &mut Vec<(Key, Error)>) -> Result<(), Error> {
         let failed = |fault: Fault| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
+        let before = self.bytes;
         let read = if path == Path::new("-") {
             self.read_stream(io::stdin().lock(), 0)
         } else if path.is_dir() {
@@ -150,6 +151,9 @@ impl Dump {
         for (key, line) in self.manifests.drain(..) {
             let error = failed(Fault::NoStatus(line, shown(&key.1).into_owned()));
             manifests.push((key, error));
+        }
+        if read.is_ok() && self.bytes == before {
+            return Err(failed(Fault::Empty));
         }
         read.map_err(failed)
     }
@@ -382,16 +386,24 @@ fn name_of(path: &Path) -> String {
     path.display().to_string()
 }
 
+fn has_extension(path: &Path, known: &[&str]) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    known.iter().any(|one| extension.eq_ignore_ascii_case(one))
+}
+
 /// The directories and the JSON and YAML files in a directory, by name. A link to a directory could form a cycle.
 fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
-        let extension = path.extension().unwrap_or_default();
-        let is_dump = ["json", "yaml", "yml"]
-            .iter()
-            .any(|known| extension.eq_ignore_ascii_case(known));
+        // A compressed part gets an error, since the rest would pass for the whole.
+        let unpacked = path.with_extension("");
+        let is_packed = has_extension(&path, &["gz", "zip", "zst", "xz", "bz2"]) && !unpacked.exists();
+        let is_dump = has_extension(
+            if is_packed { &unpacked } else { &path },
+            &["json", "yaml", "yml"],
+        );
         if entry.file_type()?.is_dir() || (is_dump && path.is_file()) {
             paths.push(path);
         }

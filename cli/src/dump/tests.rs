@@ -319,3 +319,26 @@ fn a_manifest_installs_nothing() {
         assert_eq!(dump.objects.contains_key("apiservices"), is_kept);
     }
 }
+
+#[test]
+fn a_part_that_cannot_be_read_is_not_skipped() {
+    let parts: [(&str, &[u8], &str); 4] = [
+        ("pdb.json", b"", "it is empty"),
+        (
+            "pdb.json",
+            b"Unable to connect to the server: EOF\n",
+            "kubectl failed",
+        ),
+        ("pdb.yaml", b"NAME   AGE\nweb    1d\n", "this is a table"),
+        ("pdb.json.gz", b"\x1f\x8b\x08", "this is a gzip file"),
+    ];
+    for (name, content, cause) in parts {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        fs::write(root.join("all.json"), json_text()).unwrap();
+        fs::write(root.join("all.json.gz"), b"\x1f\x8b\x08").unwrap();
+        fs::write(root.join(name), content).unwrap();
+        let error = Dump::read(&[root.to_owned()]).err().unwrap().to_string();
+        assert!(error.contains(name) && error.contains(cause), "{error}");
+    }
+}

@@ -11,7 +11,15 @@ const START_OF_LOG: &[u8] = b"==== START logs for container ";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// How kubectl begins a line on standard error, which `2>&1` puts into the dump.
 const WARNING: &[u8] = b"Warning: ";
-const ERRORS: [&[u8]; 2] = [b"Error from server", b"error: the server "];
+const ERRORS: [&[u8]; 5] = [
+    b"Error from server",
+    b"error: the server ",
+    b"error: You must be logged in",
+    b"The connection to the server ",
+    b"Unable to connect to the server",
+];
+/// How `kubectl get` begins its output without `-o`.
+const TABLES: [&[u8]; 2] = [b"NAME   ", b"NAMESPACE   "];
 /// Archives and compressed files, by the bytes that they have at an offset.
 const PACKED: [(&str, usize, &[u8]); 6] = [
     ("gzip", 0, b"\x1f\x8b"),
@@ -108,6 +116,9 @@ impl<'a> Text<'a> {
         }
         if line.starts_with(WARNING) {
             return Ok(Some(Vec::new()));
+        }
+        if TABLES.iter().any(|header| line.starts_with(header)) {
+            return Err(Fault::Table(number));
         }
         if is_log(&line) {
             return Err(Fault::Log(number));
