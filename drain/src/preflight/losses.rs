@@ -44,14 +44,19 @@ fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
 /// A pod of another owner than a Job that has run for this long is not expected to end.
 const LONG_RUN: SignedDuration = SignedDuration::from_hours(24);
 
-/// What saves the work of a task. Waiting does only if the task ends.
-pub(super) fn remedy(pod: &Pod, now: Timestamp) -> &'static str {
+/// Whether a pod that could finish is not expected to.
+pub(super) fn seems_endless(pod: &Pod, now: Timestamp) -> bool {
     let owner = pods::controller(&pod.metadata);
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     // The workloads of this group run for good, and so do the workers that they own.
     let never_ends = owner.is_some_and(|owner| owner.api_version == "apps/v1")
         || started.is_some_and(|started| now.duration_since(started.0) >= LONG_RUN);
-    if never_ends && owner.is_none_or(|owner| owner.kind != "Job") {
+    never_ends && owner.is_none_or(|owner| owner.kind != "Job")
+}
+
+/// What saves the work of a task. Waiting does only if the task ends.
+pub(super) fn remedy(pod: &Pod, now: Timestamp) -> &'static str {
+    if seems_endless(pod, now) {
         "It does not seem to end by itself. An EvictionHook with http or job can have it save its state first."
     } else {
         "An EvictionHook with wait lets it finish, whoever drains."

@@ -18,7 +18,7 @@ use crate::checks::Check;
 use crate::karpenter::{self, DO_NOT_DISRUPT};
 use crate::node_drain::{DeadlineSetting, upgrader_of};
 use crate::surge::{Startup, annotation};
-use crate::{pod_fields, pods, times};
+use crate::{pod_fields, pods, role, times};
 
 /// The settings of the eviction bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -192,7 +192,7 @@ pub(super) fn never_cordoned<'a>(
             && pod_fields::is_ready(pod)
             && !pods::is_static(&pod.metadata)
             && pod_fields::comes_back(pod).is_none()
-            && !cluster.may_run_to_an_end(pod);
+            && (!cluster.may_run_to_an_end(pod) || losses::seems_endless(pod, cluster.now));
         let operator = relaxing(cluster, pod, budget).filter(|_| is_kept)?;
         let message = format!(
             "Karpenter never cordons the node of these pods, so {operator} never relaxes their PDBs."
@@ -215,7 +215,7 @@ pub(super) fn never_cordoned<'a>(
 pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a FoundPod]) -> Vec<Judged<'a>> {
     let is_lasting = |pod: &&Pod| {
         is_active(pod)
-            && !can_finish(pod)
+            && (!can_finish(pod) || role::is_dependant(&pod.metadata))
             && karpenter::owners_value(&pod.metadata).as_deref() == Some("true")
     };
     let message = format!(

@@ -157,3 +157,21 @@ fn an_operator_never_reacts_on_a_node_that_karpenter_never_cordons() {
     kept.with("pods.0.spec.restartPolicy", "Never")
         .ends_as(&recommended(), "MayBlock MayBlock");
 }
+
+#[test]
+fn karpenter_waits_in_vain_for_a_pod_that_could_end_and_does_not() {
+    let task = upgraded("a")
+        .on(KARPENTER)
+        .with("pods.0.spec.restartPolicy", "Never");
+    let owned = |api_version: &str, kind: &str| {
+        let owners = json!([{"apiVersion": api_version, "kind": kind, "name": "web", "controller": true}]);
+        task.with("pods.0.metadata.ownerReferences", owners)
+    };
+    owned("example.com/v1", "Machine")
+        .with("pods.0.status.startTime", "2025-12-01T00:00:00Z")
+        .pdb(1, 1)
+        .ends_as(&recommended(), "Blocks Blocks");
+    owned("apps/v1", "Deployment")
+        .marked()
+        .ends_as(&recommended(), "Blocks Blocks");
+}
