@@ -19,7 +19,7 @@ pub enum Assumption {
     ReadyBesideOldPod,
     /// Some pods have another scheduler.
     OtherScheduler,
-    /// Some surged pods have `ResourceClaims`.
+    /// Some replacements that a drain waits for have `ResourceClaims`.
     Devices,
     /// Some pods are waited for because of a mark, and other programs drain too.
     MarksNeedOwnDrain,

@@ -211,7 +211,10 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
                 .assumptions
                 .extend(deadline.map(|deadline| Assumption::Deadline(deadline.as_secs())));
         }
-        let needs_device = columns.doubt_devices(!spares.is_empty());
+        let awaiting = upgrader::awaiting_devices(&cluster, pods, !spares.is_empty());
+        let needs_device = columns.doubt_devices(!spares.is_empty()) || !awaiting.is_empty();
+        columns.plain.extend(awaiting.iter().cloned());
+        columns.ours.extend(awaiting);
         effects
             .assumptions
             .extend(needs_device.then_some(Assumption::Devices));

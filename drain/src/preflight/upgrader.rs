@@ -1,6 +1,6 @@
 //! What changes when another program drains: it has rules of its own, and reaches Drydock only through the eviction bridge.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -19,6 +19,8 @@ use crate::karpenter::{self, DO_NOT_DISRUPT};
 use crate::node_drain::{DeadlineSetting, upgrader_of};
 use crate::surge::{Startup, annotation};
 use crate::{pod_fields, pods, role, times};
+
+const FREE_DEVICE: &str = "Keep a device free on another node, or add a node first.";
 
 /// The settings of the eviction bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -113,14 +115,7 @@ impl Columns<'_> {
     /// A surge that needs a device may find none, and its pod then fares as without Drydock. Returns whether there is such a pod.
     pub(super) fn doubt_devices(&mut self, has_spares: bool) -> bool {
         let is_doubted = |judged: &Judged<'_>| {
-            let mut claims = judged
-                .pod
-                .spec
-                .iter()
-                .flat_map(|spec| spec.resource_claims.iter().flatten());
-            // A copy of the node has its devices, but a claim that pods share stays where it is.
-            judged.finding.check == Check::Surged
-                && claims.any(|claim| !has_spares || claim.resource_claim_name.is_some())
+            judged.finding.check == Check::Surged && may_lack_device(judged.pod, has_spares)
         };
         let doubted = self.pods_with(is_doubted);
         for judged in &self.plain {
@@ -134,7 +129,7 @@ impl Columns<'_> {
                     "This may happen, if no other node has a device for its ResourceClaim: {}",
                     finding.message
                 );
-                let finding = finding.with_remedy("Keep a device free on another node, or add a node first.");
+                let finding = finding.with_remedy(FREE_DEVICE);
                 self.ours
                     .push(Judged::new(judged.pod, finding, judged.outcome.uncertain()));
             }
@@ -173,6 +168,15 @@ impl Columns<'_> {
     }
 }
 
+/// A copy of the node has its devices, but a claim that pods share stays where it is.
+fn may_lack_device(pod: &Pod, has_spares: bool) -> bool {
+    let mut claims = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.resource_claims.iter().flatten());
+    claims.any(|claim| !has_spares || claim.resource_claim_name.is_some())
+}
+
 fn is_active(pod: &Pod) -> bool {
     !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none()
 }
@@ -209,6 +213,36 @@ pub(super) fn never_cordoned<'a>(
     };
     let all = found.iter().filter(|_| karpenter::node_pool(node).is_some());
     all.filter_map(|found| judged(&found.pod)).collect()
+}
+
+/// The pods of a node that need a device, if their PDB lets the last of them go only once a replacement has found one.
+pub(super) fn awaiting_devices<'a>(
+    cluster: &Cluster<'_>,
+    found: &[&'a FoundPod],
+    has_spares: bool,
+) -> Vec<Judged<'a>> {
+    let finding = Warns
+        .finding(
+            Check::BudgetUsedUp,
+            "The PDB runs out if no other node has a device for the pods' ResourceClaims.",
+        )
+        .because("its PDB runs out if replacements find no free device")
+        .with_remedy(FREE_DEVICE);
+    let (mut evicted, mut kept) = (BTreeMap::<_, i32>::new(), Vec::new());
+    for pod in found.iter().map(|found| &found.pod) {
+        if may_lack_device(pod, has_spares)
+            && pod_fields::is_ready(pod)
+            && let [budget] = cluster.budgets.of(pod)[..]
+            && let Verdict::Allows(allowed) = budgets::verdict(budget)
+        {
+            let count = evicted.entry(std::ptr::from_ref(budget)).or_default();
+            *count += 1;
+            if *count > allowed {
+                kept.push(Judged::new(pod, finding.clone(), Outcome::MayBlock));
+            }
+        }
+    }
+    kept
 }
 
 /// The pods for which Karpenter leaves its node alone, and that never end. See `ValidatePodsDisruptable` in Karpenter 1.

@@ -522,3 +522,14 @@ fn the_remedy_for_a_workload_that_goes_down_with_drydock_cures_it() {
     assert!(set.ends("Down Down").mentions("Add a PDB"));
     set.pdb(2, 1).ends("Unharmed Unharmed");
 }
+
+#[test]
+fn a_pdb_may_run_out_while_replacements_wait_for_devices() {
+    let claims = json!([{"name": "gpu", "resourceClaimTemplateName": "gpu"}]);
+    let servers = upgraded("aab").with("pods.*.spec.resourceClaims", claims);
+    servers.pdb(3, 1).ends("Unharmed Unharmed");
+    servers
+        .pdb(3, 2)
+        .ends("MayBlock MayBlock")
+        .ends_with_spares(1, "Unharmed Unharmed");
+}
