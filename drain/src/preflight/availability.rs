@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -96,6 +97,8 @@ fn cause(state: &str, last: &Move<'_>) -> String {
 /// What would keep the workload of this pod up. `is_alone` says whether it is the only ready replica.
 fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'static str> {
     let is_set = pods::workload(&last.pod.metadata).is_some_and(|(kind, _)| kind == "StatefulSet");
+    let has_exclusive_claim = claims(last.pod)
+        .any(|(namespace, name)| cluster.exclusive.contains(&(namespace.as_str(), name.as_str())));
     Some(match &last.handover {
         SurgeOutcome::WithoutDrydock | SurgeOutcome::Skipped(Skip::ClosedBudget(_)) => return None,
         SurgeOutcome::Skipped(Skip::NoNode) | SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..) => {
@@ -113,6 +116,9 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
         SurgeOutcome::Skipped(Skip::NotAnnotated(_) | Skip::OptedOut(_)) => {
             "If two instances may run at once, annotate it with evictionrequest.coordination.k8s.io/surge=true."
         }
+        SurgeOutcome::Skipped(Skip::Recreate) if has_exclusive_claim => {
+            "If two instances may share its data, use a ReadWriteMany volume and the strategy RollingUpdate."
+        }
         SurgeOutcome::Skipped(Skip::Recreate) => {
             "If two instances may run at once, use the strategy RollingUpdate."
         }
@@ -120,6 +126,8 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
         SurgeOutcome::Skipped(Skip::ExclusiveClaim(_)) => {
             "If two instances may share its data, use a ReadWriteMany volume."
         }
+        // With a second PDB, the eviction API would reject its pods.
+        _ if !is_alone && last.budget.is_some() => "Use maxUnavailable: 1 in its PDB.",
         _ if !is_alone => "Add a PDB with maxUnavailable: 1.",
         _ if is_set => "If it supports a second replica, run two, with a PDB.",
         _ => return None,

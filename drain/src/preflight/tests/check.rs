@@ -533,3 +533,11 @@ fn a_pdb_may_run_out_while_replacements_wait_for_devices() {
         .ends("MayBlock MayBlock")
         .ends_with_spares(1, "Unharmed Unharmed");
 }
+
+#[test]
+fn no_remedy_makes_a_rollout_or_a_drain_hang() {
+    let recreated = upgraded("a").with("deployment.spec.strategy.type", "Recreate");
+    assert!(recreated.volume(&json!({})).mentions("ReadWriteMany volume and"));
+    let lax = upgraded("aa").owned_by("StatefulSet").pdb(2, 0);
+    assert!(lax.ends("Down Down").mentions("maxUnavailable: 1 in its PDB"));
+}
