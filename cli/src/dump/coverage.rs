@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_drain::names::shown;
-use drydock_drain::preflight::FoundPod;
+use drydock_drain::preflight::{FoundPod, Selecting};
 use drydock_drain::{budgets, pod_fields};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
@@ -15,6 +15,8 @@ use super::versions::is_manifest;
 use crate::unread::Subject;
 
 const OWNERS: [&str; 3] = ["deployments", "statefulsets", "rollouts"];
+/// How many pods of a new namespace may become ready between two lists.
+const FEW: u64 = 2;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -128,39 +130,43 @@ fn missing_pods(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -
             "the dump lacks {missing} of the {all} that its workloads and PDBs count"
         ));
     }
-    // A namespace that is newer than the list of pods hardly has a ready one yet.
     let (name, _) = namespaces
         .iter()
-        .find(|(_, own)| own.present == 0 && own.ready + own.of_budgets > 0)?;
+        .find(|(_, own)| own.present == 0 && own.ready.max(own.of_budgets) > FEW)?;
     Some(format!("the dump lacks all of the namespace {}", shown(name)))
 }
 
 /// However few pods are missing, those of a PDB that allows no disruption decide the result.
 fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -> Option<String> {
-    let mut by_namespace: BTreeMap<&str, Vec<&FoundPod>> = BTreeMap::new();
-    for found in pods {
-        by_namespace
-            .entry(pod_fields::namespace(&found.pod))
-            .or_default()
-            .push(found);
-    }
-    let all = objects.get("poddisruptionbudgets")?;
-    all.iter().find_map(|((within, name), json)| {
+    let all = objects.get("poddisruptionbudgets")?.iter();
+    let closed = all.filter_map(|((within, name), json)| {
         let budget: PodDisruptionBudget = serde_json::from_str(json).ok()?;
         let (status, selector) = (budget.status.as_ref()?, budgets::selector_of(&budget)?);
-        let mut present = by_namespace.get(within.as_str()).into_iter().flatten();
-        let is_missed = namespace.is_none_or(|own| own == within.as_str())
-            && status.current_healthy > Some(0)
-            && status.disruptions_allowed <= Some(0)
-            && !present.any(|found| selector.matches(|key| pod_fields::label(&found.pod, key)));
-        is_missed.then(|| {
-            format!(
-                "the dump lacks those of the PDB {}/{}",
-                shown(within),
-                shown(name)
-            )
-        })
-    })
+        let is_closed = status.current_healthy > Some(0) && status.disruptions_allowed <= Some(0);
+        let labels = budget.spec?.selector?.match_labels;
+        (is_closed && namespace.is_none_or(|own| own == within)).then_some((within, name, selector, labels))
+    });
+    let closed: Vec<_> = closed.collect();
+    let required = closed
+        .iter()
+        .map(|(within, .., labels)| (within.as_str(), labels.as_ref()));
+    let index = Selecting::new(&required.collect::<Vec<_>>());
+    let mut missed: BTreeMap<_, _> = closed.iter().enumerate().collect();
+    for pod in pods.iter().map(|found| &found.pod) {
+        for position in index.candidates(pod) {
+            if let Some((_, _, selector, _)) = missed.get(&position)
+                && selector.matches(|key| pod_fields::label(pod, key))
+            {
+                missed.remove(&position);
+            }
+        }
+    }
+    let (within, name, ..) = missed.into_values().next()?;
+    Some(format!(
+        "the dump lacks those of the PDB {}/{}",
+        shown(within),
+        shown(name)
+    ))
 }
 
 /// Only its status says whether a PDB blocks.

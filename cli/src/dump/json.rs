@@ -6,10 +6,15 @@ use super::fault::{Fault, MAX_JSON_DEPTH, MAX_OBJECT_BYTES};
 use super::text::{Sink, Text, utf8};
 
 pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Fault> {
+    let mut bracket_line = None;
     while let Some(next) = text.peek()? {
         let line = text.line;
         if matches!(next, b'{' | b'[') {
+            bracket_line = (next == b'[').then_some(line);
             document(text, dump)?;
+        } else if bracket_line == Some(line) {
+            // As in `[me@host ~]$`.
+            return Err(Fault::Preamble(line));
         } else if !matches!(text.next_line()?.as_deref(), Some(b"" | b"---" | b"null")) {
             return Err(Fault::Invalid(line, "this is not JSON".to_owned()));
         }

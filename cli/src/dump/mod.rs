@@ -321,6 +321,15 @@ impl Sink for Dump {
             }
             (api_version, kind) => (api_version.unwrap_or_default(), kind.unwrap_or_default()),
         };
+        // What the API server sends in place of a list, which `curl` writes to the file.
+        if (api_version, kind) == ("v1", "Status") {
+            let status: Value = parse(json, line)?;
+            let cause = status.get("message").and_then(Value::as_str).unwrap_or_default();
+            return Err(Fault::Invalid(
+                line,
+                format!("this is an error of the API server: {cause}"),
+            ));
+        }
         let Some(kind) = kind.strip_suffix("List") else {
             return self.add(api_version, kind, json, line);
         };

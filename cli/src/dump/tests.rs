@@ -211,6 +211,17 @@ fn what_is_not_a_dump_is_named() {
         (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), "this is a gzip file"),
         (b"PK\x03\x04\x14\0".to_vec(), "this is a zip file"),
         (tar, "this is a tar file"),
+        (
+            above("[me@host ~]$ kubectl get pods -o json", json_text()),
+            "line 1: there is text above the dump",
+        ),
+        (
+            above(
+                r#"{"apiVersion": "v1", "kind": "Status", "message": "forbidden"}"#,
+                json_text(),
+            ),
+            "line 1: this is an error of the API server: forbidden",
+        ),
         (above(log, json_text()), "line 1: this is a line of kubectl's log"),
         (above(log, yaml_text()), "line 1: this is a line of kubectl's log"),
         (

@@ -33,11 +33,13 @@ pub(super) fn pairs(labels: Option<&Labels>) -> impl Iterator<Item = Label<'_>> 
 }
 
 /// Objects that select pods, each under the rarest of the labels that it requires.
-pub(super) struct Selecting<'a>(HashMap<(&'a str, Option<Label<'a>>), Vec<usize>>);
+#[derive(Debug)]
+pub struct Selecting<'a>(HashMap<(&'a str, Option<Label<'a>>), Vec<usize>>);
 
 impl<'a> Selecting<'a> {
     /// From the namespace and the required labels of each object.
-    pub(super) fn new(objects: &[(&'a str, Option<&'a Labels>)]) -> Self {
+    #[must_use]
+    pub fn new(objects: &[(&'a str, Option<&'a Labels>)]) -> Self {
         let mut counts: HashMap<Label<'a>, usize> = HashMap::new();
         for label in objects.iter().flat_map(|(_, labels)| pairs(*labels)) {
             *counts.entry(label).or_default() += 1;
@@ -51,7 +53,8 @@ impl<'a> Selecting<'a> {
     }
 
     /// The positions of the objects that may select the pod, in order.
-    pub(super) fn candidates(&self, pod: &Pod) -> Vec<usize> {
+    #[must_use]
+    pub fn candidates(&self, pod: &Pod) -> Vec<usize> {
         let labels = pairs(pod.metadata.labels.as_ref()).map(Some).chain([None]);
         let found = labels.filter_map(|label| self.0.get(&(pod_fields::namespace(pod), label)));
         let mut positions: Vec<usize> = found.flatten().copied().collect();

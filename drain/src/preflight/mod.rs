@@ -46,6 +46,7 @@ pub use self::blocked::blocked_nodes;
 use self::cluster::Cluster;
 pub use self::facts::{Facts, Webhook};
 pub use self::found_pod::FoundPod;
+pub use self::index::Selecting;
 use self::report::Report;
 pub use self::report::{Finding, Severity};
 use self::scope::{Drain, SchedulingOrder};

@@ -580,17 +580,18 @@ fn the_assumed_settings_are_those_of_the_recommended_file() {
 
 #[tokio::test]
 async fn a_few_missing_pods_count_if_they_are_a_namespace_or_would_block() {
-    for (name, wanted, expected) in [
-        ("shop/pay", 1, ExitStatus::Success),
-        ("shop/pay", 2, ExitStatus::Forbidden),
-        ("bank/pay", 1, ExitStatus::Forbidden),
+    for (name, healthy, wanted, expected) in [
+        ("shop/pay", 2, 1, ExitStatus::Success),
+        ("shop/pay", 2, 2, ExitStatus::Forbidden),
+        ("bank/pay", 2, 1, ExitStatus::Success),
+        ("bank/pay", 3, 1, ExitStatus::Forbidden),
     ] {
         let mut objects = three_nodes();
         objects.workload("Deployment", "shop/web", "abcabc", json!({}), &json!({}));
         objects.pdb("shop/web", 6, 3);
-        objects.pdb(name, 2, wanted);
+        objects.pdb(name, healthy, wanted);
         let forecast = check_file(&objects.dump().to_string(), "").await.unwrap();
-        assert_eq!(exit_status(&forecast), expected, "{name} {wanted}");
+        assert_eq!(exit_status(&forecast), expected, "{name} {healthy} {wanted}");
     }
 }
 
