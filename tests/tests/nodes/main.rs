@@ -101,6 +101,12 @@ async fn on_a_busy_machine_an_upgrade_of_two_nodes_at_a_time_and_a_spot_notice_d
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_report_has_tasks_a_preemption_a_failed_replacement_and_a_reboot() -> Result<()> {
+    scenario("report", 3, &[]).await
+}
+
+#[tokio::test]
 async fn single_replicas_move_without_a_failed_request() -> Result<()> {
     scenario("surge", 3, &[]).await
 }
