@@ -255,7 +255,7 @@ async fn stored_in(session: &Session, namespace: &str) -> Result<(History, Optio
     let history = History::from_data(found.data.as_ref()).map_err(|why| {
         let advice = match why {
             Unreadable::Empty => format!(
-                "No controller has written it. See: {}",
+                "No controller has written it, or somebody has just emptied it. See: {}",
                 session.for_same_cluster(DOCTOR)
             ),
             Unreadable::Later(_) => "Upgrade this plugin.".to_owned(),

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use drydock_client::evictionrequest::EvictionRequest;
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_client::reason::Reason;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
@@ -56,7 +57,15 @@ impl Progress {
         let is_waiting = request.status.as_ref().is_none_or(|status| {
             status.target_interceptors.is_empty() || status.pending_interceptors().any(terms::delays_eviction)
         });
-        if is_waiting && !self.drainer.is_autoscaler() && terms::has_retrying_caller(request) {
+        // A surge or a hook can wait for a PDB, which would reject the eviction without the bridge too.
+        let mut conditions = request.status.iter().flat_map(|status| &status.conditions);
+        let is_behind_budget = conditions
+            .any(|one| one.type_ == BLOCKED && one.status == "True" && Reason::is_by_budget(&one.reason));
+        if is_waiting
+            && !is_behind_budget
+            && !self.drainer.is_autoscaler()
+            && terms::has_retrying_caller(request)
+        {
             self.held_since = self.held_since.into_iter().chain(created).min();
             self.has_deadline |= terms::deadline(request).is_some();
         }

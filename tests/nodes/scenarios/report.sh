@@ -93,3 +93,8 @@ kubectl wait pod/rebooted --for='jsonpath={.status.phase}=Failed' --timeout=3m
 mentions rebooted:NodeLost harms interrupted
 eventually 60 mentions stays: harms down
 show kubectl drydock report
+
+step "The guide's gate fails without a history, also in a shell without pipefail"
+system delete configmap drydock-history
+set +o pipefail
+mentions "It was deleted" fails paste_block gate docs/guides/report.md

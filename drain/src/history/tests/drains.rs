@@ -154,7 +154,10 @@ fn nothing_is_told_of_an_autoscaler_of_a_pdb_or_of_a_drain_that_ends() {
         json!([{"key": AUTOSCALER_TAINT, "effect": "NoSchedule"}]);
     let mut blocked = Scene::cordoned_by("kubectl");
     blocked.request = Some(bridged(Some("Done."), None));
-    for mut scene in [autoscaled, blocked] {
+    let (mut blocked_surge, mut request) = (Scene::cordoned_by("kubectl"), json!(bridged(None, None)));
+    request["status"]["conditions"] = json!([{"type": "Blocked", "status": "True", "reason": "Budget", "message": "", "lastTransitionTime": at(0)}]);
+    blocked_surge.request = serde_json::from_value(request).unwrap();
+    for mut scene in [autoscaled, blocked, blocked_surge] {
         scene
             .run_until(120, Some(5))
             .run_until(600, None)
