@@ -60,7 +60,8 @@ pub(super) fn lacks(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
     .collect()
 }
 
-/// Without `-A` the owners are missing with their pods. But the namespaces are all there, and `kube-system` is never empty.
+/// Without `-A` the owners are missing with their pods. But the namespaces are all there, `kube-system` is never empty,
+/// and `default` always has a Service.
 fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<String> {
     const SYSTEM: &str = "kube-system";
     let keys = objects.values().flat_map(BTreeMap::keys);
@@ -75,8 +76,13 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
             .any(|json| json.contains("kubeletVersion")),
     };
     let needs_others = namespace.is_none_or(|own| !seen.contains(own));
-    (has_system && needs_others && seen.len() <= 1 && !seen.contains(SYSTEM))
-        .then(|| format!("the dump has at most one namespace's objects, and none of {SYSTEM}"))
+    let absent = if seen.contains(SYSTEM) {
+        objects.contains_key("services").then_some("default")?
+    } else {
+        SYSTEM
+    };
+    (has_system && needs_others && seen.len() <= 1)
+        .then(|| format!("the dump has at most one namespace's objects, and none of {absent}"))
 }
 
 fn missing_nodes(objects: &Objects, pods: &[FoundPod]) -> Option<String> {
@@ -142,7 +148,8 @@ fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
     let closed = all.filter_map(|((within, name), json)| {
         let budget: PodDisruptionBudget = serde_json::from_str(json).ok()?;
         let (status, selector) = (budget.status.as_ref()?, budgets::selector_of(&budget)?);
-        let is_closed = status.current_healthy > Some(0) && status.disruptions_allowed <= Some(0);
+        let is_closed = status.expected_pods.max(status.current_healthy) > Some(0)
+            && status.disruptions_allowed <= Some(0);
         let labels = budget.spec?.selector?.match_labels;
         (is_closed && namespace.is_none_or(|own| own == within)).then_some((within, name, selector, labels))
     });

@@ -102,7 +102,7 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
     Some(match &last.handover {
         SurgeOutcome::WithoutDrydock | SurgeOutcome::Skipped(Skip::ClosedBudget(_)) => return None,
         SurgeOutcome::Skipped(Skip::NoNode) | SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..) => {
-            "Make room for a replacement first. If your upgrade adds a node, run check with --spare-nodes 1."
+            "Make room for a replacement, on a node and in its quota. If your upgrade adds a node, run check with --spare-nodes 1."
         }
         SurgeOutcome::Skipped(Skip::Off | Skip::RolloutsOff) => {
             "Let Drydock surge it: see surge.mode and surge.argoRollouts in the chart."

@@ -466,12 +466,22 @@ async fn a_dump_of_one_namespace_is_complete_only_for_a_check_of_that_namespace(
     let without_namespaces = objects.dump().to_string();
     objects.0["nodes"] = json!([]);
     let of_owner = objects.dump().to_string();
+    let service = |namespace| json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a", "namespace": namespace}});
+    let of_system = format!(
+        "{}{}",
+        without_all.replace("shop", "kube-system"),
+        service("kube-system")
+    );
+    let of_new_cluster = format!("{of_system}{}", service("default"));
     for (dump, namespace, expected) in [
         (&without_all, None, ExitStatus::Forbidden),
         (&without_all, Some("shop"), ExitStatus::Success),
         (&without_all, Some("kube-system"), ExitStatus::Forbidden),
         (&without_namespaces, None, ExitStatus::Forbidden),
         (&without_namespaces, Some("shop"), ExitStatus::Success),
+        (&of_system, None, ExitStatus::Forbidden),
+        (&of_system, Some("kube-system"), ExitStatus::Success),
+        (&of_new_cluster, None, ExitStatus::Success),
         (&of_owner, None, ExitStatus::Forbidden),
         (&of_owner, Some("shop"), ExitStatus::Success),
     ] {
@@ -592,6 +602,18 @@ async fn a_few_missing_pods_count_if_they_are_a_namespace_or_would_block() {
         objects.pdb(name, healthy, wanted);
         let forecast = check_file(&objects.dump().to_string(), "").await.unwrap();
         assert_eq!(exit_status(&forecast), expected, "{name} {healthy} {wanted}");
+    }
+}
+
+#[tokio::test]
+async fn the_missing_pod_of_a_closed_pdb_counts_also_if_it_is_not_ready() {
+    for (pods, expected) in [(1, ExitStatus::Forbidden), (0, ExitStatus::Success)] {
+        let mut objects = three_nodes();
+        objects.workload("Deployment", "shop/web", "abc", json!({}), &json!({}));
+        objects.pdb("shop/pay", pods, pods);
+        objects.0["poddisruptionbudgets"][0]["status"]["currentHealthy"] = json!(0);
+        let forecast = check_file(&objects.dump().to_string(), "").await.unwrap();
+        assert_eq!(exit_status(&forecast), expected, "{pods}");
     }
 }
 
