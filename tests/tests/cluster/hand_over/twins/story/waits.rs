@@ -191,8 +191,9 @@ impl<'a> Look<'a> {
         let is_last =
             self.app.may_surge() && self.staying() == 0 && (is_detached(self.pod) || self.replicas > 1);
         let reason = reason_of(self.request);
-        let awaits_replacement =
-            reason.starts_with("Replacement") || (is_detached(self.pod) && serves(self.pod));
+        // The request of a pod that is left to its caller names no reason, also where the PDB rejects that caller.
+        let awaits_replacement = reason.starts_with("Replacement")
+            || (is_detached(self.pod) && serves(self.pod) && !self.budget_blocks());
         match self.trial.active_hook(self.request) {
             _ if active_interceptor(self.request) == DEPLOYMENT_INTERCEPTOR => self.in_surge(),
             _ if BUDGET_REASONS.contains(&reason) => {
