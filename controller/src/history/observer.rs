@@ -233,8 +233,8 @@ impl Observer {
         let marked: Vec<_> = self.seen().marks.current().cloned().collect();
         let of = |node: &Arc<Node>| Some((node.name_any(), Progress::new(site(stores, node)?, node, now)));
         let mut nodes: BTreeMap<_, _> = marked.iter().filter_map(of).collect();
-        if nodes.is_empty() {
-            return Vec::new();
+        if !nodes.values().any(Progress::needs_requests) {
+            return nodes.into_values().collect();
         }
         for request in stores.requests.all().iter().filter(|one| !one.is_finished()) {
             let pod = target_of(stores, request);

@@ -47,9 +47,15 @@ impl Progress {
         }
     }
 
+    /// Whether only requests can show that somebody waits for a pod. A maintenance says so on its node.
+    #[must_use]
+    pub fn needs_requests(&self) -> bool {
+        self.site.maintenances.is_empty()
+    }
+
     /// Counts the unfinished request of a pod on the node that is not terminating.
     pub fn add(&mut self, request: &EvictionRequest) {
-        if !terms::is_for_drain(request) {
+        if !self.needs_requests() || !terms::is_for_drain(request) {
             return;
         }
         let created = timestamp(request.metadata.creation_timestamp.as_ref());
@@ -73,7 +79,7 @@ impl Progress {
 
     /// Whether somebody waits for a pod. A cordon alone is no drain.
     fn is_waiting(&self) -> bool {
-        self.requested.is_some() || !self.site.maintenances.is_empty()
+        self.requested.is_some() || !self.needs_requests()
     }
 }
 
