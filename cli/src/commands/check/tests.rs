@@ -611,6 +611,7 @@ async fn the_missing_pod_of_a_closed_pdb_counts_also_if_it_is_not_ready() {
         let mut objects = three_nodes();
         objects.workload("Deployment", "shop/web", "abc", json!({}), &json!({}));
         objects.pdb("shop/pay", pods, pods);
+        objects.0["poddisruptionbudgets"][0]["metadata"]["uid"] = json!("stored");
         objects.0["poddisruptionbudgets"][0]["status"]["currentHealthy"] = json!(0);
         let forecast = check_file(&objects.dump().to_string(), "").await.unwrap();
         assert_eq!(exit_status(&forecast), expected, "{pods}");
