@@ -83,6 +83,8 @@ pub(crate) struct Dump {
     time: Option<Timestamp>,
     /// Whether it has a kind of list that `kubectl cluster-info dump` writes, and `kubectl get` does not.
     is_cluster_info: bool,
+    /// The kinds of its lists from the API server, each with whether the last page is among them.
+    has_last_page: BTreeMap<String, bool>,
 }
 
 /// A dump in place of a cluster.
@@ -114,6 +116,11 @@ impl Dump {
             return Err(Error::Dump(format!(
                 "{}: there are no pods. {NEEDS_PODS}",
                 names.join(", ")
+            )));
+        }
+        if let Some((kind, _)) = dump.has_last_page.iter().find(|(_, has)| !**has) {
+            return Err(Error::Dump(format!(
+                "the {kind}List lacks its last page: metadata.continue is set. List without a limit"
             )));
         }
         dump.drop_unapplied();
@@ -334,6 +341,11 @@ impl Sink for Dump {
             return self.add(api_version, kind, json, line);
         };
         self.is_cluster_info |= ["Event", "ReplicationController"].contains(&kind);
+        if kinds::find(api_version, kind).is_some() {
+            let list: Value = parse(json, line)?;
+            let next = list.pointer("/metadata/continue").and_then(Value::as_str);
+            *self.has_last_page.entry(kind.to_owned()).or_default() |= next.is_none_or(str::is_empty);
+        }
         items
             .into_iter()
             .try_for_each(|(json, line)| self.add(api_version, kind, &json, line))

@@ -353,3 +353,21 @@ fn a_part_that_cannot_be_read_is_not_skipped() {
         assert!(error.contains(name) && error.contains(cause), "{error}");
     }
 }
+
+#[test]
+fn a_list_needs_its_last_page() {
+    let page = |name, next| json!({"apiVersion": "v1", "kind": "PodList", "metadata": {"continue": next}, "items": [pod(name)]});
+    let read = |text: String| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, text).unwrap();
+        Dump::read(&[file.path().to_owned()])
+    };
+    let (first, last) = (page("a", "token"), page("b", ""));
+    for text in [first.to_string(), serde_saphyr::to_string(&first).unwrap()] {
+        let error = read(text).err().unwrap().to_string();
+        assert!(error.contains("PodList lacks its last page"), "{error}");
+    }
+    for text in [format!("{first}{last}"), format!("{last}{first}")] {
+        assert_eq!(read(text).unwrap().pods.len(), 2);
+    }
+}
