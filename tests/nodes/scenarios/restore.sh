@@ -16,6 +16,8 @@ eventually 60 has_backup $backup
 show kubectl delete nm "drain-$node" --timeout=2m
 nodes_are_in_service
 eventually 60 prints "" kubectl get er -o 'jsonpath={.items[*].spec.requesters}'
+# Until the request is canceled an eviction can be in flight, which only the PDB rejects.
+kubectl wait "er/$(kubectl get pod database -o 'jsonpath={.metadata.uid}')" --for=condition=Canceled --timeout=1m
 kubectl delete pdb database
 
 step "The restored maintenance waits"
