@@ -178,12 +178,6 @@ impl App {
             .map(drop)
     }
 
-    pub(super) async fn withdraw(&self, pod: &Value) -> Result<()> {
-        self.patch(&request_of(pod), json!({"spec": {"requesters": []}}))
-            .await?;
-        self.becomes(&request_of(pod), "Canceled").await.map(drop)
-    }
-
     /// Waits until no slot is left, and no Job but these many.
     pub(super) async fn is_clean(&self, jobs: usize) -> Result<()> {
         let is_idle = |hook: &Value| hook["status"]["slots"].is_null();

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::controller::{controller, exclusive};
 use super::workload::{MARK, Workload, web};
-use crate::fixture::{Api, Build as _, Cluster, SURGE, TIMEOUT, object, path, path_of, pdb, pod, request_of};
+use crate::fixture::{Api, Build as _, Cluster, SURGE, TIMEOUT, object, path, path_of, pdb, pod};
 
 pub(super) const HASH: &str = "rollouts-pod-template-hash";
 pub(super) const FLAG: &str = "--surge-argo-rollouts";
@@ -78,9 +78,7 @@ async fn rollouts_are_surged_with_the_flag_from_when_their_crd_exists() -> Resul
     app.reports(&second, FLAG).await?;
     app.stays(&second).await?;
     app.warned("InvalidSurgeAnnotation", "surge.argoRollouts").await?;
-    app.cancel(&second).await?;
-    // Until then an eviction can be in flight, which only the PDB rejects.
-    app.becomes(&request_of(&second), "Canceled").await?;
+    app.withdraw(&second).await?;
     app.delete(&budget).await?;
     app.ends(1, 1..=2).await?;
     drop(running);
