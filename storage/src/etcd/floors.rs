@@ -1,7 +1,7 @@
 //! The oldest revisions that can be served, as far as this process knows.
 //!
 //! etcd tells the compacted revision only to a watch that begins before it, so it is asked with one: when the store opens,
-//! from time to time, and when a request finds its revision compacted.
+//! from time to time, and when a request finds its revision compacted. What precedes the end of a migration counts as compacted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -159,6 +159,11 @@ impl Marker {
         sync::read(&self.content).migrated.map(|migrated| migrated.from)
     }
 
+    /// When the migration into this store ended: its last write is the marker, which nothing writes again.
+    pub(super) fn migrated_at(&self) -> Option<Revision> {
+        self.origin().and(self.written())
+    }
+
     /// What the store adds to etcd's revisions.
     pub(super) fn offset(&self) -> Offset {
         *self.offset.get_or_init(|| Offset(0))

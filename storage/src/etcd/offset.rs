@@ -18,7 +18,7 @@ impl Offset {
         Revision(revision.0.saturating_add(self.0))
     }
 
-    /// etcd's revision for one of the store. Those from before the migration become 0, which is compacted and no key has.
+    /// etcd's revision for one of the store. Those from before the migration become 0, which is never served and no key has.
     pub(super) fn down(self, revision: Revision) -> Revision {
         Revision(revision.0.saturating_sub(self.0))
     }

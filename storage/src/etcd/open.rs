@@ -121,6 +121,10 @@ pub(super) async fn open(
     check_operation_limit(&members, &keys, purpose.operations()).await?;
     let offset = marker.offset();
     let floors = KnownFloors::default();
+    if let Some(first) = marker.migrated_at() {
+        // etcd may still have earlier states of the prefix: empty, half copied, or those of a store that was removed.
+        floors.note(first.previous());
+    }
     floors.ask(&members, &keys).await;
     let parts = Arc::new(Parts {
         records: Records::new(Arc::clone(&options.seal)),

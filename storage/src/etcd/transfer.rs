@@ -189,6 +189,7 @@ pub async fn import(
 ) -> Result<EtcdImportReport, EtcdTransferError> {
     let needed = |header: &ExportReader| header.newest_possible(now_ms);
     let copy = EtcdMigration::copy_above(needed, options, path, progress).await?;
+    compactor::compact(&copy.parts, current(&copy.parts).await?).await?;
     copy.end(copy.parts.marker.bytes(), Offset(0)).await
 }
 
@@ -202,7 +203,8 @@ pub struct EtcdMigration {
 }
 
 impl EtcdMigration {
-    /// Does the work of [`import`] but for its last write, whatever etcd's revision is.
+    /// Does the work of [`import`] but for its last write, whatever etcd's revision is. It does not compact: that needs
+    /// the role `root`, and takes the history of etcd's other clients too.
     ///
     /// # Errors
     /// Those of [`import`].
@@ -215,7 +217,7 @@ impl EtcdMigration {
     }
 
     /// Lets the prefix open as a store. Its revisions are far above the source's, so that the source, if it ever serves
-    /// again, knows none of them and tells its clients to list.
+    /// again, knows none of them and tells its clients to list. The store serves no revision from before this write.
     ///
     /// # Errors
     /// etcd, or another import.
@@ -246,8 +248,6 @@ impl EtcdMigration {
         begin(&parts).await?;
         let objects = write(&parts, path, header.count, progress).await?;
         compare(&parts, path, progress).await?;
-        let through = current(&parts).await?;
-        compactor::compact(&parts, through).await?;
         Ok(Self {
             parts,
             source: header.source,

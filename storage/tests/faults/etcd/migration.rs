@@ -49,10 +49,10 @@ async fn every_revision_of_a_store_that_migrated_into_a_new_etcd_is_above_those_
     assert_eq!(found.revision, start);
     assert!(LAST < old.created && old.created == old.modified && old.modified < start);
 
-    // What a client knows from before is gone, also where etcd has a revision of that number.
+    // What a client knows from before is gone, also where etcd has a revision of that number. So are the states of the copy.
     let floor = store.floors().listable_from;
-    assert!(LAST < floor && floor <= start);
-    for known in [Revision(3), LAST] {
+    assert_eq!(floor, start);
+    for known in [Revision(3), LAST, old.created.previous()] {
         let scan = store.scan(&all, At::Exactly(known), Page::default()).await.err();
         for refused in [scan, store.watch(&all, known).await.err()] {
             assert!(

@@ -77,6 +77,13 @@ async fn is_above(endpoint: &Endpoint, known: u64) -> Result<()> {
         ensure!(version(item)? > 0, "{item}");
     }
     ensure!(version(&list)? > known, "the list is at {}", version(&list)?);
+    watch_is_expired(endpoint, known).await?;
+    let created = endpoint.create(&format!("after-{known}")).await?;
+    ensure!(version(&created)? > known, "{created}");
+    Ok(())
+}
+
+async fn watch_is_expired(endpoint: &Endpoint, known: u64) -> Result<()> {
     let expired = |status: &Value| status["code"] == 410;
     let path = format!("{}?watch=true&resourceVersion={known}", endpoint.maintenances());
     let watch: Result<Watch> = endpoint.caller.watch(&path).await;
@@ -87,9 +94,26 @@ async fn is_above(endpoint: &Endpoint, known: u64) -> Result<()> {
         }
         Err(error) => ensure!(error.to_string().contains("410"), "{error:#}"),
     }
-    let created = endpoint.create(&format!("after-{known}")).await?;
-    ensure!(version(&created)? > known, "{created}");
     Ok(())
+}
+
+/// The revision and the continue token of a list's first page.
+async fn first_page(endpoint: &Endpoint) -> Result<(u64, String)> {
+    let path = format!("{}?limit=1", endpoint.maintenances());
+    let page = endpoint.caller.get(&path).await?.expect(200)?;
+    let token = page["metadata"]["continue"].as_str().context("a token")?;
+    Ok((version(&page)?, token.to_owned()))
+}
+
+async fn page_is_expired(endpoint: &Endpoint, (known, token): &(u64, String)) -> Result<()> {
+    for query in [
+        format!("resourceVersion={known}&resourceVersionMatch=Exact"),
+        format!("limit=1&continue={token}"),
+    ] {
+        let path = format!("{}?{query}", endpoint.maintenances());
+        endpoint.caller.get(&path).await?.expect(410)?;
+    }
+    watch_is_expired(endpoint, *known).await
 }
 
 fn endpoint(server: &Standalone) -> Result<Endpoint> {
@@ -192,6 +216,48 @@ async fn a_migration_that_fails_marks_nothing_and_one_that_succeeds_marks_only_t
     old.caller.delete(&old.path("moved-3")).await?.expect(200)?;
     stop(&source).await?;
     refused(&migrate, &data, "has served since").await
+}
+
+/// The second migration follows a removed store, whose states etcd still has under the same revisions.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_needs_only_the_documented_role_and_expires_old_versions_without_compacting() -> Result<()>
+{
+    let migrate = drydock_tests::manual::block("docs/operations/migrate-to-etcd.md", "by-hand")?;
+    let members = Etcd::start(1, &[Etcd::NO_FSYNC, "--bcrypt-cost=4"]).await?;
+    let (source, ..) = source().await?;
+    source.start_again().await?;
+    let mut pages = vec![first_page(&endpoint(&source)?).await?];
+    stop(&source).await?;
+    let data = source.data();
+    let shell = async |script: &str| run(script, &members, 0, &data, &[("DATA_DIR", &data)]).await;
+    shell("etcdctl put /other first; etcdctl put /other second").await?;
+    shell(&block("roles")?).await?;
+    shell("etcdctl user add root:secret; etcdctl auth enable").await?;
+    ensure!(shell("etcdctl get /other").await.is_err());
+    for _ in 0..2 {
+        shell(&migrate).await?;
+        ensure!(shell(&migrate).await?.contains("alreadyMigrated"));
+        let servers = [on_etcd(&members).await?, on_etcd(&members).await?];
+        let (first, token) = first_page(&endpoint(&servers[0])?).await?;
+        endpoint(&servers[0])?.create("later").await?;
+        stop(&servers[1]).await?;
+        servers[1].start_again().await?;
+        for server in &servers {
+            let replica = endpoint(server)?;
+            for page in &pages {
+                page_is_expired(&replica, page).await?;
+            }
+            let path = format!("{}?continue={token}", replica.maintenances());
+            let rest = replica.caller.get(&path).await?.expect(200)?;
+            ensure!(rest["items"].as_array().map(Vec::len) == Some(19), "{rest}");
+            stop(server).await?;
+        }
+        pages.push((first, token));
+        shell(&block("failed-import")?).await?;
+    }
+    let history = shell("etcdctl --user=root:secret get /other --rev=2 --print-value-only").await?;
+    ensure!(history == "first\n", "{history}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
