@@ -40,6 +40,10 @@ impl OwnPod {
         self.context.stores.pods.get(&self.namespace, &self.name)
     }
 
+    pub(super) fn exists(&self) -> bool {
+        self.cached().is_some()
+    }
+
     /// True already during the preStop hook, before SIGTERM.
     pub(super) fn is_terminating(&self) -> bool {
         self.cached().is_some_and(|pod| pod.is_terminating())
@@ -47,7 +51,7 @@ impl OwnPod {
 
     /// Waits until no new connection comes to this process, which has turned unready.
     pub(super) async fn until_out_of_service(&self) {
-        if self.cached().is_none() {
+        if !self.exists() {
             return;
         }
         // The watch of pods may be the reason for the exit.

@@ -111,6 +111,10 @@ impl Replica {
         {
             return Ok(());
         }
+        // A kubelet can start a replica at any moment. A process that is run by hand starts without that delay.
+        if self.pod.exists() {
+            election.mistrust_missing_lease();
+        }
         let (watched, cancel) = (stores.clone(), stop.clone());
         let acquiring = AbortOnDropHandle::new(self.election.spawn(async move {
             let is_leader = election.acquire(|| watched.not_ready(READY_GRACE), &cancel).await;

@@ -52,6 +52,8 @@ pub struct ElectionTiming {
 pub enum Leadership {
     /// This candidate holds the Lease.
     Leading,
+    /// It has created the Lease, and the holder of a deleted one may still act.
+    Waiting,
     /// Another candidate holds it.
     Following {
         /// The identity of the holder.
@@ -89,6 +91,9 @@ pub struct Election {
     observed: Option<Observed>,
     /// Whether the last call was answered with the Lease.
     is_in_touch: bool,
+    /// How long it does not act after it has found no Lease.
+    first_wait: Duration,
+    acts_from: Instant,
     annotations: watch::Receiver<Vec<(String, String)>>,
 }
 
@@ -113,6 +118,8 @@ impl Election {
             fence,
             observed: None,
             is_in_touch: false,
+            first_wait: Duration::ZERO,
+            acts_from: Instant::now(),
             annotations: watch::channel(Vec::new()).1,
         }
     }
@@ -121,6 +128,12 @@ impl Election {
     #[must_use]
     pub fn named(self, name: &'static str) -> Self {
         Self { name, ..self }
+    }
+
+    /// Waits one renew deadline before it acts on a Lease that it had to create. A new process cannot tell a new installation
+    /// from a Lease that was just deleted, whose holder has not noticed.
+    pub fn mistrust_missing_lease(&mut self) {
+        self.first_wait = self.timing.renew_deadline;
     }
 
     /// Sets these annotations on the Lease while it holds it. An empty value removes one that an earlier leader has set.
@@ -153,7 +166,13 @@ impl Election {
                 leader: holder(lease).to_owned(),
             });
         }
+        if stored.is_none() && !self.known().is_some_and(|lease| self.is_held_by_another(lease)) {
+            self.acts_from = Instant::now() + self.first_wait;
+        }
         let until = self.write(stored.as_ref()).await?;
+        if Instant::now() < self.acts_from {
+            return Ok(Leadership::Waiting);
+        }
         self.fence.open_until(until);
         Ok(Leadership::Leading)
     }
@@ -349,6 +368,9 @@ impl Election {
             };
             match leadership {
                 Ok(Leadership::Leading) => return true,
+                Ok(Leadership::Waiting) => {
+                    tracing::info!("the lease is new: waiting for any earlier leader to stop")
+                }
                 Ok(Leadership::Following { leader }) => {
                     if known_leader.as_ref() != Some(&leader) {
                         tracing::info!(leader, "another replica is the leader");

@@ -10,8 +10,15 @@ use crate::scenes::history::revision;
 
 pub(crate) const LEADER: &str = "drydock-controller";
 
-#[derive(Default)]
 pub(crate) struct Leases(BTreeMap<String, Value>);
+
+impl Default for Leases {
+    /// The leader's Lease is free, so that no story begins with the wait of a new installation.
+    fn default() -> Self {
+        let free = json!({"metadata": {"name": LEADER, "uid": LEADER, "resourceVersion": "1"}});
+        Self([(LEADER.to_owned(), free)].into())
+    }
+}
 
 impl Leases {
     /// The identity of the process that holds the leader's Lease.

@@ -35,7 +35,7 @@ struct Scene {
 impl Scene {
     /// A leader whose pod shows that it is unready from this second.
     fn new(shown_at: u64) -> (Self, Election) {
-        let (api, start, stores) = (LeaseApi::new(), Instant::now(), empty_stores());
+        let (api, start, stores) = (LeaseApi::released(), Instant::now(), empty_stores());
         let pod = move || {
             let status = if start.elapsed().as_secs() < shown_at {
                 "True"
@@ -97,6 +97,22 @@ impl Scene {
         text.lines()
             .any(|line| line.starts_with("leader_election_master_status") && line.ends_with(" 1"))
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_starts_just_after_the_lease_was_deleted_waits_for_its_holder() {
+    let (scene, candidate) = Scene::new(0);
+    let (mut holder, old_fence) = scene.api.fenced_candidate("other");
+    holder.try_acquire_or_renew().await.unwrap();
+    scene.api.change(&json!(null));
+    let events = async {
+        assert_eq!(scene.api.holder(), "me");
+        let opened = timeout(Duration::from_secs(12), scene.replica.fence.until_open());
+        opened.await.unwrap();
+        assert!(!old_fence.is_open());
+        scene.replica.shutdown.cancel();
+    };
+    scene.play(candidate, events).await.0.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

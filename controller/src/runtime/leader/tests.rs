@@ -68,6 +68,13 @@ impl LeaseApi {
         }
     }
 
+    /// With a Lease that its last holder has released.
+    pub(crate) fn released() -> Self {
+        let api = Self::new();
+        api.state.lock().unwrap().lease = Some(json!({"metadata": {"name": LEASE, "resourceVersion": "0"}}));
+        api
+    }
+
     pub(crate) fn set_away(&self, is_away: bool) {
         self.state.lock().unwrap().is_unavailable = is_away;
     }
@@ -399,6 +406,8 @@ async fn a_follower_waits_for_the_holder_of_a_deleted_lease() {
     let api = LeaseApi::new();
     let mut a = api.candidate("a");
     a.try_acquire_or_renew().await.unwrap();
+    // The uninstall's Lease never expires, but its deletion ends that.
+    api.change(&json!({"spec": {"leaseDurationSeconds": i32::MAX}}));
     let (b, _) = api.run("b", 0..0).await;
     api.change(&Value::Null);
     timeout(Duration::from_secs(20), b.until_open()).await.unwrap();
