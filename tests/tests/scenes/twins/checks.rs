@@ -266,6 +266,7 @@ impl Judge<'_> {
             .vanishes
             .filter(|_| self.outlasts_guess(app));
         let judged = ours.iter().filter(|dip| vanishes.is_none_or(|at| dip.seen < at));
+        let judged = judged.filter(|dip| !self.is_last_hand_over(dip));
         let lacks = judged.map(|dip| {
             if breaks_budget(dip) {
                 dip.lacks
@@ -280,6 +281,17 @@ impl Judge<'_> {
         );
         self.verdict
             .expect(Check::NoFewerReplicas, lacks <= worst, &otherwise);
+    }
+
+    /// A limit: under a notice no PDB delays a hook, which may end its pod's readiness. It could otherwise never run.
+    fn is_last_hand_over(&self, dip: &Dip) -> bool {
+        let is_under_notice =
+            matches!(self.ours.plot.drainer, Drainer::Spot(notice) if notice != Notice::AwsLabel);
+        let hand_overs = self.ours.trial.hand_overs();
+        is_under_notice
+            && hand_overs
+                .iter()
+                .any(|one| one.hook.ends_readiness && one.pod == dip.pod && one.at.time <= dip.seen)
     }
 
     fn downtime(&mut self, app: &App) {
@@ -422,7 +434,10 @@ impl Judge<'_> {
         let (Some(ours), Some(theirs)) = (of(self.ours), of(self.theirs)) else {
             return;
         };
-        if self.outlasts_guess(app) {
+        // A limit: only a deploy removes a pod that nobody can evict, and its ReplicaSet may delete the replacement first.
+        let is_left_to_deploy =
+            app.budget == Budget::Two && self.ours.plot.change == Change::Deploy && self.ours.is_subject(app);
+        if self.outlasts_guess(app) || is_left_to_deploy {
             return;
         }
         let holds = ours
