@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PodAffini
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::names::shown;
+use crate::node_criteria::NodeCriteria;
 use crate::node_drain::terms::Terms;
 use crate::surge::selects_one_node;
 
@@ -100,20 +101,40 @@ pub fn nodes_of(volume: &PersistentVolume) -> Option<&NodeSelector> {
     volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()
 }
 
+/// What [`Pin::of`] and [`confining_terms`] read of the other nodes.
+#[must_use]
+pub fn node_criteria<'a>(template: &'a PodSpec, volumes: &[(&str, &'a NodeSelector)]) -> NodeCriteria<'a> {
+    let affinity = template
+        .affinity
+        .as_ref()
+        .and_then(|all| all.node_affinity.as_ref());
+    let mut criteria = NodeCriteria::new(template.node_selector.as_ref(), affinity);
+    for (_, nodes) in volumes {
+        criteria.add_selector(nodes);
+    }
+    for term in affinity_terms(template) {
+        criteria.add_topology_key(&term.topology_key);
+    }
+    criteria
+}
+
+fn affinity_terms(template: &PodSpec) -> impl Iterator<Item = &PodAffinityTerm> {
+    let rules = template.affinity.iter().flat_map(|all| &all.pod_affinity);
+    rules
+        .flat_map(|one| &one.required_during_scheduling_ignored_during_execution)
+        .flatten()
+}
+
 /// The terms of the required pod affinity whose topology domain has only this node.
 pub fn confining_terms<'a, 'n>(
     template: &'a PodSpec,
     node: &Node,
     others: impl Iterator<Item = &'n Node> + Clone,
 ) -> Vec<&'a PodAffinityTerm> {
-    let affinity = template.affinity.iter().flat_map(|all| &all.pod_affinity);
-    let terms = affinity.flat_map(|one| {
-        one.required_during_scheduling_ignored_during_execution
-            .iter()
-            .flatten()
-    });
     let is_alone = move |key: &str| others.clone().all(|other| label(other, key) != label(node, key));
-    terms.filter(|term| is_alone(&term.topology_key)).collect()
+    affinity_terms(template)
+        .filter(|term| is_alone(&term.topology_key))
+        .collect()
 }
 
 /// Whether this term of `pod` is met on a node that runs `other`.

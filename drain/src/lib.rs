@@ -18,6 +18,7 @@ pub mod leaves_last;
 pub mod local_data;
 pub mod long_waits;
 pub mod names;
+pub mod node_criteria;
 pub mod node_drain;
 pub mod node_record;
 pub mod nodes;

@@ -82,10 +82,4 @@ impl<K: Resource> Index<K> {
         let found = keys.into_iter().filter_map(|key| groups.get(key));
         found.flat_map(BTreeMap::values).cloned().collect()
     }
-
-    /// Reads a large group without copying it. The informer waits meanwhile.
-    pub(crate) fn scan<T>(&self, key: &Key, read: impl FnOnce(&mut dyn Iterator<Item = &Arc<K>>) -> T) -> T {
-        let groups = lock(&self.0);
-        read(&mut groups.get(key).into_iter().flat_map(BTreeMap::values))
-    }
 }

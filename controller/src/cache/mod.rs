@@ -2,16 +2,20 @@
 
 pub mod availability;
 pub mod context;
+pub mod decoding;
+mod healthy_pods;
 pub mod hooks;
 pub(crate) mod index;
+mod node_groups;
 pub mod node_state;
 pub mod outcomes;
 mod owners;
+mod placement;
 pub mod pod;
 pub mod pod_condition;
 pub mod pod_groups;
 mod probe;
-mod related;
+pub(crate) mod related;
 pub mod request;
 pub mod request_labels;
 pub mod scheduling;

@@ -1,15 +1,22 @@
-//! Which pods, PDBs and hooks belong together. Each lookup costs what it finds, not what its namespace has.
+//! Which nodes, pods, PDBs and hooks belong together. Each lookup costs what it finds, not what its namespace has.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use drydock_client::evictionhook::{EvictionHook, NAME_LABEL};
-use drydock_drain::hooks::{self, Ranking, slots};
+use drydock_client::nodemaintenance::DRAIN_TAINT;
+use drydock_drain::hooks::{self, Ranking, slots, target};
+use drydock_drain::node_drain::is_being_drained;
 use drydock_drain::surge::controller_of;
+use drydock_machinery::node_conditions::{self, DRAINED};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use super::healthy_pods::{self, HealthyPods};
 use super::hooks::job_of;
+use super::node_groups::is_schedulable;
 use super::pod::Pod;
 use super::stores::Stores;
 use crate::runtime::store_index::{Indexed, Term};
@@ -20,6 +27,14 @@ const UNLABELED: Term<'static> = Term::Class("unlabeled");
 const RANKS: Term<'static> = Term::Class("ranks");
 /// A hook with a call or a Job, whose slots are not all free.
 const HANDS_OVER: Term<'static> = Term::Class("hands over");
+/// A pod for which the scheduler has found no node.
+const UNSCHEDULABLE: Term<'static> = Term::Everywhere("unschedulable");
+/// See [`Stores::nodes_out_of_service`].
+const OUT_OF_SERVICE: Term<'static> = Term::Class("out of service");
+/// The name of Drydock's controllers, and of their PDB.
+pub(crate) const CONTROLLER: &str = "drydock-controller";
+/// Up to this many pods of a PDB are counted each time.
+const FEW_PODS: usize = 64;
 
 /// For each requirement of the selector that names values: the labels of which a selected pod has one.
 fn requirements(selector: Option<&LabelSelector>) -> impl Iterator<Item = Vec<Term<'_>>> {
@@ -64,12 +79,52 @@ impl Indexed for Pod {
         if let Some(node) = &self.spec.node_name {
             add(Term::Node(node));
         }
+        if self.unschedulable().is_some() {
+            add(UNSCHEDULABLE);
+        }
+        if is_controller(self) {
+            add(Term::Everywhere(CONTROLLER));
+        }
+    }
+}
+
+/// Whether the pod is one of Drydock's controllers, and not on its way out.
+pub(crate) fn is_controller(pod: &Pod) -> bool {
+    let name = pod.labels().get("app.kubernetes.io/name");
+    name.is_some_and(|name| name == CONTROLLER) && !pod.is_terminating() && !pod.is_terminal()
+}
+
+/// Whether it is the PDB of Drydock's controllers.
+pub(crate) fn is_controller_budget(budget: &PodDisruptionBudget) -> bool {
+    budget.metadata.name.as_deref() == Some(CONTROLLER)
+}
+
+impl Indexed for Node {
+    fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
+        let mut taints = self.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        if !is_schedulable(self)
+            || is_being_drained(self)
+            || taints.any(|taint| taint.key == DRAIN_TAINT)
+            || node_conditions::find(self, DRAINED).is_some_and(|one| one.status == "True")
+        {
+            add(OUT_OF_SERVICE);
+        }
+        let addresses = self
+            .status
+            .iter()
+            .flat_map(|status| status.addresses.iter().flatten());
+        for address in addresses.filter_map(|one| target::parse(&one.address)) {
+            add(Term::Address(address));
+        }
     }
 }
 
 impl Indexed for PodDisruptionBudget {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
         selector_terms(self.spec.as_ref().and_then(|spec| spec.selector.as_ref()), add);
+        if is_controller_budget(self) {
+            add(Term::Everywhere(CONTROLLER));
+        }
     }
 }
 
@@ -91,6 +146,36 @@ impl Indexed for EvictionHook {
 }
 
 impl Stores {
+    /// The nodes that are not ready, are cordoned, or have any other mark of a drain.
+    #[must_use]
+    pub fn nodes_out_of_service(&self) -> Vec<Arc<Node>> {
+        self.nodes.find("", &[OUT_OF_SERVICE])
+    }
+
+    /// Whether a node has this address, which is in its canonical form.
+    #[must_use]
+    pub fn is_node_address(&self, address: IpAddr) -> bool {
+        self.nodes.count("", &[Term::Address(address)]) > 0
+    }
+
+    /// Whether one of Drydock's controllers runs in a pod of this cluster.
+    #[must_use]
+    pub fn has_controller(&self) -> bool {
+        self.pods.count("", &[Term::Everywhere(CONTROLLER)]) > 0
+    }
+
+    /// The PDBs of Drydock's controllers, in every namespace.
+    #[must_use]
+    pub fn controller_budgets(&self) -> Vec<Arc<PodDisruptionBudget>> {
+        self.budgets.find("", &[Term::Everywhere(CONTROLLER)])
+    }
+
+    /// The pods for which the scheduler has found no node.
+    #[must_use]
+    pub fn unschedulable_pods(&self) -> Vec<Arc<Pod>> {
+        self.pods.find("", &[UNSCHEDULABLE])
+    }
+
     /// The pods of a node.
     #[must_use]
     pub fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
@@ -188,9 +273,23 @@ impl Stores {
     /// How many pods of a PDB are healthy, by the pods themselves.
     #[must_use]
     pub fn healthy_pods(&self, budget: &PodDisruptionBudget) -> i32 {
-        let pods = self.pods_of_budget(budget);
-        let healthy = pods.iter().filter(|pod| pod.is_ready() && !pod.is_terminating());
-        healthy.count().try_into().unwrap_or(i32::MAX)
+        let (Some(namespace), Some(selector)) =
+            (&budget.metadata.namespace, self.selectors.of_budget(budget))
+        else {
+            return 0;
+        };
+        let labels = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let healthy = if requirements(labels).any(|terms| self.pods.count(namespace, &terms) <= FEW_PODS) {
+            let pods = self.candidates(namespace, labels);
+            pods.iter()
+                .filter(|pod| healthy_pods::counts(&selector, pod))
+                .count()
+        } else {
+            self.pods.view(namespace, |known: &mut HealthyPods, pods| {
+                known.count(namespace, selector, pods)
+            })
+        };
+        healthy.try_into().unwrap_or(i32::MAX)
     }
 
     /// The PDBs that select any of these pods of one namespace, by name.
@@ -276,6 +375,43 @@ mod tests {
             ];
             assert_eq!(found, [usize::from(is_met); 3], "{namespace}: {selector}");
         }
+    }
+
+    #[test]
+    fn the_count_of_healthy_pods_follows_every_change() {
+        let ((mut informers, stores), mut random) = (Informers::new(), fastrand::Rng::with_seed(1));
+        let budgets = [
+            ("shop", json!({"app": "web"})),
+            ("shop", json!({})),
+            ("blog", json!({})),
+        ]
+        .map(|(namespace, labels)| {
+            typed::<PodDisruptionBudget>(
+                json!({"metadata": {"namespace": namespace}, "spec": {"selector": {"matchLabels": labels}}}),
+            )
+        });
+        for step in 0..600 {
+            let name = random.usize(..2 * FEW_PODS).to_string();
+            let mut mostly = |usual, other| if random.u8(..8) > 0 { usual } else { other };
+            let pod = pod(&json!({
+                "metadata": {"name": name, "namespace": mostly("shop", "blog"), "labels": {"app": mostly("web", "db")}},
+                "status": {"conditions": [{"type": "Ready", "status": mostly("True", "False")}]},
+            }));
+            informers.pods.deliver(match step {
+                50 => Event::InitDone,
+                _ if step % 9 == 0 => Event::Delete(pod),
+                _ => Event::Apply(pod),
+            });
+            for budget in &budgets {
+                let ready = stores
+                    .pods_of_budget(budget)
+                    .iter()
+                    .filter(|pod| pod.is_ready())
+                    .count();
+                assert_eq!(stores.healthy_pods(budget).try_into(), Ok(ready), "step {step}");
+            }
+        }
+        assert!(stores.pods_of_budget(&budgets[0]).len() > FEW_PODS);
     }
 
     #[test]

@@ -26,6 +26,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::availability::MinReady;
+pub use crate::cache::decoding::Cached;
+use crate::cache::decoding::Decoded;
 use crate::cache::outcomes::Outcomes;
 use crate::cache::pod::Pod;
 use crate::cache::request;
@@ -55,17 +57,6 @@ const NODE_ANNOTATIONS: [&str; 7] = [
     BLOCKED_ANNOTATION,
     BOOT_ANNOTATION,
 ];
-
-/// A kind that only some controllers watch.
-pub trait Cached: Object {
-    /// Whether drydock-apiserver serves it, and not the host.
-    const IS_OURS: bool = false;
-    /// Whether its CRD may be missing. Then it is not watched.
-    const IS_CUSTOM: bool = false;
-
-    /// Drops what no controller reads, before the object is stored.
-    fn trim(&mut self) {}
-}
 
 /// The two servers, as their watches see them.
 #[derive(Debug, Clone, Default)]
@@ -165,8 +156,10 @@ where
         .await;
 }
 
-async fn host<K: Object>(informer: Informer<K>, clients: Clients, cancel: CancellationToken) {
-    informer.run(clients.host, cancel).await;
+async fn host<K: Cached>(informer: Informer<K>, clients: Clients, cancel: CancellationToken) {
+    informer
+        .run_as(|Decoded(object)| object, clients.host, cancel)
+        .await;
 }
 
 impl Stores {

@@ -125,7 +125,12 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
     else {
         return false;
     };
-    let requests = stores.requests.all();
+    let unschedulable = stores.unschedulable_pods();
+    let namespaces: BTreeSet<_> = unschedulable.iter().map(|new| new.namespace()).collect();
+    let requests: Vec<_> = namespaces
+        .iter()
+        .flat_map(|one| stores.requests.in_namespace(one))
+        .collect();
     let mut evicted: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for one in &requests {
         if timestamp(one.metadata.creation_timestamp.as_ref()) >= Some(start)
@@ -134,19 +139,18 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
                 one.metadata.namespace.as_ref().zip(one.spec.target.pod.as_ref())
         {
             evicted
-                .entry(namespace)
+                .entry(namespace.as_str())
                 .or_default()
                 .extend([target.name.as_str(), stem(&target.name)]);
         }
     }
-    evicted.iter().any(|(namespace, names)| {
-        stores.pods.in_namespace(namespace).iter().any(|new| {
+    unschedulable.iter().any(|new| {
+        evicted.get(new.namespace()).is_some_and(|names| {
             let keeps_name = || {
                 new.controller_owner()
                     .is_some_and(|(kind, _)| kind == "StatefulSet")
             };
-            new.unschedulable().is_some()
-                && new.status.nominated_node.is_none()
+            new.status.nominated_node.is_none()
                 && names.contains(if keeps_name() {
                     new.name()
                 } else {

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use drydock_drain::leaves_last::{Pin, confining_terms, is_met_by, nodes_of};
+use drydock_drain::leaves_last::{Pin, confining_terms, is_met_by, node_criteria, nodes_of};
 use drydock_drain::pods::workload;
-use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim};
 use kube::{Api, ResourceExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -31,12 +31,6 @@ fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref()
 }
 
-fn other_nodes(stores: &Stores, node: &str) -> Vec<Arc<Node>> {
-    let mut nodes = stores.nodes.all();
-    nodes.retain(|other| other.metadata.name.as_deref() != Some(node));
-    nodes
-}
-
 impl Pins {
     /// The pod's bound claims. That of an ephemeral volume ends with the pod.
     fn claims(&self, pod: &Pod) -> Vec<Arc<PersistentVolumeClaim>> {
@@ -53,7 +47,7 @@ impl Pins {
         if claims.is_empty() && template.is_none() {
             return None;
         }
-        let (others, known) = (other_nodes(stores, node), lock(&self.volumes));
+        let (template, known) = (template.unwrap_or_default(), lock(&self.volumes));
         let volumes = claims.iter().filter_map(|claim| {
             Some((
                 claim.metadata.name.as_deref()?,
@@ -61,15 +55,12 @@ impl Pins {
             ))
         });
         let volumes: Vec<_> = volumes.collect();
+        let others = stores.other_nodes(node_criteria(&template, &volumes), node);
         let unread = claims
             .iter()
             .find(|claim| !known.contains_key(&claim.metadata.uid));
         match (
-            Pin::of(
-                &template.unwrap_or_default(),
-                &volumes,
-                others.iter().map(Arc::as_ref),
-            ),
+            Pin::of(&template, &volumes, others.iter().map(Arc::as_ref)),
             unread,
         ) {
             (None | Some(Pin::Labels), Some(claim)) => Some(Pin::Unread(claim.name_any())),
@@ -110,21 +101,10 @@ impl Pins {
         let Some((template, node)) = template.zip(stores.nodes.get("", name)) else {
             return false;
         };
-        let terms = confining_terms(
-            &template,
-            &node,
-            other_nodes(stores, name).iter().map(Arc::as_ref),
-        );
+        let others = stores.other_nodes(node_criteria(&template, &[]), name);
+        let terms = confining_terms(&template, &node, others.iter().map(Arc::as_ref));
         for term in terms {
-            let mut namespaces = term.namespaces.clone().unwrap_or_default();
-            namespaces.push(pod.namespace().to_owned());
-            if term.namespace_selector.is_some() {
-                namespaces.extend(stores.namespaces.all().iter().map(|one| one.name_any()));
-            }
-            let mut needed = Vec::new();
-            for namespace in namespaces {
-                needed.extend(stores.candidates(&namespace, term.label_selector.as_ref()));
-            }
+            let mut needed = stores.candidates_of_term(term, pod);
             needed.retain(|other| {
                 !other.is_terminal() && is_met_by(term, &pod.metadata, &other.metadata, &node)
             });

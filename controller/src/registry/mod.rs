@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::flags::{GoDuration, InvalidFlag};
 pub use self::secure_port::{ReadyGrace, SecurePort};
 use crate::cache::context::Context;
+use crate::cache::decoding::Decoded;
 use crate::cache::stores::{Cached, Informers};
 use crate::runtime::api::{CALL_DEADLINE, Clients};
 use crate::runtime::informer::{Informer, ObjectKey};
@@ -96,7 +97,8 @@ impl<K: Cached> AnyInformer for Informer<K> {
         if K::IS_CUSTOM {
             return self.run_while_served(client.clone(), cancel).boxed();
         }
-        self.run(client.clone(), cancel).boxed()
+        self.run_as(|Decoded(object)| object, client.clone(), cancel)
+            .boxed()
     }
 }
 

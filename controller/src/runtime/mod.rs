@@ -18,6 +18,7 @@ pub mod recovery;
 pub mod server_time;
 mod store;
 pub mod store_index;
+pub mod store_view;
 pub(crate) mod sync;
 pub mod token_bucket;
 pub mod transport;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::runtime::api::Error;
 use crate::runtime::fetched::Fetched;
 use crate::runtime::store_index::{Index, Indexed, LazyIndex, Term};
+use crate::runtime::store_view::View;
 use crate::runtime::watch_health::{READY_GRACE, WatchFailure, WatchHealth};
 
 /// Namespace (empty for cluster-scoped kinds) and name of an object.
@@ -85,6 +86,29 @@ impl<K> Store<K> {
                 .map(|objects| objects.values().cloned().collect())
         })
         .unwrap_or_default()
+    }
+
+    /// The namespaces that have objects, unordered.
+    #[must_use]
+    pub fn namespaces(&self) -> Vec<String> {
+        self.read(|objects| objects.keys().cloned().collect())
+    }
+
+    /// Reads a view together with the objects of a namespace, by name. The informer waits meanwhile, so `read` must not use the store.
+    pub fn view<V: View<K> + Default, T>(
+        &self,
+        namespace: &str,
+        read: impl FnOnce(&mut V, &HashMap<String, Arc<K>>) -> T,
+    ) -> T
+    where
+        K: 'static,
+    {
+        self.read(|objects| {
+            let none = HashMap::new();
+            self.index
+                .views
+                .read(|view| read(view, objects.get(namespace).unwrap_or(&none)))
+        })
     }
 
     /// How many objects a namespace has.
@@ -211,7 +235,7 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + S
 }
 
 #[cfg(test)]
-impl<K: Resource> Store<K> {
+impl<K: Resource + 'static> Store<K> {
     /// A synced store of these objects.
     pub(crate) fn synced_with(list: Vec<K>) -> Self {
         let mut objects = HashMap::new();

@@ -4,10 +4,12 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use kube::Resource;
 
+use crate::runtime::store_view::Views;
 use crate::runtime::sync::lock;
 
 /// Something that objects have in common.
@@ -23,23 +25,33 @@ pub enum Term<'a> {
     Node(&'a str),
     /// A property that the kind defines.
     Class(&'static str),
+    /// The same, for objects of every namespace.
+    Everywhere(&'static str),
+    /// An IP address.
+    Address(IpAddr),
 }
 
 /// A kind whose store can be searched.
-pub trait Indexed: Resource {
+pub trait Indexed: Resource + 'static {
     /// Names each term under which the object is found.
     fn terms(&self, add: &mut dyn FnMut(Term<'_>));
 }
 
 type Terms<K> = fn(&K, &mut dyn FnMut(Term<'_>));
 
-/// The index of one store, once it is built.
+/// The index of one store, once it is built, and its views.
 #[derive(Debug)]
-pub(super) struct LazyIndex<K>(Mutex<Option<Index<K>>>);
+pub(super) struct LazyIndex<K> {
+    built: Mutex<Option<Index<K>>>,
+    pub(super) views: Views<K>,
+}
 
 impl<K> Default for LazyIndex<K> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self {
+            built: Mutex::default(),
+            views: Views::default(),
+        }
     }
 }
 
@@ -53,10 +65,11 @@ pub(super) struct Index<K> {
     entries: HashMap<u64, HashMap<u64, Arc<K>>>,
 }
 
-impl<K: Resource> LazyIndex<K> {
+impl<K: Resource + 'static> LazyIndex<K> {
     /// Follows a change of the store, whose write lock is held.
     pub(super) fn update(&self, old: Option<&Arc<K>>, new: Option<&Arc<K>>) {
-        if let Some(index) = &mut *lock(&self.0) {
+        self.views.update(old, new);
+        if let Some(index) = &mut *lock(&self.built) {
             if let Some(old) = old {
                 index.remove(old);
             }
@@ -68,12 +81,13 @@ impl<K: Resource> LazyIndex<K> {
 
     /// The store's objects were replaced.
     pub(super) fn clear(&self) {
-        *lock(&self.0) = None;
+        self.views.clear();
+        *lock(&self.built) = None;
     }
 
     /// `None` if the index is not built.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Index<K>) -> T) -> Option<T> {
-        lock(&self.0).as_ref().map(read)
+        lock(&self.built).as_ref().map(read)
     }
 
     /// Builds the index if that is still to do, from the objects of a store whose read lock is held, and reads it.
@@ -85,7 +99,7 @@ impl<K: Resource> LazyIndex<K> {
     where
         K: Indexed + 'a,
     {
-        read(lock(&self.0).get_or_insert_with(|| {
+        read(lock(&self.built).get_or_insert_with(|| {
             let mut index = Index {
                 terms: K::terms,
                 hasher: RandomState::new(),
@@ -120,7 +134,7 @@ impl<K: Resource> Index<K> {
     }
 
     fn key(&self, namespace: &str, term: Term<'_>) -> u64 {
-        let scope = if matches!(term, Term::Node(_)) {
+        let scope = if matches!(term, Term::Node(_) | Term::Everywhere(_)) {
             ""
         } else {
             namespace

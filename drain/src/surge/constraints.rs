@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
+use crate::node_criteria::NodeCriteria;
+
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 /// The scheduling rules of a pod template.
@@ -59,12 +61,38 @@ impl Constraints {
 
     /// The selectors of its spreads and of its required anti-affinity.
     pub(crate) fn selectors(&self) -> impl Iterator<Item = &LabelSelector> {
-        let spreads = self.spreads.iter().chain(&self.soft_spreads);
         let of_terms = self
             .anti_affinity
             .iter()
             .filter_map(|term| term.label_selector.as_ref());
-        of_terms.chain(spreads.filter_map(|one| one.label_selector.as_ref()))
+        of_terms.chain(self.spread_selectors())
+    }
+
+    /// The selectors of its hard and soft spreads.
+    pub fn spread_selectors(&self) -> impl Iterator<Item = &LabelSelector> {
+        let spreads = self.spreads.iter().chain(&self.soft_spreads);
+        spreads.filter_map(|one| one.label_selector.as_ref())
+    }
+
+    /// The terms of its required anti-affinity.
+    #[must_use]
+    pub fn anti_affinity_terms(&self) -> &[PodAffinityTerm] {
+        &self.anti_affinity
+    }
+
+    /// What the rules read of a node.
+    #[must_use]
+    pub fn node_criteria(&self) -> NodeCriteria<'_> {
+        let mut criteria = NodeCriteria::new(self.selector.as_ref(), self.affinity.as_ref());
+        for spread in self.spreads.iter().chain(&self.soft_spreads) {
+            criteria.add_topology_key(&spread.topology_key);
+            let domains = usize::try_from(spread.min_domains.unwrap_or(1)).unwrap_or(1);
+            criteria.min_domains = criteria.min_domains.max(domains);
+        }
+        for term in &self.anti_affinity {
+            criteria.add_topology_key(&term.topology_key);
+        }
+        criteria
     }
 
     /// Whether other pods decide where this one runs, apart from the resources that they use.

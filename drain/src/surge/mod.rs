@@ -47,7 +47,7 @@ pub use self::settings::{
 };
 pub use self::startup::{Startup, start_time};
 pub use self::timeout::{Basis, Timeout};
-pub use self::topology::{Layout, Obstacle, Topology};
+pub use self::topology::{Layout, Obstacle, TEMPLATE_LABEL, Topology};
 pub use self::waiting::{ABORT_AFTER, FullWait, ROOM_WAIT, is_start_failure};
 pub use crate::owner::Owner;
 

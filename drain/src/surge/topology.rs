@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use super::constraints::Constraints;
 
 /// Pods with the same value were created from the same template.
-const TEMPLATE_LABEL: &str = "pod-template-hash";
+pub const TEMPLATE_LABEL: &str = "pod-template-hash";
 
 /// Why a pod is better evicted before its replacement is created. Displays as a clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,12 +29,12 @@ pub enum Obstacle {
 /// The part of the cluster that the scheduler's rules read.
 #[derive(Debug, Default)]
 pub struct Layout<'a> {
-    /// Every node, and whether it is ready and not cordoned.
+    /// Every node, or [enough to stand for all](crate::node_criteria), and whether it is ready and not cordoned.
     pub nodes: Vec<(&'a Node, bool)>,
-    /// The pods that are neither terminating nor finished, each with its node. Those of the namespace are enough if the
-    /// anti-affinity [stays within it](drydock_machinery::anti_affinity::AntiAffinity::is_within_namespace).
+    /// The pods that are neither terminating nor finished, each with its node. Only the replicas matter, and those that
+    /// a rule selects.
     pub pods: Vec<(&'a ObjectMeta, &'a Node)>,
-    /// Otherwise also the namespaces, by name.
+    /// Their namespaces, by name.
     pub namespaces: BTreeMap<&'a str, &'a Namespace>,
 }
 

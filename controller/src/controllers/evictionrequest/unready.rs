@@ -26,11 +26,13 @@ use super::act::RequestWriter;
 use super::budget::{Budget, Known};
 use super::refusal::Refusal;
 use crate::cache::context::Context;
+use crate::cache::decoding::decode_parts;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::LEAVES_SERVICES;
 use crate::cache::stores::Cached;
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::{ObjectKey, Store};
+use crate::runtime::store_index::{Indexed, Term};
 use crate::runtime::sync::lock;
 
 /// The reason of the condition Ready on a marked pod.
@@ -38,7 +40,19 @@ const REASON: &str = "EvictionPending";
 /// How often one pod is marked, if its kubelet keeps resetting the condition.
 const MAX_MARKS: u8 = 3;
 
+impl Indexed for Service {
+    /// Each of its pods has every label of the selector, so one is enough.
+    fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
+        let selector = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        if let Some((key, value)) = selector.and_then(BTreeMap::last_key_value) {
+            add(Term::Label(key, value));
+        }
+    }
+}
+
 impl Cached for Service {
+    decode_parts!();
+
     fn trim(&mut self) {
         self.metadata = ObjectMeta {
             name: self.metadata.name.take(),
@@ -179,7 +193,12 @@ impl Marker {
 
     /// Whether a mark takes the pod out of a Service, and cuts off none.
     fn helps(&self, services: &Store<Service>, pod: &Pod) -> bool {
-        let mut services = services.in_namespace(pod.namespace());
+        let labels: Vec<_> = pod
+            .labels()
+            .iter()
+            .map(|(key, value)| Term::Label(key, value))
+            .collect();
+        let mut services = services.find(pod.namespace(), &labels);
         services.retain(|service| drops_when_unready(service, pod));
         let is_cut_off = |service: &Arc<Service>| is_node_local(service) && !self.has_neighbor(service, pod);
         !services.is_empty() && !services.iter().any(is_cut_off)

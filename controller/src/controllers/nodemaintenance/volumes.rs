@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
+use crate::cache::decoding::decode_parts;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Cached;
 use crate::registry::Registry;
@@ -184,12 +185,16 @@ fn keep_identity(metadata: &mut ObjectMeta) {
 }
 
 impl Cached for VolumeAttachment {
+    decode_parts!();
+
     fn trim(&mut self) {
         keep_identity(&mut self.metadata);
     }
 }
 
 impl Cached for PersistentVolumeClaim {
+    decode_parts!();
+
     fn trim(&mut self) {
         keep_identity(&mut self.metadata);
         self.status = None;

@@ -28,7 +28,7 @@ impl Bridge {
             return;
         };
         let stores = &self.context.stores;
-        let mut nodes = stores.nodes.all();
+        let mut nodes = stores.nodes_out_of_service();
         nodes.retain(|node| drainer_of(node).is_some_and(|drainer| drainer.retries == Retries::UnlessMarked));
         let mut pods: Vec<_> = nodes
             .iter()

@@ -78,11 +78,10 @@ impl Bridge {
         let is_controller_stuck = !replacements.is_empty() && !is_controller_moving;
         let (mut asked, mut unasked) = (Vec::new(), Vec::new());
         let is_beside = |node: &Node| node.metadata.name == server.spec.node_name;
-        let nodes = stores
-            .nodes
-            .all()
-            .into_iter()
-            .filter(|node| is_beside(node) || is_being_drained(node));
+        let drained = stores.nodes_out_of_service().into_iter();
+        let nodes = drained
+            .filter(|node| !is_beside(node) && is_being_drained(node))
+            .chain(self.cached_node(server));
         let pods = nodes.flat_map(|node| stores.pods_on(&node.name_any()).into_iter().zip(repeat(node)));
         for (pod, node) in pods.filter(|(pod, _)| passes_anyway(pod, None).is_none()) {
             let is_beside = is_beside(&node);

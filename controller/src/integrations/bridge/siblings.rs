@@ -18,6 +18,7 @@ use crate::cache::pod::Pod;
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
 use crate::runtime::api::{Error, call};
 use crate::runtime::informer::Store;
+use crate::runtime::store_index::Term;
 
 pub(super) type ReplicaSets = Store<Slim<ReplicaSet>>;
 
@@ -49,7 +50,20 @@ pub(super) async fn in_progress(
     pod: &Pod,
 ) -> Result<Option<String>, Error> {
     let stores = &context.stores;
-    let mut siblings = stores.pods.in_namespace(pod.namespace());
+    let Some(owner) = workload(replica_sets, pod) else {
+        return Ok(None);
+    };
+    let sets = replica_sets.map(|sets| sets.find(pod.namespace(), &[Term::Owner(&owner)]));
+    let owners = sets
+        .iter()
+        .flatten()
+        .filter_map(|set| set.metadata.uid.as_deref());
+    // The index lacks a ReplicaSet that was only fetched.
+    let own = controller_of(&pod.metadata);
+    let owners = owners
+        .chain(own.iter().map(|own| own.uid.as_str()))
+        .chain([owner.as_str()]);
+    let mut siblings = stores.pods_of_owners(pod.namespace(), owners);
     siblings.retain(|other| are_siblings(replica_sets, pod, other));
     if siblings.is_empty() {
         return Ok(None);

@@ -83,15 +83,7 @@ impl Actor {
 
     /// Where the pod is called.
     pub(super) fn target(&self, pod: &Value, port: &str) -> Result<std::net::SocketAddr, target::Refusal> {
-        target::of(pod, port, |ip| {
-            let nodes = self.context.stores.nodes.all();
-            let addresses = nodes
-                .iter()
-                .filter_map(|node| node.status.as_ref()?.addresses.as_ref());
-            addresses
-                .flatten()
-                .any(|one| target::parse(&one.address) == Some(ip))
-        })
+        target::of(pod, port, |ip| self.context.stores.is_node_address(ip))
     }
 
     /// The progress of the slot's Job, which has these pods.

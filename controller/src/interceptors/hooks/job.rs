@@ -40,7 +40,8 @@ const MAX_QUOTE_BYTES: usize = 600;
 /// The nodes of the cluster, as the Jobs of one hook may use them.
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
-    pub(super) all: Vec<Arc<Node>>,
+    /// A Job may use all others.
+    pub(super) out_of_service: Vec<Arc<Node>>,
     /// The names of those with a pod of the hook that is not terminating.
     pub(super) hosts: HashSet<String>,
     /// Whether the hook has a DaemonSet's pod or a static one. Those are evicted while their node has the drain taint.
@@ -62,7 +63,7 @@ impl Nodes {
             taints.any(|taint| taint.key == DRAIN_TAINT)
         };
         let is_tainted_host = |node: &Node| is_tainted(node) && self.hosts.contains(&node.name_any());
-        self.has_node_pods || self.all.iter().map(Arc::as_ref).any(is_tainted_host)
+        self.has_node_pods || self.out_of_service.iter().map(Arc::as_ref).any(is_tainted_host)
     }
 }
 
@@ -148,7 +149,7 @@ fn place(pod: &mut PodSpec, own_node: &str, nodes: &Nodes) {
     }
     let mut cordoned = Vec::from_iter((!own_node.is_empty()).then(|| own_node.to_owned()));
     let mut drained = Vec::new();
-    for node in &nodes.all {
+    for node in &nodes.out_of_service {
         if nodes.is_ruled_out(node) {
             drained.push(node.name_any());
         } else if is_unschedulable(node) && node.metadata.name.as_deref() != Some(own_node) {
@@ -241,7 +242,7 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
         .iter()
         .any(|pod| pod.spec.node_name.is_some() && !pod.is_terminating());
     let drained = nodes
-        .all
+        .out_of_service
         .iter()
         .map(Arc::as_ref)
         .filter(|node| nodes.is_ruled_out(node));

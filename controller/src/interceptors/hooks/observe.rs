@@ -115,7 +115,7 @@ impl Observed {
         let selected = self.selected.iter().filter_map(|uid| self.pods.get(uid));
         let staying = selected.filter(|pod| !pod.is_terminating());
         Nodes {
-            all: stores.nodes.all(),
+            out_of_service: stores.nodes_out_of_service(),
             has_node_pods: staying
                 .clone()
                 .any(|pod| pod.is_daemon_set_pod() || pod.is_mirror()),

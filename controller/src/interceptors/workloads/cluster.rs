@@ -1,12 +1,11 @@
 //! What the workload interceptors know of the cluster.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use drydock_drain::surge::{self, Constraints, Deployment, Layout, MaxSurge, Mode, Template, Topology};
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
+use drydock_drain::surge::{self, Deployment, MaxSurge, Mode, Template};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
 use kube::api::ObjectMeta;
@@ -16,7 +15,6 @@ use super::objects::{Autoscaler, Facts, ReplicaSet, Rollout, Slim, StatefulSet};
 use crate::cache::context::Context;
 use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;
-use crate::cache::stores::is_ready;
 use crate::last_checks::LastChecks;
 use crate::registry::Registry;
 use crate::runtime::events::{EventContent, object_reference};
@@ -106,7 +104,6 @@ pub(super) struct Cluster {
     pub(super) is_patch_withheld: AtomicBool,
     timeout: Duration,
     pods: Index<Pod>,
-    schedulable_nodes: Index<Node>,
 }
 
 impl Cluster {
@@ -136,7 +133,6 @@ impl Cluster {
             is_patch_withheld: AtomicBool::new(false),
             timeout,
             pods: Index::default(),
-            schedulable_nodes: Index::default(),
         };
         if mode != Mode::Off {
             follow_min_ready(registry, |set: &ReplicaSet| set.min_ready_seconds);
@@ -144,10 +140,6 @@ impl Cluster {
         }
         let informers = &mut registry.informers;
         informers.pods.add_handler(cluster.pods.by(Key::of_controller));
-        let schedulable = cluster
-            .schedulable_nodes
-            .by(|node| is_schedulable(node).then(|| namespace_key("")));
-        informers.nodes.add_handler(schedulable);
         cluster
     }
 
@@ -210,48 +202,6 @@ impl Cluster {
         template.claims.iter().map(String::as_str).find(is_exclusive)
     }
 
-    /// What the other pods mean for a replacement of the pod.
-    pub(super) fn topology(&self, constraints: &Constraints, pod: &Pod) -> Topology {
-        if !constraints.depend_on_pods() {
-            return Topology::default();
-        }
-        let stores = &self.context.stores;
-        let nodes = stores.nodes.all();
-        let (pods, namespaces) = if constraints.anti_affinity(&pod.metadata).is_within_namespace() {
-            (stores.pods.in_namespace(pod.namespace()), Vec::new())
-        } else {
-            (stores.pods.all(), stores.namespaces.all())
-        };
-        let by_name: HashMap<_, _> = nodes.iter().map(|node| (&node.metadata.name, &**node)).collect();
-        let running = pods
-            .iter()
-            .filter(|pod| !pod.is_terminating() && !pod.is_terminal());
-        let layout = Layout {
-            nodes: nodes.iter().map(|node| (&**node, is_schedulable(node))).collect(),
-            pods: running
-                .filter_map(|pod| Some((&pod.metadata, *by_name.get(&pod.spec.node_name)?)))
-                .collect(),
-            namespaces: namespaces
-                .iter()
-                .filter_map(|namespace| Some((namespace.metadata.name.as_deref()?, &**namespace)))
-                .collect(),
-        };
-        Topology::new(constraints, &pod.metadata, &layout)
-    }
-
-    pub(super) fn has_schedulable_node<'a>(
-        &self,
-        constraints: &Constraints,
-        pods: impl Iterator<Item = &'a Arc<Pod>>,
-    ) -> bool {
-        let hosts: Vec<_> = pods
-            .filter_map(|pod| self.context.stores.nodes.get("", pod.spec.node_name.as_ref()?))
-            .collect();
-        self.schedulable_nodes.scan(&namespace_key(""), |nodes| {
-            constraints.allow_any(nodes.map(|node| &**node), hosts.iter().map(Arc::as_ref))
-        })
-    }
-
     /// The time, and the timeout of a workload or autoscaler.
     pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> Timer {
         let own = object.and_then(|object| surge::timeout(object).ok()?);
@@ -294,16 +244,4 @@ fn follow_min_ready<F: Facts>(registry: &mut Registry, seconds: fn(&F) -> i32) {
             known.set(uid, current.map_or(0, |owner| seconds(&owner.facts)));
         }
     });
-}
-
-fn is_schedulable(node: &Node) -> bool {
-    is_ready(node)
-        && node
-            .spec
-            .as_ref()
-            .is_none_or(|spec| spec.unschedulable != Some(true))
-}
-
-fn namespace_key(name: &str) -> Key {
-    Key::new("", "Namespace", name)
 }

@@ -17,6 +17,7 @@ mod reconciler;
 pub mod register;
 pub mod replicas;
 mod replicaset;
+mod sent;
 mod setbacks;
 mod source;
 mod startups;

@@ -166,7 +166,11 @@ impl NodeAutoscalers {
                 .values()
                 .filter_map(|pod| nodes.get("", pod.spec.node_name.as_ref()?));
             let is_expected = hosts.any(|node| node_pool(&node).is_some())
-                || nodes.all().iter().any(|node| is_starting(node, now));
+                || context
+                    .stores
+                    .nodes_out_of_service()
+                    .iter()
+                    .any(|node| is_starting(node, now));
             uids.retain(|uid| decisions.bring_a_node(uid, is_expected, now));
         }
         ScaleUps { uids, time: now }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 
 use drydock_drain::balance::{self, BALANCE_ANNOTATION};
+use drydock_drain::pods::controller;
 use drydock_drain::surge::{
     self, ArgoRollout, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION,
     TIMEOUT_ANNOTATION, Template,
@@ -16,14 +17,22 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
+use super::sent;
+use crate::cache::decoding::Parts;
 use crate::cache::index::Key;
 use crate::cache::stores::Cached;
+use crate::runtime::store_index::{Indexed, Term};
 
 /// What is read of a kind.
 pub(crate) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
     type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
     /// See [`Cached::IS_CUSTOM`].
     const IS_CUSTOM: bool = false;
+
+    /// It may skip the fields that [`Self::of`] does not read.
+    fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
+        Self::Full::deserialize(object)
+    }
 
     fn of(full: Self::Full) -> Self;
 }
@@ -43,7 +52,7 @@ impl<F> Slim<F> {
 
 impl<'de, F: Facts> Deserialize<'de> for Slim<F> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let full = F::Full::deserialize(deserializer)?;
+        let full = F::decode(deserializer)?;
         let annotations = [
             SURGE_ANNOTATION,
             TIMEOUT_ANNOTATION,
@@ -103,8 +112,20 @@ impl<F: Facts> Cached for Slim<F> {
     const IS_CUSTOM: bool = F::IS_CUSTOM;
 }
 
+impl<F: Facts> Indexed for Slim<F> {
+    fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
+        if let Some(owner) = controller(&self.metadata) {
+            add(Term::Owner(&owner.uid));
+        }
+    }
+}
+
 impl Facts for surge::Deployment {
     type Full = apps::Deployment;
+
+    fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
+        sent::deployment(object)
+    }
 
     fn of(full: Self::Full) -> Self {
         Self::from(&full)
@@ -142,6 +163,10 @@ pub(crate) struct ReplicaSet {
 
 impl Facts for ReplicaSet {
     type Full = apps::ReplicaSet;
+
+    fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
+        sent::replica_set(object)
+    }
 
     fn of(full: Self::Full) -> Self {
         let revision = full.annotations().get("deployment.kubernetes.io/revision");
@@ -181,6 +206,10 @@ pub(super) struct StatefulSet {
 impl Facts for StatefulSet {
     type Full = apps::StatefulSet;
 
+    fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
+        sent::stateful_set(object)
+    }
+
     fn of(full: Self::Full) -> Self {
         let spec = full.spec;
         let replicas = count(spec.replicas);
@@ -207,6 +236,19 @@ pub(super) struct Autoscaler {
 impl Facts for Autoscaler {
     type Full = HorizontalPodAutoscaler;
 
+    fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
+        let Parts {
+            metadata,
+            spec,
+            status,
+        } = Parts::deserialize(object)?;
+        Ok(HorizontalPodAutoscaler {
+            metadata,
+            spec,
+            status,
+        })
+    }
+
     fn of(full: Self::Full) -> Self {
         let (spec, status) = (full.spec, full.status.unwrap_or_default());
         let target = spec.scale_target_ref;
@@ -225,4 +267,47 @@ impl Facts for Autoscaler {
 /// A number of replicas, which defaults to 1.
 fn count(replicas: Option<i32>) -> usize {
     usize::try_from(replicas.unwrap_or(1)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixtures::typed;
+
+    fn assert_same_facts<F: Facts>(object: &Value) {
+        let (slim, whole) = (
+            typed::<Slim<F>>(object.clone()).facts,
+            F::of(typed(object.clone())),
+        );
+        assert_eq!(format!("{slim:?}"), format!("{whole:?}"));
+    }
+
+    #[test]
+    fn skipping_fields_changes_no_fact() {
+        let labels = json!({"app": "web"});
+        let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": labels}});
+        let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "files"}}]);
+        for pod in [
+            json!({"nodeName": "one", "nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "gpu"}]}),
+            json!({"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}),
+            json!({"topologySpreadConstraints": [{"topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}]}),
+            json!({"hostNetwork": true, "containers": [{"image": "web", "ports": [{"containerPort": 80}]}]}),
+            json!({"volumes": volumes, "containers": [{"volumeDevices": [{"name": "data"}]}]}),
+            json!({"volumes": volumes, "initContainers": [{"volumeMounts": [{"name": "data"}]}]}),
+        ] {
+            let object = json!({
+                "metadata": {"generation": 3, "annotations": {"deployment.kubernetes.io/revision": "2", MAX_SURGE_ANNOTATION: "4"}},
+                "spec": {
+                    "replicas": 5, "minReadySeconds": 7, "paused": true, "template": {"metadata": {"labels": labels}, "spec": pod},
+                    "strategy": {"type": "Recreate"}, "updateStrategy": {"type": "OnDelete"},
+                },
+                "status": {"observedGeneration": 2, "conditions": [{"type": "ReplicaFailure", "message": "quota"}]},
+            });
+            assert_same_facts::<surge::Deployment>(&object);
+            assert_same_facts::<ReplicaSet>(&object);
+            assert_same_facts::<StatefulSet>(&object);
+        }
+    }
 }

@@ -17,14 +17,13 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
 use crate::cache::pod::Pod;
+use crate::cache::related::{is_controller, is_controller_budget};
 use crate::cache::stores::{Informers, Stores};
 use crate::registry::Registry;
 use crate::runtime::api::merge_patch;
 use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 
 const LABEL: &str = "evictionrequest.coordination.k8s.io/pdb-exempt";
-/// The name of the controllers and of their PDB.
-const CONTROLLER: &str = "drydock-controller";
 /// For how long changes are gathered. A large drain causes thousands.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The same after a write, which a replica whose caches differ would undo at once. It is shorter than the pause of most drainers.
@@ -110,8 +109,7 @@ async fn reconcile(stores: &Stores, host: &Client, unprotected: &[String]) -> Ou
 fn changes(stores: &Stores, unprotected: &[String]) -> Vec<(Arc<Pod>, bool)> {
     let mut changes = Vec::new();
     for budget in stores
-        .budgets
-        .all()
+        .controller_budgets()
         .iter()
         .filter(|budget| has_exemptions(budget))
     {
@@ -139,16 +137,10 @@ fn changes(stores: &Stores, unprotected: &[String]) -> Vec<(Arc<Pod>, bool)> {
     changes
 }
 
-/// Whether the pod is a controller that is not on its way out.
-pub(super) fn is_controller(pod: &Pod) -> bool {
-    let name = pod.labels().get("app.kubernetes.io/name");
-    name.is_some_and(|name| name == CONTROLLER) && !pod.is_terminating() && !pod.is_terminal()
-}
-
 fn has_exemptions(budget: &PodDisruptionBudget) -> bool {
     let selectors = budget.spec.iter().flat_map(|spec| &spec.selector);
     let mut expressions = selectors.flat_map(|selector| selector.match_expressions.iter().flatten());
-    budget.metadata.name.as_deref() == Some(CONTROLLER) && expressions.any(|one| one.key == LABEL)
+    is_controller_budget(budget) && expressions.any(|one| one.key == LABEL)
 }
 
 /// Whether the pod fits on no node, or fails to start on its node.
@@ -185,6 +177,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::cache::related::CONTROLLER;
     use crate::fixtures::{api_double, clock_at, empty_stores, failure, pod, typed};
     use crate::runtime::metrics::Metrics;
 

@@ -8,8 +8,8 @@ use drydock_drain::nodes::CORDONED_LABEL;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, ResourceExt};
 
-use super::exemptions::is_controller;
 use crate::cache::context::Context;
+use crate::cache::related::is_controller;
 use crate::registry::Registry;
 use crate::runtime::api::merge_patch;
 use crate::runtime::work_queue::Outcome;
@@ -45,9 +45,7 @@ pub fn register(registry: &mut Registry) {
 async fn reconcile(context: &Context, name: &str) -> Outcome {
     let stores = &context.stores;
     // A controller that runs outside the cluster has no use for the label, and one that outlives an uninstall must not restore it.
-    let may_change = |node: &Arc<Node>| {
-        node.labels().contains_key(CORDONED_LABEL) || stores.pods.all().iter().any(|pod| is_controller(pod))
-    };
+    let may_change = |node: &Arc<Node>| node.labels().contains_key(CORDONED_LABEL) || stores.has_controller();
     let node = stores.nodes.get("", name).filter(may_change);
     let Some(patch) = node.and_then(|node| correction(&node)) else {
         return Outcome::Wait(None);

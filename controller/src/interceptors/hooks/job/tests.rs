@@ -17,7 +17,7 @@ fn slot(request: &str) -> Slot {
 /// The hook's pod is on the node `own`.
 fn cluster(nodes: &[Value]) -> Nodes {
     Nodes {
-        all: nodes.iter().map(|node| Arc::new(typed(node.clone()))).collect(),
+        out_of_service: nodes.iter().map(|node| Arc::new(typed(node.clone()))).collect(),
         hosts: ["own".to_owned()].into(),
         has_node_pods: false,
     }

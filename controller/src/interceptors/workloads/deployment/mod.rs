@@ -186,18 +186,18 @@ impl Surroundings {
         view: &View<'_>,
         constraints: Option<&Constraints>,
     ) -> Self {
-        let mut turns = active(view.members).into_iter();
+        let (stores, mut turns) = (&cluster.context.stores, active(view.members).into_iter());
         let next = turns.find(|(member, _)| member.owner == view.source.uid);
         let next = next.and_then(|(member, _)| workload.pods.get(&member.uid));
         let topology = constraints
             .zip(next)
-            .map(|(constraints, pod)| cluster.topology(constraints, pod))
+            .map(|(constraints, pod)| stores.topology(constraints, pod, workload.pods.values()))
             .unwrap_or_default();
-        let host = next.and_then(|pod| cluster.context.stores.nodes.get("", pod.spec.node_name.as_ref()?));
+        let host = next.and_then(|pod| stores.nodes.get("", pod.spec.node_name.as_ref()?));
         Self {
             has_schedulable_node: constraints
                 .filter(|_| view.needs_node())
-                .is_none_or(|constraints| cluster.has_schedulable_node(constraints, workload.pods.values())),
+                .is_none_or(|constraints| stores.has_schedulable_node(constraints, workload.pods.values())),
             has_soft_spread: host.is_some_and(|host| topology.has_soft_spread(&host)),
             topology,
             detached: view
@@ -291,12 +291,11 @@ pub(super) fn skip(cluster: &Cluster, pod: &Arc<Pod>) -> Option<End> {
 /// What the interceptor would do if only this pod were requested; `None` if it is detached, or its owners are not known.
 fn method_now(cluster: &Cluster, pod: &Arc<Pod>) -> Option<Result<Method, Skip>> {
     let (deployment, set) = (deployment_of(cluster, pod)?, cluster.replica_sets.of(pod)?);
-    let constraints = set.facts.constraints.as_deref();
+    let (stores, constraints) = (&cluster.context.stores, set.facts.constraints.as_deref());
     let surroundings = Surroundings {
-        has_schedulable_node: constraints
-            .is_none_or(|one| cluster.has_schedulable_node(one, [pod].into_iter())),
+        has_schedulable_node: constraints.is_none_or(|one| stores.has_schedulable_node(one, [pod])),
         topology: constraints
-            .map(|one| cluster.topology(one, pod))
+            .map(|one| stores.topology(one, pod, [pod]))
             .unwrap_or_default(),
         has_soft_spread: false,
         detached: 0,

@@ -1,0 +1,58 @@
+//! How many pods of a PDB are healthy. Each of its unready pods asks, so the count of a large PDB is kept.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use drydock_machinery::selector::Selector;
+
+use super::pod::Pod;
+use crate::runtime::store_view::View;
+
+/// How many counts are kept. Forgetting one costs a pass over its namespace.
+const MAX_COUNTS: usize = 256;
+
+/// Whether the pod counts for a PDB of its namespace with this selector.
+pub(super) fn counts(selector: &Selector, pod: &Pod) -> bool {
+    pod.is_ready()
+        && !pod.is_terminating()
+        && selector.matches(|key| pod.labels().get(key).map(String::as_str))
+}
+
+/// By namespace.
+#[derive(Debug, Default)]
+pub(super) struct HealthyPods(HashMap<String, Vec<(Arc<Selector>, usize)>>);
+
+impl HealthyPods {
+    /// `pods` are all those of the namespace.
+    pub(super) fn count(
+        &mut self,
+        namespace: &str,
+        selector: Arc<Selector>,
+        pods: &HashMap<String, Arc<Pod>>,
+    ) -> usize {
+        let mut known = self.0.get(namespace).into_iter().flatten();
+        if let Some((_, count)) = known.find(|(other, _)| *other == selector) {
+            return *count;
+        }
+        if self.0.values().map(Vec::len).sum::<usize>() >= MAX_COUNTS {
+            self.0.clear();
+        }
+        let count = pods.values().filter(|pod| counts(&selector, pod)).count();
+        self.0
+            .entry(namespace.to_owned())
+            .or_default()
+            .push((selector, count));
+        count
+    }
+}
+
+impl View<Pod> for HealthyPods {
+    fn update(&mut self, old: Option<&Arc<Pod>>, new: Option<&Arc<Pod>>) {
+        let known = old.or(new).and_then(|pod| self.0.get_mut(pod.namespace()));
+        for (selector, count) in known.into_iter().flatten() {
+            let [before, now] =
+                [old, new].map(|pod| usize::from(pod.is_some_and(|pod| counts(selector, pod))));
+            *count = (*count + now).saturating_sub(before);
+        }
+    }
+}

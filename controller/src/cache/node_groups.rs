@@ -1,0 +1,190 @@
+//! Groups the nodes that a pod's rules cannot tell apart, so that the rules are evaluated for a few of each group.
+//!
+//! The nodes of a group agree in their taints, in being schedulable or drained, and in each label that the rules read. Values that
+//! only one node has, such as hostnames, count as the same: such a node differs only if a rule names it or counts a pod on it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use drydock_drain::node_criteria::NodeCriteria;
+use drydock_drain::node_drain::is_being_drained;
+use drydock_machinery::placement::is_node_ready;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+
+use crate::runtime::store_view::View;
+
+/// For how many sets of label keys the groups are kept. Forgetting one costs a pass over the nodes.
+const MAX_GROUPINGS: usize = 32;
+
+pub(super) fn is_schedulable(node: &Node) -> bool {
+    is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
+}
+
+pub(super) fn name(node: &Node) -> &str {
+    node.metadata.name.as_deref().unwrap_or_default()
+}
+
+/// The grouping that was used last is at the end.
+#[derive(Debug, Default)]
+pub(super) struct NodeGroups(Vec<Grouping>);
+
+impl NodeGroups {
+    /// Nodes among which the rules decide as among `all`: those that they name, and enough others of each group.
+    pub(super) fn sample(
+        &mut self,
+        criteria: &NodeCriteria<'_>,
+        all: &HashMap<String, Arc<Node>>,
+    ) -> Vec<Arc<Node>> {
+        let known = self
+            .0
+            .iter()
+            .position(|one| one.keys.iter().eq(criteria.labels.keys()));
+        let grouping = known.map_or_else(|| Grouping::new(criteria, all), |at| self.0.remove(at));
+        let sample = grouping.sample(criteria, all);
+        if self.0.len() >= MAX_GROUPINGS {
+            self.0.remove(0);
+        }
+        self.0.push(grouping);
+        sample
+    }
+}
+
+impl View<Node> for NodeGroups {
+    fn update(&mut self, old: Option<&Arc<Node>>, new: Option<&Arc<Node>>) {
+        for grouping in &mut self.0 {
+            if let Some(old) = old {
+                grouping.remove(old);
+            }
+            if let Some(new) = new {
+                grouping.insert(new);
+            }
+        }
+    }
+}
+
+/// The groups for the rules that read these labels.
+#[derive(Debug, Default)]
+struct Grouping {
+    keys: Vec<String>,
+    /// Its key is random, so nobody can choose a collision.
+    hasher: RandomState,
+    by_label: NodeSets,
+    groups: NodeSets,
+}
+
+impl Grouping {
+    fn new(criteria: &NodeCriteria<'_>, all: &HashMap<String, Arc<Node>>) -> Self {
+        let mut grouping = Self {
+            keys: criteria.labels.keys().map(|key| (*key).to_owned()).collect(),
+            ..Self::default()
+        };
+        for node in all.values() {
+            grouping.insert(node);
+        }
+        grouping
+    }
+
+    fn sample(&self, criteria: &NodeCriteria<'_>, all: &HashMap<String, Arc<Node>>) -> Vec<Arc<Node>> {
+        let by_label = criteria.labels.iter().flat_map(|(key, values)| {
+            values
+                .iter()
+                .filter_map(|value| self.by_label.only(self.label(key, value)))
+        });
+        let by_name = criteria.names.iter().filter_map(|name| all.get(*name));
+        let named: BTreeMap<_, _> = by_name.chain(by_label).map(|node| (name(node), node)).collect();
+        let others = self.groups.0.values().flat_map(|group| {
+            let unnamed = group.values().filter(|node| !named.contains_key(name(node)));
+            unnamed.take(criteria.min_domains.max(1))
+        });
+        others.chain(named.values().copied()).cloned().collect()
+    }
+
+    fn insert(&mut self, node: &Arc<Node>) {
+        for label in self.labels(node) {
+            self.relabel(label, node, NodeSets::insert);
+        }
+        self.groups.insert(self.group(node), node);
+    }
+
+    fn remove(&mut self, node: &Arc<Node>) {
+        self.groups.remove(self.group(node), node);
+        for label in self.labels(node) {
+            self.relabel(label, node, NodeSets::remove);
+        }
+    }
+
+    /// Changes whether the node has a label. Another one that was or will be alone with that label changes its group.
+    fn relabel(&mut self, label: u64, node: &Arc<Node>, change: fn(&mut NodeSets, u64, &Arc<Node>)) {
+        let few = self.by_label.0.get(&label).filter(|nodes| nodes.len() <= 2);
+        let peer = few.and_then(|nodes| nodes.values().find(|other| name(other) != name(node)).cloned());
+        if let Some(peer) = &peer {
+            self.groups.remove(self.group(peer), peer);
+        }
+        change(&mut self.by_label, label, node);
+        if let Some(peer) = &peer {
+            self.groups.insert(self.group(peer), peer);
+        }
+    }
+
+    fn label(&self, key: &str, value: &str) -> u64 {
+        self.hasher.hash_one((key, value))
+    }
+
+    /// The labels of the node that the rules read.
+    fn read<'a>(&self, node: &'a Node) -> impl Iterator<Item = (&'a String, &'a String)> {
+        node.labels()
+            .iter()
+            .filter(|(key, _)| self.keys.binary_search(key).is_ok())
+    }
+
+    fn labels(&self, node: &Node) -> Vec<u64> {
+        self.read(node)
+            .map(|(key, value)| self.label(key, value))
+            .collect()
+    }
+
+    fn group(&self, node: &Node) -> u64 {
+        let labels = self.read(node).map(|(key, value)| {
+            // The operators Gt and Lt select numbers without naming them.
+            let counts = self.by_label.only(self.label(key, value)).is_none() || value.parse::<i64>().is_ok();
+            (key, counts.then_some(value))
+        });
+        // Taints that rule out nothing must not split a group: those of Cluster Autoscaler have a time as their value.
+        let taints = is_schedulable(node).then(|| {
+            let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+            let hard = taints.filter(|one| one.effect != "PreferNoSchedule");
+            hard.map(|one| (&one.key, &one.value, &one.effect))
+                .collect::<Vec<_>>()
+        });
+        self.hasher
+            .hash_one((labels.collect::<Vec<_>>(), taints, is_being_drained(node)))
+    }
+}
+
+/// By the hash of what they have in common, then by that of their name.
+#[derive(Debug, Default)]
+struct NodeSets(HashMap<u64, HashMap<u64, Arc<Node>>>);
+
+impl NodeSets {
+    fn insert(&mut self, set: u64, node: &Arc<Node>) {
+        let id = self.0.hasher().hash_one(name(node));
+        self.0.entry(set).or_default().insert(id, Arc::clone(node));
+    }
+
+    fn remove(&mut self, set: u64, node: &Arc<Node>) {
+        let id = self.0.hasher().hash_one(name(node));
+        if let Some(nodes) = self.0.get_mut(&set) {
+            nodes.remove(&id);
+            if nodes.is_empty() {
+                self.0.remove(&set);
+            }
+        }
+    }
+
+    /// The node of a set that has no other.
+    fn only(&self, set: u64) -> Option<&Arc<Node>> {
+        self.0.get(&set).filter(|nodes| nodes.len() == 1)?.values().next()
+    }
+}

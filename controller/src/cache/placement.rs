@@ -1,0 +1,133 @@
+//! Where a replacement can run. The rules see only the pods that they select, and a [sample](super::node_groups) of the nodes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use drydock_drain::node_criteria::NodeCriteria;
+use drydock_drain::surge::{Constraints, Layout, TEMPLATE_LABEL, Topology};
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::core::v1::{Node, PodAffinityTerm};
+
+use super::node_groups::{NodeGroups, is_schedulable, name};
+use super::pod::Pod;
+use super::stores::Stores;
+use crate::runtime::store_index::Term;
+
+impl Stores {
+    fn sample_nodes(&self, criteria: &NodeCriteria<'_>) -> Vec<Arc<Node>> {
+        self.nodes
+            .view("", |groups: &mut NodeGroups, all| groups.sample(criteria, all))
+    }
+
+    /// Nodes that stand for all but this one.
+    #[must_use]
+    pub fn other_nodes<'a>(&self, mut criteria: NodeCriteria<'a>, node: &'a str) -> Vec<Arc<Node>> {
+        criteria.names.insert(node);
+        let mut nodes = self.sample_nodes(&criteria);
+        nodes.retain(|other| name(other) != node);
+        nodes
+    }
+
+    /// Whether a node that is ready and not cordoned meets the rules of these replicas.
+    pub fn has_schedulable_node<'a>(
+        &self,
+        constraints: &Constraints,
+        replicas: impl IntoIterator<Item = &'a Arc<Pod>>,
+    ) -> bool {
+        let hosts: Vec<_> = replicas
+            .into_iter()
+            .filter_map(|pod| self.nodes.get("", pod.spec.node_name.as_ref()?))
+            .collect();
+        let mut nodes = self.sample_nodes(&constraints.node_criteria());
+        nodes.retain(|node| is_schedulable(node));
+        constraints.allow_any(nodes.iter().map(Arc::as_ref), hosts.iter().map(Arc::as_ref))
+    }
+
+    /// What the other pods mean for a replacement of the pod. The result holds only for the nodes of `replicas`.
+    pub fn topology<'a>(
+        &self,
+        constraints: &Constraints,
+        pod: &Pod,
+        replicas: impl IntoIterator<Item = &'a Arc<Pod>>,
+    ) -> Topology {
+        if !constraints.depend_on_pods() {
+            return Topology::default();
+        }
+        let pods = self.counted_pods(constraints, pod);
+        let mut criteria = constraints.node_criteria();
+        criteria
+            .names
+            .extend(pods.iter().filter_map(|pod| pod.spec.node_name.as_deref()));
+        for replica in replicas {
+            criteria.names.extend(replica.spec.node_name.as_deref());
+        }
+        self.topology_among(constraints, pod, &self.sample_nodes(&criteria), &pods)
+    }
+
+    fn topology_among(
+        &self,
+        constraints: &Constraints,
+        pod: &Pod,
+        nodes: &[Arc<Node>],
+        pods: &[Arc<Pod>],
+    ) -> Topology {
+        let by_name: HashMap<_, _> = nodes.iter().map(|node| (&node.metadata.name, &**node)).collect();
+        let names: BTreeSet<_> = pods.iter().map(|pod| pod.namespace()).collect();
+        let namespaces: Vec<_> = names
+            .into_iter()
+            .filter_map(|name| Some((name, self.namespaces.get("", name)?)))
+            .collect();
+        let running = pods
+            .iter()
+            .filter(|pod| !pod.is_terminating() && !pod.is_terminal());
+        let layout = Layout {
+            nodes: nodes.iter().map(|node| (&**node, is_schedulable(node))).collect(),
+            pods: running
+                .filter_map(|pod| Some((&pod.metadata, *by_name.get(&pod.spec.node_name)?)))
+                .collect(),
+            namespaces: namespaces.iter().map(|(name, one)| (*name, &**one)).collect(),
+        };
+        Topology::new(constraints, &pod.metadata, &layout)
+    }
+
+    /// The pods of the same template, and those that a rule may select, each once.
+    fn counted_pods(&self, constraints: &Constraints, pod: &Pod) -> Vec<Arc<Pod>> {
+        let template = pod
+            .labels()
+            .get(TEMPLATE_LABEL)
+            .map(|hash| Term::Label(TEMPLATE_LABEL, hash));
+        let mut pods = self.pods.find(pod.namespace(), template.as_slice());
+        for selector in constraints.spread_selectors() {
+            pods.extend(self.candidates(pod.namespace(), Some(selector)));
+        }
+        for term in constraints.anti_affinity_terms() {
+            pods.extend(self.candidates_of_term(term, pod));
+        }
+        // By name, since a pod can change between two lookups.
+        pods.sort_unstable_by(|a, b| (a.name(), a.namespace()).cmp(&(b.name(), b.namespace())));
+        pods.dedup_by(|a, b| a.name() == b.name() && a.namespace() == b.namespace());
+        pods
+    }
+
+    /// The pods that a term of the pod's affinity or anti-affinity may select.
+    #[must_use]
+    pub fn candidates_of_term(&self, term: &PodAffinityTerm, pod: &Pod) -> Vec<Arc<Pod>> {
+        let Some(selector) = &term.label_selector else {
+            return Vec::new();
+        };
+        // An invalid one selects every pod.
+        let selector = Selector::try_from(selector).is_ok().then_some(selector);
+        let namespaces = match &term.namespaces {
+            _ if term.namespace_selector.is_some() => self.pods.namespaces(),
+            Some(listed) if !listed.is_empty() => listed.clone(),
+            _ => vec![pod.namespace().to_owned()],
+        };
+        namespaces
+            .iter()
+            .flat_map(|namespace| self.candidates(namespace, selector))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,236 @@
+//! Compares the verdicts with those over all nodes and pods, in random clusters that keep changing.
+
+use drydock_drain::leaves_last::{self, Pin, confining_terms};
+use fastrand::Rng;
+use k8s_openapi::api::core::v1::{NodeSelector, PodSpec};
+use kube::runtime::watcher::Event;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::cache::stores::Informers;
+use crate::fixtures::{merge, pod, typed};
+
+const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+
+struct Draw {
+    random: Rng,
+    nodes: usize,
+}
+
+impl Draw {
+    fn of(&mut self, choices: &[&'static str]) -> &'static str {
+        choices[self.random.usize(..choices.len())]
+    }
+
+    fn once_in(&mut self, times: u8) -> bool {
+        self.random.u8(..times) == 0
+    }
+
+    fn node_name(&mut self) -> String {
+        format!("n{}", self.random.usize(..self.nodes))
+    }
+
+    fn node(&mut self) -> Node {
+        let name = self.node_name();
+        let host = if self.once_in(8) {
+            self.node_name()
+        } else {
+            name.clone()
+        };
+        let mut labels = json!({"host": host, "number": name[1..]});
+        if !self.once_in(10) {
+            labels["zone"] = self.of(&["a", "a", "a", "b", "b", "b", "c"]).into();
+        }
+        let taint = json!({"key": "pool", "value": self.of(&["x", "y"]), "effect": self.of(&["NoSchedule", "PreferNoSchedule"])});
+        typed(json!({
+            "metadata": {"name": name, "labels": labels},
+            "spec": {"unschedulable": self.once_in(6), "taints": self.once_in(4).then_some([taint])},
+            "status": self.once_in(10).then(|| json!({})),
+        }))
+    }
+
+    fn pod(&mut self) -> Pod {
+        pod(&json!({
+            "metadata": {
+                "name": format!("p{}", self.random.u8(..6)), "namespace": self.of(&["shop", "shop", "shop", "blog"]),
+                "labels": {"app": self.of(&["web", "web", "web", "db"]), TEMPLATE_LABEL: self.of(&["old", "new"])},
+                "deletionTimestamp": self.once_in(8).then_some("2026-01-01T00:00:00Z"),
+            },
+            "spec": {"nodeName": self.node_name()},
+        }))
+    }
+
+    fn node_selector(&mut self) -> Value {
+        let (operator, node) = (self.of(&["In", "NotIn"]), self.node_name());
+        let (list, key, operator, values) = match self.random.u8(..4) {
+            0 => ("matchFields", "metadata.name", operator, json!([node])),
+            1 => (
+                "matchExpressions",
+                "host",
+                operator,
+                json!([node, self.node_name()]),
+            ),
+            2 => (
+                "matchExpressions",
+                "number",
+                self.of(&["Gt", "Lt"]),
+                json!([node[1..]]),
+            ),
+            _ => (
+                "matchExpressions",
+                "zone",
+                operator,
+                json!([self.of(&["a", "c"])]),
+            ),
+        };
+        json!({"nodeSelectorTerms": [{list: [{"key": key, "operator": operator, "values": values}]}]})
+    }
+
+    /// It has the fields of both a spread and an affinity term.
+    fn rule(&mut self) -> Value {
+        let selector = match self.random.u8(..8) {
+            0 => json!({}),
+            1 => {
+                json!({"matchExpressions": [{"key": "app", "operator": self.of(&["In", "NotIn"]), "values": [self.of(&["db", "?"])]}]})
+            }
+            _ => json!({"matchLabels": {"app": "web"}}),
+        };
+        json!({
+            "topologyKey": self.of(&["zone", "zone", "host"]), "labelSelector": selector,
+            "matchLabelKeys": self.once_in(5).then_some([TEMPLATE_LABEL]),
+            "namespaces": self.once_in(5).then_some(["blog"]), "namespaceSelector": self.once_in(5).then(|| json!({})),
+            "maxSkew": 1 + u8::from(self.once_in(4)), "minDomains": self.once_in(4).then(|| self.random.u8(1..8)),
+            "whenUnsatisfiable": self.of(&["DoNotSchedule", "ScheduleAnyway"]),
+            "nodeAffinityPolicy": self.of(&["Honor", "Ignore"]), "nodeTaintsPolicy": self.of(&["Honor", "Ignore"]),
+        })
+    }
+
+    fn template(&mut self) -> PodSpec {
+        let mut template = json!({});
+        for _ in 0..self.random.u8(1..4) {
+            let part = match self.random.u8(..10) {
+                0 => json!({"nodeSelector": {"host": self.node_name()}}),
+                1 => json!({"tolerations": [{"key": "pool", "value": "x"}]}),
+                2 => json!({"containers": [{"ports": [{"hostPort": 80}]}]}),
+                3 => json!({"affinity": {"nodeAffinity": {REQUIRED: self.node_selector()}}}),
+                4 => json!({"affinity": {"podAffinity": {REQUIRED: [self.rule()]}}}),
+                5 | 6 => json!({"affinity": {"podAntiAffinity": {REQUIRED: [self.rule()]}}}),
+                7 => json!({"topologySpreadConstraints": [self.rule(), self.rule()]}),
+                _ => json!({"topologySpreadConstraints": [self.rule()]}),
+            };
+            merge(&mut template, &part);
+        }
+        typed(template)
+    }
+
+    fn change(&mut self, informers: &mut Informers) {
+        match self.random.u8(..100) {
+            0 => {
+                informers.nodes.deliver(Event::Init);
+                for _ in 0..self.nodes {
+                    informers.nodes.deliver(Event::InitApply(self.node()));
+                }
+                informers.nodes.deliver(Event::InitDone);
+            }
+            1..8 => informers.nodes.deliver(Event::Delete(self.node())),
+            8..15 => informers.pods.deliver(Event::Delete(self.pod())),
+            15..40 => informers.pods.deliver(Event::Apply(self.pod())),
+            _ => informers.nodes.deliver(Event::Apply(self.node())),
+        }
+    }
+}
+
+/// The verdicts by the sample, and by everything.
+fn verdicts(
+    stores: &Stores,
+    pod: &Arc<Pod>,
+    host: &Node,
+    template: &PodSpec,
+    volume: &NodeSelector,
+) -> [[String; 5]; 2] {
+    let (rules, volumes, all) = (Constraints::of(template), [("data", volume)], stores.nodes.all());
+    let sampled = (
+        stores.topology(&rules, pod, [pod]),
+        stores.has_schedulable_node(&rules, [pod]),
+        stores.other_nodes(leaves_last::node_criteria(template, &volumes), name(host)),
+    );
+    let plain = (
+        stores.topology_among(&rules, pod, &all, &stores.pods.all()),
+        rules.allow_any(
+            all.iter().map(Arc::as_ref).filter(|node| is_schedulable(node)),
+            [host],
+        ),
+        all.iter()
+            .filter(|node| name(node) != name(host))
+            .cloned()
+            .collect(),
+    );
+    [sampled, plain].map(|(topology, has_node, others)| {
+        let others = others.iter().map(Arc::as_ref);
+        [
+            format!("obstacle: {:?}", topology.obstacle(host)),
+            format!("soft spread: {}", topology.has_soft_spread(host)),
+            format!("node: {has_node}"),
+            format!("pin: {:?}", Pin::of(template, &volumes, others.clone())),
+            format!(
+                "confining terms: {}",
+                confining_terms(template, host, others).len()
+            ),
+        ]
+    })
+}
+
+#[test]
+fn a_sample_gives_the_verdicts_of_the_whole_cluster() {
+    let mut seen = BTreeSet::new();
+    for seed in 0..20 {
+        let mut random = Rng::with_seed(seed);
+        let mut draw = Draw {
+            nodes: random.usize(3..20),
+            random,
+        };
+        let (mut informers, stores) = Informers::new();
+        for step in 0..200 {
+            draw.change(&mut informers);
+            let Some(pod) = stores.pods.get("shop", draw.pod().name()) else {
+                continue;
+            };
+            let Some(host) = stores.nodes.get("", pod.spec.node_name.as_ref().unwrap()) else {
+                continue;
+            };
+            let [sampled, plain] = verdicts(
+                &stores,
+                &pod,
+                &host,
+                &draw.template(),
+                &typed(draw.node_selector()),
+            );
+            assert_eq!(sampled, plain, "seed {seed}, step {step}");
+            seen.extend(plain);
+        }
+    }
+    assert_eq!(seen.len(), 4 + 2 + 2 + 4 + 2, "every verdict occurs: {seen:?}");
+}
+
+#[test]
+fn the_rules_see_no_more_of_a_larger_cluster() {
+    let spread = |key| json!({"topologyKey": key, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {"matchLabels": {"app": "n0"}}});
+    let rules = Constraints::of(&typed(
+        json!({"topologySpreadConstraints": [spread("zone"), spread("host")]}),
+    ));
+    let (mut informers, stores) = Informers::new();
+    for number in 0..100 {
+        let name = format!("n{number}");
+        let taint = json!({"key": "candidate", "value": name, "effect": "PreferNoSchedule"});
+        for host in ["n0", &name] {
+            let labels =
+                json!({"host": host, "zone": format!("z{}", number % 3), "unread": number.to_string()});
+            let node = json!({"metadata": {"name": name, "labels": labels}, "spec": {"taints": [taint]}});
+            informers.nodes.deliver(Event::Apply(typed(node)));
+        }
+        let pod = pod(&json!({"metadata": {"name": name, "labels": {"app": name}}}));
+        informers.pods.deliver(Event::Apply(pod.clone()));
+        assert!(stores.sample_nodes(&rules.node_criteria()).len() <= 3);
+        assert_eq!(stores.counted_pods(&rules, &pod).len(), 1);
+    }
+}

@@ -1,0 +1,49 @@
+//! Results that are computed from many objects of a store once, and then adjusted with each change.
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+
+use crate::runtime::sync::lock;
+
+/// Starts empty, and is filled by its readers. Unlike what a handler keeps, it is never behind its store.
+pub trait View<K>: Any + Debug + Send {
+    /// Follows the change of one object.
+    fn update(&mut self, old: Option<&Arc<K>>, new: Option<&Arc<K>>);
+}
+
+/// The views of one store, one of each type.
+#[derive(Debug)]
+pub(super) struct Views<K>(Mutex<Vec<Box<dyn View<K>>>>);
+
+impl<K> Default for Views<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: 'static> Views<K> {
+    pub(super) fn update(&self, old: Option<&Arc<K>>, new: Option<&Arc<K>>) {
+        for view in &mut *lock(&self.0) {
+            view.update(old, new);
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        lock(&self.0).clear();
+    }
+
+    pub(super) fn read<V: View<K> + Default, T>(&self, read: impl FnOnce(&mut V) -> T) -> T {
+        let mut views = lock(&self.0);
+        for view in &mut *views {
+            let view: &mut dyn Any = &mut **view;
+            if let Some(view) = view.downcast_mut() {
+                return read(view);
+            }
+        }
+        let mut view = V::default();
+        let result = read(&mut view);
+        views.push(Box::new(view));
+        result
+    }
+}

@@ -1,0 +1,56 @@
+//! By what a pod's rules tell nodes apart. Among the nodes that they cannot tell apart, a few can stand for all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelector};
+
+/// What some rules read of a node, apart from its taints and whether it is schedulable or being drained.
+#[derive(Debug, Default)]
+pub struct NodeCriteria<'a> {
+    /// The keys of the labels, each with the values that a rule names.
+    pub labels: BTreeMap<&'a str, Vec<&'a str>>,
+    /// The nodes that matter by themselves.
+    pub names: BTreeSet<&'a str>,
+    /// The most topology domains that a rule asks for.
+    pub min_domains: usize,
+}
+
+impl<'a> NodeCriteria<'a> {
+    /// Those of a node selector and a required node affinity.
+    pub(crate) fn new(
+        selector: Option<&'a BTreeMap<String, String>>,
+        affinity: Option<&'a NodeAffinity>,
+    ) -> Self {
+        let labels = selector.into_iter().flatten();
+        let mut criteria = Self {
+            labels: labels
+                .map(|(key, value)| (key.as_str(), vec![value.as_str()]))
+                .collect(),
+            ..Self::default()
+        };
+        if let Some(required) =
+            affinity.and_then(|one| one.required_during_scheduling_ignored_during_execution.as_ref())
+        {
+            criteria.add_selector(required);
+        }
+        criteria
+    }
+
+    pub(crate) fn add_selector(&mut self, selector: &'a NodeSelector) {
+        for term in &selector.node_selector_terms {
+            for label in term.match_expressions.iter().flatten() {
+                let values = label.values.iter().flatten().map(String::as_str);
+                self.labels.entry(&label.key).or_default().extend(values);
+            }
+            // The only field that can be selected is the node's name.
+            for field in term.match_fields.iter().flatten() {
+                self.names
+                    .extend(field.values.iter().flatten().map(String::as_str));
+            }
+        }
+    }
+
+    pub(crate) fn add_topology_key(&mut self, key: &'a str) {
+        self.labels.entry(key).or_default();
+    }
+}
