@@ -73,15 +73,16 @@ pub struct Member<'a> {
     pub is_evicting: bool,
     /// Whether a surge adds a pod for it.
     pub is_surged: bool,
-    /// Whether it [belongs to a Job](is_of_job).
-    pub is_of_job: bool,
+    /// Whether it [is a task](is_task).
+    pub is_task: bool,
 }
 
-/// Whether a Job controls the pod. Such a pod counts as unavailable only with a slot: it may be queued for hours, or for the
-/// very node that is being drained.
+/// Whether the pod counts as unavailable only with a slot. A task may be queued for hours, or for the very node that is being
+/// drained. Only a Job's pod is one for certain, so any other counts in a `group` that the hook asks for.
 #[must_use]
-pub fn is_of_job(pod: &ObjectMeta) -> bool {
+pub fn is_task(spec: &EvictionHookSpec, pod: &ObjectMeta, can_finish: bool, is_probed: bool) -> bool {
     controller_of(pod).is_some_and(|owner| owner.kind == "Job")
+        || (spec.group.is_none() && can_finish && !is_probed)
 }
 
 /// The UID of the controller that replaces the pod.
@@ -264,7 +265,7 @@ impl Group {
             self.add(Some(&slot.zone), clause);
         }
 
-        let is_slotless = |one: &Member<'_>| one.is_selected && !one.is_of_job && !holders.contains(one.uid);
+        let is_slotless = |one: &Member<'_>| one.is_selected && !one.is_task && !holders.contains(one.uid);
         for one in shortfall.unready.iter().filter(|one| is_slotless(one)) {
             self.add_member(one, "is not ready");
         }
@@ -371,5 +372,31 @@ fn list(clauses: &[String]) -> String {
     match clauses.len().saturating_sub(NAMED) {
         0 => named,
         more => format!("{named}; {more} more are unavailable"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_pod_that_can_finish_is_a_task_unless_a_probe_or_a_group_shows_a_server() {
+        for (kind, group, can_finish, is_probed, expected) in [
+            ("Job", json!({}), true, true, true),
+            ("Workflow", json!(null), true, false, true),
+            ("Workflow", json!({}), true, false, false),
+            ("EtcdCluster", json!(null), true, true, false),
+            ("StatefulSet", json!(null), false, false, false),
+        ] {
+            let pod = from_value(json!({"ownerReferences": [{"kind": kind, "controller": true}]})).unwrap();
+            let spec = from_value(json!({"selector": {}, "group": group})).unwrap();
+            assert_eq!(
+                is_task(&spec, &pod, can_finish, is_probed),
+                expected,
+                "{kind} {group}"
+            );
+        }
     }
 }

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::capacity::Capacity;
 use super::disruptions::is_stuck;
 use super::facts::Facts;
+use crate::busy;
 use crate::hooks::group::{self, Census, Group, Health, Member};
 use crate::hooks::{slots, waits_for_slot_without_limit};
 use crate::pod_fields;
@@ -166,10 +167,10 @@ impl<'a> Groups<'a> {
     pub(super) fn lose(&mut self, pod: &'a Pod) {
         let member = member(self.spec, self.capacity, pod);
         // A Job may be done, or else it creates a pod that counts as a member.
-        let is_of_job = crate::pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
+        let is_task = crate::pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
         let is_replacement_due = group::owner(&pod.metadata).is_some();
         for (outlook, is_lost) in [
-            (&mut self.worst, is_replacement_due || is_of_job),
+            (&mut self.worst, is_replacement_due || is_task),
             (&mut self.best, is_replacement_due),
         ] {
             if is_lost {
@@ -251,6 +252,9 @@ fn is_gated(pod: &Pod) -> bool {
 
 fn member<'a>(spec: &EvictionHookSpec, capacity: &'a Capacity<'a>, pod: &'a Pod) -> Member<'a> {
     let metadata = &pod.metadata;
+    let can_finish = busy::can_finish(pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref()));
+    let first = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+    let is_probed = first.is_some_and(|one| one.readiness_probe.is_some());
     Member {
         name: pod_fields::name(pod),
         uid: pod_fields::uid(pod),
@@ -267,7 +271,7 @@ fn member<'a>(spec: &EvictionHookSpec, capacity: &'a Capacity<'a>, pod: &'a Pod)
             pod_fields::phase(pod) == "Pending",
         ),
         is_selected: true,
-        is_of_job: group::is_of_job(metadata),
+        is_task: group::is_task(spec, metadata, can_finish, is_probed),
         ..Member::default()
     }
 }

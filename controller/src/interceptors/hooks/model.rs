@@ -50,8 +50,8 @@ pub(super) struct Member {
     pub(super) rank: Rank,
     /// Whether a surge adds a pod for it.
     pub(super) is_surged: bool,
-    /// Whether any Job controls it.
-    pub(super) is_of_job: bool,
+    /// Whether it counts as unavailable only with a slot.
+    pub(super) is_task: bool,
     /// The Job of this hook that it claims to belong to.
     pub(super) job: Option<String>,
     /// The PDBs that protect it.
@@ -71,7 +71,7 @@ impl Member {
             is_selected: self.is_selected,
             is_evicting: self.request.is_evicting,
             is_surged: self.is_surged,
-            is_of_job: self.is_of_job,
+            is_task: self.is_task,
         }
     }
 }
@@ -135,6 +135,8 @@ pub(super) enum Stage {
 pub(super) enum Progress {
     /// There is neither a Job nor a pod of it, or this process has not been able to send the POST.
     Absent,
+    /// There is no Job, although this process has just tried to create it.
+    StillAbsent,
     /// The Job has no running pod yet, or none between two of them.
     Starting,
     /// The same, and for this reason that is not about to change.

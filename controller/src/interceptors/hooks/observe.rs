@@ -233,7 +233,12 @@ impl Observer<'_> {
             is_selected: observed.selected.contains(pod.uid()),
             rank: observed.ranking.rank(pod.labels()),
             is_surged: Detachment::of(&pod.metadata).is_some() || self.raised.contains(pod.uid()),
-            is_of_job: group::is_of_job(&pod.metadata),
+            is_task: group::is_task(
+                &self.hook.spec,
+                &pod.metadata,
+                pod.spec.can_finish,
+                pod.spec.is_probed,
+            ),
             job: job_of(self.hook, pod).map(str::to_owned),
             budgets: request.map(|_| self.budgets(pod)).unwrap_or_default(),
             request: request

@@ -460,6 +460,7 @@ impl Pass<'_> {
                 }
                 let nodes = nodes.get_or_insert_with(|| observed.nodes(&self.of.actor.context.stores));
                 match self.of.actor.job_progress(&self.key.0, slot, &pods, nodes).await {
+                    Ok(Progress::Absent) if attempt.is_some() => progress = Some(Progress::StillAbsent),
                     Ok(read) => progress = Some(read),
                     Err(error) => self.failed(error),
                 }

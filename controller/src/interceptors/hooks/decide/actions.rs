@@ -44,19 +44,31 @@ impl<'a> Round<'a> {
         Some(message)
     }
 
+    /// The timeout begins again if it has run out while Drydock was unavailable, and the call or Job may never have started.
+    fn set_deadline(&self, slot: &mut Slot, state: EvictionState<'a>) -> Timestamp {
+        let is_untried = self.view.progress.get(&slot.uid) == Some(&Progress::Absent);
+        if is_untried && state.needs_hook() && !self.is_future(self.deadline(since(slot))) {
+            let message = slot.message.clone();
+            self.enter(slot, Phase::Running, &message);
+        }
+        let deadline = self.deadline(since(slot));
+        slot.deadline = Some(Time(deadline));
+        deadline
+    }
+
     /// A pod of the Job runs to its end or the timeout whatever happens: it may hold a lock that nothing else releases. But
     /// none starts after the evicted pod has left, when its name and address may be another's, or on a drained node.
     pub(super) fn follow_job(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
-        let (deadline, job) = (self.deadline(since(&slot)), slot.job.clone());
-        slot.deadline = Some(Time(deadline));
+        let (deadline, job) = (self.set_deadline(&mut slot, state), slot.job.clone());
         let progress = self.view.progress.get(&slot.uid);
+        let is_absent = matches!(progress, Some(Progress::Absent | Progress::StillAbsent));
         let (reason, message) = match progress {
             Some(Progress::Succeeded) => return self.succeed(slot, state),
             Some(Progress::JobFailed(message)) => {
                 return self.fail(slot, state, SlotCause::JobFailed, message);
             }
             Some(Progress::Failed(message)) => return self.fail(slot, state, SlotCause::Error, message),
-            Some(Progress::Absent) if !state.needs_hook() => {
+            _ if is_absent && !state.needs_hook() => {
                 slot.job.clear();
                 return self.settle(slot, state);
             }
@@ -80,13 +92,12 @@ impl<'a> Round<'a> {
                 Some(Reason::HookJobPending),
                 format!("Job {job} has no running pod: {cause}"),
             ),
-            Some(Progress::Absent | Progress::Starting | Progress::Running(_)) | None => {
-                (None, slot.message.clone())
-            }
+            Some(Progress::Absent | Progress::StillAbsent | Progress::Starting | Progress::Running(_))
+            | None => (None, slot.message.clone()),
         };
         self.wake_at(Some(deadline));
         if let EvictionState::Active(member) = state {
-            if progress == Some(&Progress::Absent) {
+            if is_absent {
                 self.decision.effects.push((slot.uid.clone(), Effect::StartJob));
             }
             self.wait(member, reason, message, Some(deadline));
@@ -143,14 +154,7 @@ impl<'a> Round<'a> {
     }
 
     pub(super) fn follow_call(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
-        // The time has run out while Drydock was unavailable, and the pod may never have been called.
-        let is_unsent = self.view.progress.get(&slot.uid) == Some(&Progress::Absent);
-        if is_unsent && state.needs_hook() && !self.is_future(self.deadline(since(&slot))) {
-            let message = slot.message.clone();
-            self.enter(&mut slot, Phase::Running, &message);
-        }
-        let deadline = self.deadline(since(&slot));
-        slot.deadline = Some(Time(deadline));
+        let deadline = self.set_deadline(&mut slot, state);
         let answer = match self.view.progress.get(&slot.uid) {
             _ if !state.needs_hook() => return self.settle(slot, state),
             Some(Progress::Succeeded) => return self.succeed(slot, state),

@@ -63,6 +63,9 @@ impl Pass<'_> {
                     self.next.push(of.after(JOB_POLL));
                     let nodes = observed.nodes(&of.actor.context.stores);
                     let failure = Box::pin(of.actor.start_job(&hook, slot, &nodes)).await;
+                    if of.actor.fence.is_open() {
+                        self.memory.attempts.insert(uid.clone(), Attempt::of(slot));
+                    }
                     failure.map(|failure| self.job_rejected(slot, failure))
                 }
                 (Effect::Post | Effect::Delete, Some(slot)) => {

@@ -95,7 +95,7 @@ fn the_pod_of_a_job_holds_another_only_with_a_slot() {
         for health in [Health::Pending, Health::Unready] {
             let mut world = requested(3, call(&patch), &["db-0", "db-1"]);
             for pod in &mut world.pods {
-                (pod.member.is_of_job, pod.member.owner) = (true, String::new());
+                (pod.member.is_task, pod.member.owner) = (true, String::new());
             }
             world.pod("db-2").member.health = health;
             assert_eq!(calls_after(&mut world, 0), 1, "{patch} {health:?}");

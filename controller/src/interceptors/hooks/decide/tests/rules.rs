@@ -246,3 +246,18 @@ fn a_call_that_was_never_sent_gets_its_timeout_again() {
         assert_eq!(world.passed(), passed);
     }
 }
+
+#[test]
+fn a_job_gets_its_timeout_again_unless_this_leader_has_tried_to_create_it() {
+    for (progress, phase) in [
+        (Progress::Absent, Phase::Running),
+        (Progress::StillAbsent, Phase::Canceling),
+    ] {
+        let mut world = requested(2, job(&json!({"onFailure": "Continue"})), &["db-0"]);
+        world.settle();
+        *world.jobs.values_mut().next().unwrap() = progress;
+        world.pass(101);
+        world.settle();
+        assert_eq!(world.slots(), [("db-0", phase)]);
+    }
+}
