@@ -6,10 +6,12 @@ use std::{fmt, slice};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance;
 use drydock_machinery::anti_affinity::AntiAffinity;
+use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PodAffinityTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::karpenter::node_pool;
 use crate::names::shown;
 use crate::node_criteria::NodeCriteria;
 use crate::node_drain::terms::Terms;
@@ -28,7 +30,7 @@ pub enum Pin {
     Template,
     #[error("no other node can use its claim {}", shown(.0))]
     Volume(String),
-    #[error("no other node has the labels that it needs")]
+    #[error("no other schedulable node has the labels that it needs")]
     Labels,
     #[error("the volume of its claim {} cannot be read, and may be local", shown(.0))]
     Unread(String),
@@ -59,15 +61,21 @@ impl Pin {
         let fits = |node: &Node| {
             labels().all(|(key, value)| label(node, key) == Some(value))
                 && filters.iter().all(|one| one(node))
+                && is_node_ready(node)
+                && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
         };
         let is_limited = !filters.is_empty() || labels().next().is_some();
         (is_limited && !others.any(fits)).then_some(Self::Labels)
     }
 
-    /// Whether it is certain, and not just a lack of nodes with some label.
+    /// Whether it can be expected to outlast the drain of this node. Karpenter adds a node with the labels that a pod needs.
     #[must_use]
-    pub const fn is_firm(&self) -> bool {
-        matches!(self, Self::Template | Self::Volume(_))
+    pub fn is_firm(&self, node: &Node) -> bool {
+        match self {
+            Self::Template | Self::Volume(_) => true,
+            Self::Labels => node_pool(node).is_none(),
+            Self::Unread(_) => false,
+        }
     }
 
     /// Whether a pod with this pin stays for a last replica with that one. No two stay for each other. An autoscaler may add a
@@ -180,7 +188,9 @@ mod tests {
 
     #[test]
     fn a_pod_is_pinned_if_no_other_node_has_what_it_needs() {
-        let node = |zone, disk| json!({"metadata": {"labels": {"zone": zone, "disk": disk}}});
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        let node =
+            |zone, disk| json!({"metadata": {"labels": {"zone": zone, "disk": disk}}, "status": ready});
         let others: Vec<Node> = from_value(json!([node("a", "hdd"), node("b", "ssd")])).unwrap();
         let nodes = |key, value| json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]});
         let selector = |key: &str, value| json!({"nodeSelector": {key: value}});
@@ -212,6 +222,13 @@ mod tests {
             let found = Pin::of(&from_value(template.clone()).unwrap(), &volumes, others.iter());
             assert_eq!(found, expected, "{template} {volume:?}");
         }
+    }
+
+    #[test]
+    fn a_lack_of_labels_lasts_except_under_karpenter() {
+        let nodes = [json!({}), json!({"karpenter.sh/nodepool": "default"})];
+        let nodes = nodes.map(|labels| from_value(json!({"metadata": {"labels": labels}})).unwrap());
+        assert_eq!(nodes.map(|node| Pin::Labels.is_firm(&node)), [true, false]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use drydock_client::reason::Reason;
 use drydock_drain::explain::is_postponed;
 use drydock_drain::history::is_replica;
 use drydock_drain::hooks::Ranking;
-use drydock_drain::leaves_last::LeavesLast;
+use drydock_drain::leaves_last::{LeavesLast, Pin};
 use drydock_drain::node_drain::drainers::Order;
 use drydock_drain::node_drain::terms::{self, Terms, delays_eviction};
 use drydock_drain::node_drain::{drainer_of, is_being_drained};
@@ -199,7 +199,8 @@ impl LastChecks {
         request: &EvictionRequest,
         pod: &Pod,
     ) -> bool {
-        terms::is_for_drain(request) && self.pins.is_tied(context, pod, Instant::now() + READ_TIME).await
+        let until = Instant::now() + READ_TIME;
+        terms::is_for_drain(request) && self.pins.is_tied(context, pod, Pin::is_firm, until).await
     }
 
     /// As [`Self::leaves_last`], in the drain that has made the request.
@@ -259,7 +260,7 @@ impl LastChecks {
                 None
             };
             if pin.stays_for(theirs.as_ref())
-                && !(held == Held::ForSurge && self.pins.is_tied(context, &other, until).await)
+                && !(held == Held::ForSurge && self.pins.is_tied(context, &other, |_, _| true, until).await)
             {
                 let after = (other.namespace() == pod.namespace()).then(|| other.name().to_owned());
                 return Some(LeavesLast { pin, after });

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use drydock_drain::leaves_last::{Pin, confining_terms, is_met_by, node_criteria, nodes_of};
 use drydock_drain::pods::workload;
-use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim};
 use kube::{Api, ResourceExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -91,8 +91,14 @@ impl Pins {
         self.known(&context.stores, pod, node)
     }
 
-    /// Whether the pod's affinity lets a replacement run only beside pods that cannot leave its node.
-    pub(super) async fn is_tied(&self, context: &Context, pod: &Pod, until: Instant) -> bool {
+    /// Whether the pod's affinity lets a replacement run only beside pods on its node with a pin that `counts`.
+    pub(super) async fn is_tied(
+        &self,
+        context: &Context,
+        pod: &Pod,
+        counts: fn(&Pin, &Node) -> bool,
+        until: Instant,
+    ) -> bool {
         let (stores, name) = (&context.stores, pod.spec.node_name.as_deref().unwrap_or_default());
         let template = pod
             .spec
@@ -120,7 +126,7 @@ impl Pins {
                     && self
                         .read(context, &other, name, until)
                         .await
-                        .is_some_and(|pin| pin.is_firm());
+                        .is_some_and(|pin| counts(&pin, &node));
             }
             if is_tied {
                 return true;

@@ -62,7 +62,7 @@ pub(super) fn is_tied(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> bo
                 .filter(|other| workload(&other.metadata) != workload(&pod.metadata))
                 .peekable();
             needed.peek().is_some()
-                && needed.all(|other| pin(cluster, other).is_some_and(|pin| pin.is_firm()))
+                && needed.all(|other| pin(cluster, other).is_some_and(|pin| pin.is_firm(node)))
                 && cluster
                     .facts
                     .all_pods

@@ -75,7 +75,7 @@ fn scene(patch: &Value) -> Value {
         "requests": {"db-0": request("db-0", json!({})), "web": request("web", turn(DEPLOYMENT_INTERCEPTOR, false))},
         "nodes": {
             "one": {"metadata": {"labels": {HOST: "one"}, "annotations": {STATUS_ANNOTATION: record}}, "spec": {"unschedulable": true}},
-            "two": {"metadata": {"labels": {HOST: "two"}}},
+            "two": {"metadata": {"labels": {HOST: "two"}}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}},
         },
         "maintenances": {"m": {"spec": spec, "status": {"stageStatuses": [{"name": "Drain", "startTimestamp": at(0)}]}}},
         "budgets": {"web": {"spec": {"selector": {"matchLabels": {"app": "web"}}}}},
@@ -160,6 +160,10 @@ async fn only_a_last_serving_replica_that_cannot_move_stays() {
     expect(&[
         (json!({}), NEVER),
         (json!({"volume": on(&["one", "two"])}), 0),
+        (
+            json!({"volume": on(&["one", "two"]), "nodes": {"two": {"spec": {"unschedulable": true}}}}),
+            NEVER,
+        ),
         (json!({"volume": null}), NEVER),
         (db(json!({"spec": {"volumes": []}})), 0),
         (
@@ -252,6 +256,7 @@ async fn it_never_stays_for_a_pod_that_waits_for_it() {
             "requests": {"db-0": {"status": flush}, "web": {"status": blocked(flush.clone(), Reason::HookSlot)}},
         })
     };
+    let by_label = json!({"pods": {"db-0": {"spec": {"volumes": [], "nodeSelector": {"disk": "nvme"}}}}});
     let operator = |is_done| json!({"status": turn("operator.example.com", is_done)});
     expect(&[
         (web(json!({"spec": {"nodeSelector": {HOST: "one"}}})), 0),
@@ -263,6 +268,8 @@ async fn it_never_stays_for_a_pod_that_waits_for_it() {
         (web(replica("DaemonSet", "web", "one")), 0),
         (web(json!({"metadata": {"labels": {PART_OF.0: PART_OF.1}}})), 0),
         (tied(), 0),
+        (with(tied(), &by_label), 0),
+        (by_label, NEVER),
         (
             with(tied(), &json!({"requests": {"web": {"status": flush}}})),
             NEVER,

@@ -425,7 +425,7 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
         scaled_up: revisions
             .iter()
             .filter(|set| set.replicas > 0)
-            .map(|set| set.uid.to_owned())
+            .map(|set| (set.uid.to_owned(), set.replicas))
             .collect(),
         has_spread: constraints.is_some_and(Constraints::has_spread),
         awaits_soft_spread: false,

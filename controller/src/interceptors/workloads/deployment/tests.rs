@@ -7,7 +7,7 @@ mod older;
 mod room;
 mod soft_spread;
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use drydock_client::reason::Reason;
@@ -82,13 +82,13 @@ impl World {
     }
 
     /// Old ReplicaSets are scaled down when the current one is ready.
-    fn scaled_up(&self) -> HashSet<String> {
+    fn scaled_up(&self) -> HashMap<String, usize> {
         let (current, replicas) = (self.current(), self.deployment.replicas);
         let is_ready = self.count(|pod| pod.owner == current && pod.ready_since.is_some()) >= replicas;
         let first = if is_ready { self.revision } else { 0 };
         (first..=self.revision)
             .filter(|_| replicas > 0)
-            .map(|revision| format!("rs-{revision}"))
+            .map(|revision| (format!("rs-{revision}"), replicas))
             .collect()
     }
 
@@ -205,8 +205,8 @@ impl World {
         }
         for pod in decision.reattach.iter().filter(|_| lands()) {
             let pod = &mut self.pods[index(&pod.uid)];
-            let is_too_late =
-                matches!(pod.stage, Stage::Later | Stage::Evicting) && view.scaled_up.contains(pod.source());
+            let is_too_late = matches!(pod.stage, Stage::Later | Stage::Evicting)
+                && view.scaled_up.contains_key(pod.source());
             assert!(!is_too_late, "its ReplicaSet would delete a pod past its hooks");
             pod.owner = pod.detachment.take().unwrap().replica_set_uid;
             unwritten -= 1;

@@ -1,6 +1,6 @@
 //! The input of [`mod@super::decide`], and what can be told from it before any verdict.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use drydock_drain::surge::{ABORT_AFTER, Deployment, Detachment};
 use jiff::Timestamp;
@@ -14,8 +14,8 @@ pub(super) struct View<'a> {
     /// The ReplicaSet whose pods are replaced.
     pub(super) source: Revision<'a>,
     pub(super) update: UpdateState,
-    /// The UIDs of the ReplicaSets that want a pod.
-    pub(super) scaled_up: HashSet<String>,
+    /// The sizes of the ReplicaSets that want a pod, by UID.
+    pub(super) scaled_up: HashMap<String, usize>,
     /// Whether its pods have a hard topology spread constraint.
     pub(super) has_spread: bool,
     /// Whether they have a soft one that is worth waiting for: it decides between domains, and there is no deadline.
@@ -83,7 +83,7 @@ impl<'a> View<'a> {
             let Some(detachment) = &member.detachment else {
                 return false;
             };
-            let is_wanted = self.deployment.replicas > 0 && self.scaled_up.contains(member.source());
+            let is_wanted = self.deployment.replicas > 0 && self.scaled_up.contains_key(member.source());
             let is_of_source = member.source() == self.source.uid;
             let has_shrunk = is_of_source && is_short && detachment.replicas > Some(self.source.replicas);
             // Past its surge, a pod returns only to be deleted with its ReplicaSet's other pods. Otherwise the ReplicaSet
@@ -98,10 +98,11 @@ impl<'a> View<'a> {
         self.members.iter().filter(must_return).collect()
     }
 
-    /// [Withholds](withhold) pods of the source. A rolling update deletes the unready pods of the other ReplicaSets anyway.
+    /// [Withholds](withhold) pods, also of an old ReplicaSet: a rolling update may stall before it deletes any.
     pub(super) fn withhold(&self, returning: &mut Vec<&'a Member>) -> Vec<&'a Member> {
         withhold(self.members, returning, |pod| {
-            (pod.source() == self.source.uid && self.deployment.replicas > 0).then_some(self.source.replicas)
+            let replicas = self.scaled_up.get(pod.source()).copied();
+            replicas.filter(|_| self.deployment.replicas > 0)
         })
     }
 

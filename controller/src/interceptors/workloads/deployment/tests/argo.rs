@@ -66,7 +66,7 @@ fn outcome(
         scaled_up: revisions
             .iter()
             .filter(|set| set.replicas > 0)
-            .map(|set| set.uid.to_owned())
+            .map(|set| (set.uid.to_owned(), set.replicas))
             .collect(),
         has_spread: false,
         awaits_soft_spread: false,

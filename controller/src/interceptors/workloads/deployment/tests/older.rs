@@ -115,3 +115,15 @@ fn a_new_request_takes_over_the_surge_and_that_of_another_pod_ends_it() {
     assert_eq!([1030, 1031, 1061].map(|now| world.evict_at(now)), [0, 0, 1]);
     assert_eq!(names(&world), "web-2 web-3 web-5");
 }
+
+#[test]
+fn a_rolling_update_gets_the_original_back_when_it_has_deleted_the_replica() {
+    for mut world in [failing(1000, true), canceled()] {
+        world.revision += 1;
+        assert_eq!(world.evict_at(1002), 0);
+        assert!(world.pods[0].detachment.is_some());
+        world.pods.retain(|pod| pod.name != "web-3");
+        world.evict_at(1003);
+        assert!(world.pods[0].detachment.is_none());
+    }
+}
