@@ -93,7 +93,16 @@ pub(crate) async fn list<K: Object, T>(
     api: &Api<K>,
     select: impl Fn(K) -> Option<T>,
 ) -> Result<Vec<T>, Error> {
-    let mut params = ListParams::default().limit(PAGE);
+    list_matching(api, ListParams::default(), select).await
+}
+
+/// As [`list`], with a label or field selector.
+pub(crate) async fn list_matching<K: Object, T>(
+    api: &Api<K>,
+    selector: ListParams,
+    select: impl Fn(K) -> Option<T>,
+) -> Result<Vec<T>, Error> {
+    let mut params = selector.limit(PAGE);
     let mut selected = Vec::new();
     loop {
         let page = call(format!("list {}", K::plural(&())), api.list(&params)).await?;

@@ -7,7 +7,7 @@ use drydock_client::nodeagent::{
     DUTIES_ANNOTATION, POD_ANNOTATION, REBOOT_REQUIRED_LABEL, SHUTDOWN_CONDITION, STATIC_PODS_ANNOTATION,
 };
 use drydock_drain::reboots::{BLOCKED_ANNOTATION, BOOT_ANNOTATION};
-use drydock_machinery::names::dns_label_errors;
+use drydock_machinery::names::{dns_label_errors, dns_subdomain_errors};
 use drydock_machinery::node_conditions::{find, is_ours};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -41,9 +41,15 @@ pub(super) async fn stop(host: &Host) -> Result<(), Error> {
     }
     let static_pods = named_by(host, STATIC_PODS_ANNOTATION).await?;
     let stopped = async || {
-        Ok(names(
-            static_pods.difference(&existing(host, &static_pods).await?),
-        ))
+        // They are few, while their namespace may have several pods for each node.
+        let mut missing = Vec::new();
+        for pod @ (namespace, name) in &static_pods {
+            let api = Api::<PartialObjectMeta<Pod>>::namespaced(host.client.clone(), namespace);
+            if host::get(&api, name).await?.is_none() {
+                missing.push(pod);
+            }
+        }
+        Ok(names(missing.into_iter()))
     };
     if let Some(pods) = wait(RETURN_TIMEOUT, stopped).await {
         tracing::warn!("continuing although static pods have not restarted: {pods}");
@@ -85,7 +91,9 @@ async fn named_by(host: &Host, key: &str) -> Result<Pods, Error> {
     let pods = lists.iter().flat_map(|list| list.split(','));
     Ok(pods
         .filter_map(|pod| pod.split_once('/'))
-        .filter(|(namespace, _)| dns_label_errors(namespace).is_empty())
+        .filter(|(namespace, name)| {
+            dns_label_errors(namespace).is_empty() && dns_subdomain_errors(name).is_empty()
+        })
         .map(|(namespace, name)| (namespace.to_owned(), name.to_owned()))
         .collect())
 }

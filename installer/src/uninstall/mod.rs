@@ -1,14 +1,14 @@
 //! `uninstall`: stops Drydock and removes what deleting its manifests would leave. Every step can be repeated.
 
 mod agents;
+mod autoscalers;
 mod decide;
 mod hooks;
 mod lease;
 mod marks;
-mod pod_annotations;
+mod pods;
 mod steps;
 mod store;
-mod workloads;
 
 use drydock_drain::rollout::Marks;
 use drydock_machinery::clock::{Clock, SystemClock};
@@ -55,10 +55,11 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
             Mark::Set
         }
     };
-    // A failure of one of these is no reason to leave the rest behind.
+    // A failure of one of these is no reason to leave the rest behind. The most urgent come first, since the Job has a deadline.
     [
+        Box::pin(pods::reattach(host)).await,
         marks::release_nodes(host, mark).await,
-        Box::pin(marks::remove_gates(host)).await,
+        Box::pin(pods::remove_gates(host)).await,
         marks::remove_conditions(host, node_conditions::removal).await,
         marks::patch_nodes(host, |node| Marks::default().patch(node)).await,
         marks::patch_nodes(host, drydock_drain::scale_down::removal).await,
@@ -67,11 +68,8 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
         marks::remove_conditions(host, agents::condition_removal).await,
         marks::patch_nodes(host, drydock_drain::nodes::bridge_removal).await,
         registered::unregister(host).await,
-        marks::clean_pods(host).await,
-        Box::pin(workloads::restore_pods(host)).await,
-        Box::pin(pod_annotations::remove_costs(host)).await,
-        Box::pin(pod_annotations::restore_scale_up_delays(host)).await,
-        Box::pin(workloads::restore_autoscalers(host)).await,
+        Box::pin(pods::restore_all(host)).await,
+        Box::pin(autoscalers::restore(host)).await,
         certificates::delete_generated(host).await,
     ]
     .into_iter()

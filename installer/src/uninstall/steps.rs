@@ -3,14 +3,21 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use k8s_openapi::NamespaceResourceScope;
+use kube::api::{ListParams, Patch};
+use kube::{Api, ResourceExt};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::{Error, host};
+use crate::Error;
+use crate::host::{self, Host, Object};
 
 const POLL: Duration = Duration::from_millis(500);
 /// More than the pods' grace period. A pod on an unreachable node never goes.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 const CONCURRENT_WRITES: usize = 16;
+/// How often an object is patched: once for each of its marks, and again while others write it.
+const MAX_PATCHES: usize = 15;
 
 /// Polls until `remaining` is empty. After the timeout it returns the last text or error.
 pub(super) async fn wait(
@@ -40,5 +47,38 @@ pub(super) async fn for_each<T>(
         .buffer_unordered(CONCURRENT_WRITES)
         .map(|outcome| host::found(outcome).map(drop))
         .try_collect()
+        .await
+}
+
+/// Patches each selected object until it has no mark. One that cannot be patched does not stop the others.
+pub(super) async fn undo<K: Object<Scope = NamespaceResourceScope>>(
+    host: &Host,
+    selector: ListParams,
+    is_marked: fn(&K) -> bool,
+    patch: impl AsyncFn(&K) -> Result<Value, Error>,
+) -> Result<(), Error> {
+    let restore = async |(namespace, name): (String, String)| {
+        let api = Api::<K>::namespaced(host.client.clone(), &namespace);
+        let what = format!("{} {namespace}/{name}", K::kind(&()));
+        for _ in 0..MAX_PATCHES {
+            let Some(object) = host::get(&api, &name).await?.filter(is_marked) else {
+                tracing::info!("restored {what}");
+                return Ok(());
+            };
+            match host::patch(&api, &name, Patch::Strategic(patch(&object).await?)).await {
+                Err(error) if error.is_conflict() || error.is_not_found() => {}
+                other => other?,
+            }
+        }
+        Err(Error::Blocked(format!(
+            "cannot restore {what}: it keeps changing. Repeat the uninstall"
+        )))
+    };
+    let marked =
+        |object: K| is_marked(&object).then(|| (object.namespace().unwrap_or_default(), object.name_any()));
+    stream::iter(host::list_matching(&host.all(), selector, marked).await?)
+        .map(|name| restore(name))
+        .buffer_unordered(CONCURRENT_WRITES)
+        .fold(Ok(()), async |first, outcome| first.and(outcome))
         .await
 }
