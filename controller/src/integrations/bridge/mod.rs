@@ -215,7 +215,10 @@ impl Bridge {
         if !review.has_valid_names() {
             return Ok(allow(Pass::Absent));
         }
-        self.server.note_review();
+        // The leader also asks while kube-apiserver is away, which would use up the patience before any drainer can.
+        if !review.is_by_upkeep() {
+            self.server.note_review();
+        }
         let lacks_leader = self.leaderless.review();
         let mut reads = Reads::since(arrival);
         let pod = self.pod(review, &mut reads).await;

@@ -46,6 +46,11 @@ impl Review {
         dns_label_errors(&self.namespace).is_empty() && dns_subdomain_errors(&self.pod).is_empty()
     }
 
+    /// Whether the leader asks in Karpenter's place. kube-apiserver gives each of its reviews a UID.
+    pub(super) const fn is_by_upkeep(&self) -> bool {
+        self.uid.is_empty()
+    }
+
     /// Whether the caller may repeat this eviction without noticing that the pod was recreated.
     pub(super) const fn retries_by_name(&self) -> bool {
         self.precondition.is_none() && !self.is_by_descheduler

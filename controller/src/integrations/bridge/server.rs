@@ -244,10 +244,11 @@ impl Server {
         let listed = Box::pin(call(maintenances.list_metadata(&ListParams::default().limit(1)))).await;
         let error = listed.err().filter(|error| !is_throttled(error));
         let mut away = lock(&self.away);
+        // If the watch has failed for longer, as in a relist, the probes have found the server meanwhile.
         let since = away
             .as_ref()
             .map(|(since, _)| *since)
-            .or_else(|| began.checked_sub(watch?.lasting).ok());
+            .or_else(|| began.checked_sub(watch?.lasting.min(PROBE_INTERVAL)).ok());
         let was_away = std::mem::replace(
             &mut *away,
             error.map(|error| (since.unwrap_or(began), error.to_string())),

@@ -178,7 +178,7 @@ async fn a_slow_read_does_not_fail_a_drainer_that_never_retries() {
 }
 
 /// A bridge whose server has just gone away, and the switch that brings it back.
-async fn without_server(stores: Stores) -> (Bridge, Arc<AtomicBool>, Arc<ManualClock>) {
+pub(super) async fn without_server(stores: Stores) -> (Bridge, Arc<AtomicBool>, Arc<ManualClock>) {
     let is_back = Arc::<AtomicBool>::default();
     let switch = Arc::clone(&is_back);
     stores.requests.health().failed("unavailable".to_owned());
@@ -415,6 +415,18 @@ async fn a_restart_of_the_server_does_not_cut_short_the_min_ready_seconds_of_a_r
     let (bridge, _, clock) = without_server(stores).await;
     for (second, expected) in [(29, "refused"), (30, "done")] {
         clock.set(at(second));
+        assert_eq!(outcome(&bridge, &json!({})).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_in_which_only_a_watch_has_failed_is_no_absence_of_the_server() {
+    let (bridge, is_back, clock) = without_server(stores(&intercepted(), None)).await;
+    for (pause, answers, expected) in [(0, true, "waiting"), (70, true, "waiting"), (2, false, "refused")] {
+        clock.advance(Duration::from_secs(pause));
+        tokio::time::advance(Duration::from_secs(pause)).await;
+        is_back.store(answers, Ordering::Relaxed);
+        bridge.server.probe().await;
         assert_eq!(outcome(&bridge, &json!({})).await, expected);
     }
 }

@@ -9,7 +9,7 @@ use super::drains::{
     KARPENTER, all, at, cordoned, drifted, hook, node, on_node, recorded, replica, spot_notice, surging,
     tainted, under_karpenter,
 };
-use super::outages::detached;
+use super::outages::{detached, without_server};
 use super::*;
 
 /// A request for the drain of this drainer.
@@ -195,4 +195,18 @@ async fn when_cluster_autoscaler_has_given_up_a_pod_that_loses_its_replacement_s
             !has_replacement
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn asking_for_karpenter_does_not_start_the_patience_for_an_outage() {
+    let mark = karpenter::mark(&typed(json!({})), Some(at(0)), at(0));
+    let marked = all(&[&detached(1), &json!({"metadata": {"annotations": mark}})]);
+    let stores = stores(&marked, Some(for_drainer(Some("karpenter"))));
+    let (bridge, _, clock) = without_server(stores.clone()).await;
+    stores.nodes.put(typed(node(&tainted(KARPENTER, ""))));
+    let server = Arc::clone(&bridge.server);
+    reconcile(bridge).await;
+    clock.set(at(90));
+    server.note_review();
+    assert_eq!(server.outage().unwrap().lasting, SignedDuration::ZERO);
 }
