@@ -7,12 +7,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::runtime::api::{CALL_DEADLINE, call};
 use crate::runtime::sync::lock;
 
 /// How long a watch may fail before the process counts as not ready, and is no candidate for the Lease. A restart of a server is
@@ -27,13 +28,17 @@ pub(super) const LONGEST_PAUSE_IN_OUTAGE: Duration = Duration::from_secs(10);
 /// Within this time after its last error, such a watch has tried again, and counts as working if that has succeeded.
 pub(crate) const LAST_ATTEMPT: Duration =
     Duration::from_secs(LONGEST_PAUSE_IN_OUTAGE.as_secs() + STABLE_AFTER.as_secs() + 1);
-/// How long a server may take to begin the response to a list or a watch.
+/// How long a server may take to begin the response to a list. A watch that is resumed has the deadline of a call.
 const OPEN_DEADLINE: Duration = Duration::from_mins(1);
+/// How long the rest of a page may take. kube-apiserver gives up sooner, but a proxy may not.
+const PAGE_DEADLINE: Duration = Duration::from_secs(90);
+/// How long a first list is waited for while an overloaded server or its load balancer turns it away.
+const OVERLOAD_GRACE: Duration = Duration::from_mins(2);
 
-/// The server did not begin its response to a list or a watch in time.
+/// The server did not respond to a list or a watch in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no response from the API within {} s", OPEN_DEADLINE.as_secs())]
-struct NotOpened;
+#[error("no response from the API within {} s", .0.as_secs())]
+struct NoResponse(Duration);
 
 /// A watch that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,9 +114,12 @@ impl State {
         }
     }
 
+    /// A streamed list is an open watch too, but the store is as old as before until it ends.
     fn is_stable(&self, now: Instant) -> bool {
-        self.open_since
-            .is_some_and(|since| now.duration_since(since) >= STABLE_AFTER)
+        self.list.is_none()
+            && self
+                .open_since
+                .is_some_and(|since| now.duration_since(since) >= STABLE_AFTER)
     }
 }
 
@@ -235,6 +243,11 @@ impl WatchHealth {
 
     /// A list or a watch failed.
     pub fn failed(&self, cause: String) {
+        self.fail(cause, READY_GRACE);
+    }
+
+    /// After `grace` of such errors, a first list is no longer waited for.
+    fn fail(&self, cause: String, grace: Duration) {
         let now = Instant::now();
         let mut state = lock(&self.0);
         let since = state.failing(now).map_or(now, |(since, _)| *since);
@@ -243,22 +256,24 @@ impl WatchHealth {
         if let Some(list) = &mut state.list {
             (list.received, list.has_failed) = (None, true);
         }
-        if now.duration_since(since) >= READY_GRACE {
+        if now.duration_since(since) >= grace {
             state.given_up_at = Some(now);
         }
     }
 
     /// The same, with this status code or without a response.
     pub fn failed_with(&self, code: Option<u16>, cause: String) {
-        self.failed(cause);
+        let grace = match code {
+            Some(403 | 404) => Duration::ZERO,
+            Some(429 | 502..=504) => OVERLOAD_GRACE,
+            _ => READY_GRACE,
+        };
+        self.fail(cause, grace);
         let mut state = lock(&self.0);
         if is_unavailable(code) {
             state.server = Contact::Silent;
         } else {
             state.answered();
-        }
-        if matches!(code, Some(403 | 404)) {
-            state.given_up_at = state.last_error;
         }
     }
 
@@ -318,19 +333,23 @@ pub fn observed_client(
             let from = resumed_from(query).filter(|_| is_watch);
             let path = request.uri().path().to_owned();
             lock(&health.0).is_opening = true;
-            let opening = async {
-                if let Some(from) = from
-                    && is_behind(&client, &path, from).await
-                {
-                    return Ok(gone());
+            let response = match from {
+                Some(from) if is_behind(&client, &path, from).await => {
+                    gone("the server has gone back to an earlier state")
                 }
-                client.send(request).await
+                Some(_) => match within(CALL_DEADLINE, client.send(request)).await? {
+                    // The watcher lists again only for a 410 within the stream, and would ask for this version for ever.
+                    response if response.status() == StatusCode::GONE => gone("too old resource version"),
+                    response => response,
+                },
+                None => within(OPEN_DEADLINE, client.send(request)).await?,
             };
-            let response = match tokio::time::timeout(OPEN_DEADLINE, opening).await {
-                Ok(response) => response?,
-                Err(_) => return Err(kube::Error::Service(Box::new(NotOpened))),
-            };
-            if is_watch && response.status().is_success() {
+            if !is_watch {
+                let (head, body) = response.into_parts();
+                let page = within(PAGE_DEADLINE, body.collect_bytes()).await?;
+                return kube::Result::<_>::Ok(Response::from_parts(head, Body::from(page)));
+            }
+            if response.status().is_success() {
                 health.opened();
                 opened();
             }
@@ -338,6 +357,11 @@ pub fn observed_client(
         }
     });
     Client::new(service, "default")
+}
+
+async fn within<T>(limit: Duration, response: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+    let response = tokio::time::timeout(limit, response).await;
+    response.map_err(|_| kube::Error::Service(Box::new(NoResponse(limit))))?
 }
 
 /// Whether a request with this query begins a watch.
@@ -358,10 +382,13 @@ async fn is_behind(client: &Client, path: &str, version: u64) -> bool {
     let Ok(request) = Request::get(format!("{path}?limit=1")).body(Vec::new()) else {
         return false;
     };
-    let newest = client.request::<Value>(request).await.ok().and_then(|list| {
-        let newest = list.pointer("/metadata/resourceVersion")?.as_str()?;
-        newest.parse::<u64>().ok()
-    });
+    let newest = call(client.request::<Value>(request))
+        .await
+        .ok()
+        .and_then(|list| {
+            let newest = list.pointer("/metadata/resourceVersion")?.as_str()?;
+            newest.parse::<u64>().ok()
+        });
     let is_behind = newest.is_some_and(|newest| newest < version);
     if is_behind {
         tracing::warn!(
@@ -375,10 +402,10 @@ async fn is_behind(client: &Client, path: &str, version: u64) -> bool {
 }
 
 /// A watch that ends at once because its version is not known.
-fn gone() -> Response<Body> {
+fn gone(message: &str) -> Response<Body> {
     let event = json!({"type": "ERROR", "object": {
         "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 410, "reason": "Expired",
-        "message": "the server has gone back to an earlier state",
+        "message": message,
     }});
     Response::new(Body::from(format!("{event}\n").into_bytes()))
 }
@@ -386,7 +413,7 @@ fn gone() -> Response<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::silent_api;
+    use crate::fixtures::{api_double, failure, silent_api};
 
     async fn advance(seconds: u64) {
         tokio::time::advance(Duration::from_secs(seconds)).await;
@@ -458,5 +485,75 @@ mod tests {
         let error = client.send(request).await.unwrap_err();
         let error = std::error::Error::source(&error).unwrap().to_string();
         assert_eq!(error, "no response from the API within 60 s");
+    }
+
+    const RESUMED: &str = "/api/v1/pods?&watch=true&resourceVersion=5";
+
+    async fn get(client: Client, uri: &str) -> kube::Result<Value> {
+        let client = observed_client(client, Arc::default(), || {});
+        let response = client.request(Request::get(uri).body(Vec::new()).unwrap());
+        tokio::time::timeout(Duration::from_mins(2), response)
+            .await
+            .unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_lost_request_delays_the_resumption_of_a_watch_for_longer_than_a_call() {
+        let ((silent, calls), start) = (silent_api(), Instant::now());
+        get(silent, RESUMED).await.unwrap_err();
+        assert_eq!(*lock(&calls), [start, start + CALL_DEADLINE]);
+        assert_eq!(start.elapsed(), 2 * CALL_DEADLINE);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_that_never_ends_fails() {
+        let service = tower::service_fn(|_: Request<Body>| async {
+            let frames = futures_util::stream::pending::<std::io::Result<hyper::body::Frame<bytes::Bytes>>>();
+            Response::builder().body(http_body_util::StreamBody::new(frames))
+        });
+        get(Client::new(service, "default"), "/api/v1/pods")
+            .await
+            .unwrap_err();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_that_is_refused_with_410_gets_the_event_that_starts_a_list() {
+        let (clients, _) = api_double(|_| failure(410, "Expired", "too old", json!({})));
+        let event = get(clients.host, RESUMED).await.unwrap();
+        assert_eq!(event["type"], "ERROR");
+        assert_eq!(event["object"]["code"], 410);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_streamed_list_ends_a_failure_only_when_it_is_complete() {
+        let health = WatchHealth::default();
+        health.failed_with(Some(410), "too old".to_owned());
+        health.opened();
+        health.listing();
+        advance(20).await;
+        health.received();
+        assert_eq!(lasting(&health), Some(20));
+        assert_eq!(health.stall().unwrap().lasting, Duration::ZERO);
+        health.delivered();
+        assert_eq!(lasting(&health), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_first_list_is_waited_for_longer_under_overload() {
+        for (code, seconds) in [
+            (403, 0),
+            (500, 10),
+            (429, 120),
+            (502, 120),
+            (503, 120),
+            (504, 120),
+        ] {
+            let health = WatchHealth::default();
+            for second in 0..=seconds {
+                health.failed_with(Some(code), "no".to_owned());
+                assert_eq!(health.is_overdue(None), second == seconds, "{code} {second}");
+                advance(1).await;
+            }
+        }
     }
 }

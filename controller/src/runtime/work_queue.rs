@@ -33,6 +33,10 @@ use crate::runtime::sync::lock;
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
 /// The delay after a first failure.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
+/// The longest delay after the first [`EARLY_FAILURES`], which take over ten minutes. A server can refuse writes while its
+/// watches stay open, and then nothing announces that it is back.
+const LONGEST_EARLY_RETRY: Duration = Duration::from_secs(25);
+const EARLY_FAILURES: u32 = 40;
 /// The longest delay after many failures.
 const LONGEST_RETRY: Duration = Duration::from_mins(2);
 /// The longest delay of [`Outcome::Batch`].
@@ -283,7 +287,12 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
                 };
                 state.keys.insert(key.clone(), failed);
                 self.metrics.retried();
-                let delay = backoff(failures, FIRST_RETRY, LONGEST_RETRY, fastrand::f64());
+                let longest = if failures <= EARLY_FAILURES {
+                    LONGEST_EARLY_RETRY
+                } else {
+                    LONGEST_RETRY
+                };
+                let delay = backoff(failures, FIRST_RETRY, longest, fastrand::f64());
                 now.checked_add(delay).ok()
             }
         };
@@ -626,5 +635,19 @@ mod tests {
         );
         cancel.cancel();
         running.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_key_is_retried_within_half_a_minute_for_ten_minutes_and_seldom_later() {
+        let (queue, start) = (queue(), Instant::now());
+        let mut delay = Duration::ZERO;
+        for _ in 0..50 {
+            queue.done(&1, Outcome::Retry);
+            let next = lock(&queue.state).next_wakeup().unwrap();
+            delay = next.duration_since(queue.clock.now()).unsigned_abs();
+            assert!(delay.as_secs() < 30 || start.elapsed() > Duration::from_mins(10));
+            tokio::time::advance(delay).await;
+        }
+        assert!(delay > Duration::from_mins(1));
     }
 }
