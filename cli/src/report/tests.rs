@@ -292,6 +292,36 @@ fn it_names_a_stopped_drainer_a_finished_job_and_the_victim_of_a_replacement() {
 }
 
 #[test]
+fn another_drain_is_advised_only_until_the_node_is_drained() {
+    // Whether the stopped drain, and a later one of its node, are unfinished.
+    for (own, later, is_advised) in [
+        (true, None, true),
+        (false, None, false),
+        (true, Some(true), true),
+        (true, Some(false), false),
+    ] {
+        let mut reading = quiet();
+        let drains = &mut reading.history.drains;
+        let same = drains[1].clone();
+        drains.extend(later.map(|is_unfinished| Drain {
+            is_unfinished,
+            started: at(50),
+            ended: at(51),
+            ..same
+        }));
+        drains[1].is_unfinished = own;
+        drains[1].stop = Some(Stop {
+            since: at(14),
+            seconds: 30,
+            held_seconds: None,
+        });
+        let text = brief(&reading, &last_day()).replace('\n', " ");
+        assert!(text.contains("bridge.deadline"), "{text}");
+        assert_eq!(text.contains("drain again"), is_advised, "{text}");
+    }
+}
+
+#[test]
 fn without_a_recorder_nothing_is_still_down() {
     let reading = Reading {
         now: at(600),

@@ -110,7 +110,16 @@ impl Report {
 
     /// A note for each of the latest drains in whose way the bridge was.
     fn stops(&self, limit: usize) -> Vec<String> {
-        let described = |drain: &NodeRow| Some(drain.stop.as_ref()?.message(&drain.node, &drain.drainer));
+        let mut emptied = BTreeSet::new();
+        let described = |drain: &NodeRow| {
+            emptied.extend(drain.is_drained.then(|| drain.node.clone()));
+            Some(
+                drain
+                    .stop
+                    .as_ref()?
+                    .message(&drain.node, &drain.drainer, emptied.contains(&drain.node)),
+            )
+        };
         let mut notes: Vec<_> = self.drains.iter().rev().filter_map(described).collect();
         let more = notes.len().saturating_sub(limit);
         notes.truncate(limit);

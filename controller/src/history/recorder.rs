@@ -203,8 +203,11 @@ impl<'a> Recorder<'a> {
         self.has_changed |= self.history.survey(&nodes, &seen.occupancy, now);
         for (site, stop) in self.holds.observe(&nodes, &seen.occupancy, now) {
             if self.history.add_stop(&site, &stop, now) {
-                let warning =
-                    EventContent::warning(stop.reason(), ACTION, stop.message(&site.node, &site.drainer));
+                let warning = EventContent::warning(
+                    stop.reason(),
+                    ACTION,
+                    stop.message(&site.node, &site.drainer, false),
+                );
                 self.observer
                     .context
                     .events

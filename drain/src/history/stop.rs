@@ -28,15 +28,19 @@ impl Stop {
         }
     }
 
-    /// What has happened, and what helps.
+    /// What has happened, and what helps. `is_drained` says that the node has been emptied since.
     #[must_use]
-    pub fn message(&self, node: &str, drainer: &str) -> String {
+    pub fn message(&self, node: &str, drainer: &str, is_drained: bool) -> String {
         let after = times::seconds(self.seconds);
+        let state = if is_drained {
+            "The node has been drained since."
+        } else {
+            "If it was interrupted, drain again or uncordon."
+        };
         match self.held_seconds.map(times::seconds) {
             None => format!(
                 "The drain of {node} by {drainer} stopped after about {after}, while the eviction bridge held its pods. \
-                 If it was interrupted, drain again or uncordon. If it reached a time limit, raise that, or set \
-                 bridge.deadline to it."
+                 {state} If the drainer reached a time limit, raise that, or set bridge.deadline to it."
             ),
             Some(held) => format!(
                 "The drain of {node} by {drainer} was not done after {after}, since the eviction bridge held its pods for \

@@ -81,7 +81,7 @@ impl Scene {
             self.history.survey(progress.as_slice(), &self.occupancy, now);
             for (site, stop) in self.holds.observe(progress.as_slice(), &self.occupancy, now) {
                 if self.history.add_stop(&site, &stop, now) {
-                    self.messages.push(stop.message(&site.node, &site.drainer));
+                    self.messages.push(stop.message(&site.node, &site.drainer, false));
                 }
             }
         }
