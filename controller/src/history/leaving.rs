@@ -7,7 +7,8 @@ use drydock_client::evictionhook::{self, EvictionHook};
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest};
 use drydock_client::noderollout::NAME_LABEL;
 use drydock_drain::history::{self, Account, Departure, Hook, Impact, Outcome, Site, Workload};
-use drydock_drain::node_drain::is_being_drained;
+use drydock_drain::node_drain::drainers::UNKNOWN;
+use drydock_drain::node_drain::{drainer_of, is_being_drained};
 use drydock_drain::pods::is_application_interceptor;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -108,14 +109,19 @@ impl Leaving {
     }
 
     /// `None` if the pod stays, or the node was in service. `marked` is the node as it was last seen in this drain.
+    /// `is_alone` says that no other pod left the node at that moment.
     pub(super) fn departure(
         &self,
         stores: &Stores,
         replicas: &Replicas,
         marked: Option<&Arc<Node>>,
+        is_alone: bool,
     ) -> Option<Departure> {
         let node = self.node.as_ref().filter(|node| is_being_drained(node));
-        let site = site(stores, node.or(marked).filter(|_| !self.stays)?)?;
+        let node = node.or(marked).filter(|_| !self.stays)?;
+        let site = site(stores, node)?;
+        let is_mere_cordon = node.metadata.deletion_timestamp.is_none()
+            && (site.drainer == "kubectl" || drainer_of(node) == Some(&UNKNOWN));
         // Of the drainers, only a maintenance waits for a pod that it has not requested.
         if self.has_finished && self.request.is_none() && site.maintenances.is_empty() {
             return None;
@@ -137,6 +143,7 @@ impl Leaving {
             has_finished: self.has_finished,
             has_wait: is_task && has_wait(),
             was_stopped: self.was_stopped || self.is_preempted,
+            is_isolated: is_alone && is_mere_cordon,
             is_evicted: self.is_evicted,
             // A task that a list lacks may have run to its end.
             was_running: !self.pod.is_pending()

@@ -1,6 +1,6 @@
 //! Follows pods and nodes in every replica, and knows since when it has missed nothing.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -384,13 +384,18 @@ impl Observer {
         let knows_nodes =
             !seen.is_listing_nodes && (stores.nodes.failure().is_none() || stores.nodes.state().is_current());
         let is_due = |leaving: &mut Leaving| leaving.at <= until && (knows_nodes || !leaving.is_listed);
+        let mut removals: HashMap<_, usize> = HashMap::new();
+        for one in seen.leaving.iter().filter(|one| !one.stays && !one.has_ended) {
+            *removals.entry(one.pod.spec.node_name.clone()).or_default() += 1;
+        }
         while let Some(leaving) = seen.leaving.pop_front_if(is_due) {
             let name = leaving.pod.spec.node_name.as_deref().unwrap_or_default();
             let marked = seen.marks.during(name, leaving.moment());
             if marked.is_none() && !leaving.has_finished && !leaving.is_listed {
                 dismissed.push((name.to_owned(), leaving.moment()));
             }
-            let departure = leaving.departure(stores, &self.replicas, marked);
+            let is_alone = removals.get(&leaving.pod.spec.node_name) == Some(&1);
+            let departure = leaving.departure(stores, &self.replicas, marked, is_alone);
             let departure = departure.map(Observation::Departure);
             seen.observations
                 .extend(departure.or_else(|| loss(&leaving).map(Observation::Loss)));

@@ -663,6 +663,39 @@ async fn a_task_that_is_found_dead_after_a_reboot_was_interrupted() {
 }
 
 #[tokio::test]
+async fn a_deleted_task_is_interrupted_only_if_more_than_a_cordon_shows_a_drain() {
+    // The seconds before each deletion, and the number of harms if there is a drain.
+    for (manager, deletions, expected) in [
+        ("kubectl", &[(30, "a"), (3, "b")][..], None),
+        ("k9s", &[(30, "a")], None),
+        ("kubectl", &[(1, "a")], Some(1)),
+        ("kubectl", &[(30, "a"), (0, "b"), (3, "c")], Some(3)),
+    ] {
+        let mut world = World::new(&Value::Null);
+        let (observer, clients) = (world.start(&[]), world.clients.clone());
+        let mut recorder = recorder(&observer, &clients).await;
+        let task = json!({"metadata": {"ownerReferences": null}, "spec": {"restartPolicy": "Never"}});
+        for name in ["a", "b", "c"] {
+            world.deliver(Event::Apply, name, &task);
+        }
+        let time = jiff::Timestamp::from_second(START).unwrap();
+        let cordon =
+            json!({"manager": manager, "time": time, "fieldsV1": {"f:spec": {"f:unschedulable": {}}}});
+        world.replicas[0].0.nodes.deliver(Event::Apply(typed(json!({
+            "metadata": {"name": "one", "managedFields": [cordon]}, "spec": {"unschedulable": true},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        }))));
+        for (pause, name) in deletions {
+            world.pass(*pause, Some(&mut recorder)).await;
+            world.deliver(Event::Delete, name, &task);
+        }
+        world.pass(5, Some(&mut recorder)).await;
+        let harms = world.history().drains.first().map(|drain| drain.harms.len());
+        assert_eq!(harms, expected, "{manager} {deletions:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_history_that_is_replaced_is_restored_soon_and_by_the_last_write_of_a_term() {
     let mut world = World::new(&Value::Null);
     let (observer, clients) = (world.start(&["db"]), world.clients.clone());

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use super::census::{Census, Impact};
 use super::loss::Loss;
 use super::outcome::{Account, Hook, Outcome};
-use super::record::{Effect, Gap, Harm, History};
+use super::record::{Drain, Effect, Gap, Harm, History};
 use super::site::Site;
 use super::workload::{JOB, Workload};
 
@@ -23,6 +23,8 @@ const UNCONFIRMED_FOR: SignedDuration = SignedDuration::from_mins(10);
 const FOREGROUND_DELETION: SignedDuration = SignedDuration::from_mins(1);
 /// How many gaps are told apart. The oldest are joined.
 const MAX_GAPS: usize = 50;
+/// How soon after its cordon `kubectl drain` removes the first pod.
+const FIRST_REMOVAL: SignedDuration = SignedDuration::from_secs(5);
 
 /// A pod that has left a node that is being drained.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -52,6 +54,8 @@ pub struct Departure {
     pub is_evicted: bool,
     /// Whether Kubernetes has stopped it, as in a preemption, and not its owner.
     pub was_stopped: bool,
+    /// Whether its node is merely cordoned, and no other pod left it at that moment. A drainer removes them together.
+    pub is_isolated: bool,
     /// Whether it had started.
     pub was_running: bool,
     /// What its workload has lost.
@@ -61,6 +65,12 @@ pub struct Departure {
 }
 
 impl Departure {
+    /// Whether its owner may have had no more use for it. A CI runner deletes its pods when they are done, and a Job only to
+    /// abort them.
+    fn may_be_done(&self) -> bool {
+        self.account.outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB
+    }
+
     /// `None` for a pod that did nothing: it had not started, or its workload was down before.
     fn effect(&self) -> Option<Effect> {
         let Account { outcome, hook, .. } = self.account;
@@ -71,8 +81,7 @@ impl Departure {
             return Some(Effect::Down);
         }
         if self.is_task {
-            // A CI runner deletes its pods when they are done. A Job does that only to abort them.
-            let may_be_done = outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB;
+            let may_be_done = self.may_be_done();
             // The drainer was still waiting, so the owner has deleted the pod.
             if may_be_done && self.has_wait && hook == Hook::Unfinished {
                 return Some(Effect::Finished);
@@ -200,6 +209,7 @@ impl History {
             self.revision = observation.revision();
             let outage = observation.outage();
             let is_added = match observation {
+                Observation::Departure(departure) if self.is_without_drain(&departure) => false,
                 Observation::Departure(departure) => {
                     self.add(departure);
                     true
@@ -221,6 +231,25 @@ impl History {
             }
         }
         has_changed
+    }
+
+    /// Whether an owner has deleted the pod on a node that nobody drains. `kubectl cordon` leaves the same mark as
+    /// `kubectl drain --disable-eviction`, so any sign of a drain counts.
+    fn is_without_drain(&self, departure: &Departure) -> bool {
+        let site = &departure.site;
+        let Some(marked) = site.marked else { return false };
+        let follows_cordon = |at: Timestamp| at.duration_since(marked).abs() <= FIRST_REMOVAL;
+        let is_sign = |drain: &Drain| {
+            // kubectl cordons all its nodes, and then drains one after another.
+            let is_same_command = drain.drainer == site.drainer && follows_cordon(drain.started);
+            is_same_command || (drain.node == site.node && site.continues(drain))
+        };
+        departure.is_isolated
+            && departure.may_be_done()
+            && (departure.is_task || !departure.effect().is_some_and(Effect::is_harm))
+            && departure.requested.is_none()
+            && !follows_cordon(departure.at)
+            && !self.drains.iter().any(is_sign)
     }
 
     fn add(&mut self, departure: Departure) {

@@ -403,6 +403,43 @@ fn a_deleted_task_is_interrupted_unless_its_runner_may_have_been_done_with_it() 
 }
 
 #[test]
+fn an_isolated_deletion_under_a_cordon_counts_only_with_a_known_harm_or_a_sign_of_a_drain() {
+    let left = |node, second| Departure {
+        site: Site {
+            marked: Some(at(0)),
+            ..site(node, "kubectl")
+        },
+        ..departure(node, second)
+    };
+    let counts = |earlier: Option<Departure>, change: fn(&mut Departure)| {
+        let mut deletion = Departure {
+            is_task: true,
+            is_isolated: true,
+            account: Outcome::Deleted.into(),
+            ..left("a", 60)
+        };
+        change(&mut deletion);
+        let mut history = History::default();
+        history.add_all(earlier);
+        let is_added = history.add_all([deletion]);
+        assert_eq!(harms(&history).count(), usize::from(is_added));
+        is_added
+    };
+    assert!(!counts(None, |_| ()));
+    assert!(!counts(None, |one| (one.is_task, one.impact.is_served) = (false, true)));
+    assert!(!counts(Some(left("b", 30)), |_| ()));
+    assert!(counts(Some(left("b", 1)), |_| ()));
+    assert!(counts(Some(left("a", 30)), |_| ()));
+    assert!(counts(None, |one| one.requested = Some(at(30))));
+    assert!(counts(None, |one| one.site.marked = None));
+    assert!(counts(None, |one| one.account = Outcome::BridgeOff.into()));
+    assert!(counts(None, |one| one.was_stopped = true));
+    assert!(counts(None, |one| one.workload.kind = "Job".to_owned()));
+    assert!(counts(None, |one| (one.is_task, one.impact.down_since) =
+        (false, Some(at(60)))));
+}
+
+#[test]
 fn a_lost_hook_is_not_hidden_by_an_earlier_pod_of_its_job() {
     let mut world = World::with("Job", &["build.1", "build.2"]);
     world.leave("build.1", Outcome::NotEligible, 1);
