@@ -22,6 +22,12 @@
   {{- /* Servers that start before a migration has begun to write would serve an empty etcd. */}}
   {{- $status := $server.status }}
   {{- if not (and (eq (int $status.observedGeneration) (int $server.metadata.generation)) $status.updatedReplicas $status.readyReplicas) }}
-    {{- fail "the migration to etcd has not finished: keep storage.migrate=true until drydock-apiserver-0 is ready, or use helm rollback" }}
+    {{- fail "the migration to etcd has not finished: keep storage.migrate=true until drydock-apiserver-0 is ready, or go back: docs/operations/migrate-to-etcd.md#going-back" }}
+  {{- end }}
+{{- else if and $server (not .Values.storage.migrate) }}
+  {{- /* Helm deletes only what its last successful revision has, so a server that a failed one has created would stay. */}}
+  {{- $last := lookup "v1" "Secret" $namespace (printf "sh.helm.release.v1.%s.v%d" .Release.Name (sub .Release.Revision 1)) }}
+  {{- if eq (dig "metadata" "labels" "status" "" $last) "failed" }}
+    {{- fail "the server uses the embedded store, but these values select etcd, and after a failed revision Helm could leave both running. Choose one store: docs/operations/migrate-to-etcd.md#if-the-wrong-store-serves" }}
   {{- end }}
 {{- end }}
