@@ -70,6 +70,18 @@ load_release() {
 }
 runs_no_released_image() { kubectl get pods -A -o json | jq -e 'all(.items[].spec.containers[].image; endswith(":released") | not)'; }
 
+# Packs the manual's image busybox:musl, with its programs at the same paths.
+load_busybox() {
+  local work=$CLUSTER/busybox program
+  mkdir -p "$work/bin"
+  skopeo copy --quiet "docker-archive:$CLUSTER/tools/images/busybox.tar" "oci:$work/layout:busybox"
+  for program in busybox cat cp mkdir mv rm sh sleep sync true; do ln -s /usr/local/bin/busybox "$work/bin/$program"; done
+  umoci insert --image "$work/layout:busybox" "$work/bin" /bin
+  umoci config --image "$work/layout:busybox" --clear config.entrypoint --config.env PATH=/bin --config.user 0:0
+  skopeo copy --quiet "oci:$work/layout:busybox" "docker-archive:$work/busybox.tar:busybox:musl"
+  hosts load "$work/busybox.tar"
+}
+
 # Nodes pull from it as 10.77.0.1:5000.
 start_registry() {
   echo "{version: 0.1, http: {addr: ':5000'}, storage: {filesystem: {rootdirectory: '$CLUSTER/registry'}}}" >"$CLUSTER/registry.yaml"

@@ -4,34 +4,23 @@
 # The arguments are Helm's directory, and the source of the release whose chart makes the first revision.
 source tests/nodes/steps.sh
 source tests/nodes/outages.sh
+source tests/nodes/stores.sh
 
 PATH=$1:$PATH
 released_chart=$2/deploy/chart
 export HELM_MAX_HISTORY=0
-page=docs/operations/migrate-to-etcd.md
-restored='nodemaintenance\.coordination\.k8s\.io/restored'
 
-identities() { kubectl get evictionhooks,nm,er -A -o 'jsonpath={range .items[*]}{.metadata.uid}{"\n"}{end}'; }
-restored_at() { kubectl get nm "drain-$node" -o "jsonpath={.metadata.annotations.$restored}"; }
-lists_the_hook() { sleep 0.7; is_true_or_fails v1alpha3/namespaces/default/evictionhooks '"build"'; }
-migration_log() { system logs drydock-apiserver-0 -c migrate "$@"; }
 migration_container() {
   system get pod drydock-apiserver-0 -o json | jq -er '.status.initContainerStatuses[0] | select(.state.running) | .containerID | ltrimstr("containerd://")'
 }
-release_revision() { helm history drydock -n drydock-system -o json | jq 'last.revision'; }
 # on_node NODE CTR-ARGUMENT...
 on_node() { nsenter --mount --net --target "$(cat "$CLUSTER/$1.pid")" ctr --namespace k8s.io "${@:2}"; }
 in_etcd() {
   system exec "$member" -c etcd -- etcdctl --endpoints="https://$member.drydock-etcd.drydock-system.svc:2379" \
     --cacert=/etc/etcd/ca.crt --cert=/etc/etcd/tls.crt --key=/etc/etcd/tls.key "$@"
 }
-servers() { system get deployments,statefulsets -l app.kubernetes.io/name=drydock-apiserver -o 'jsonpath={.items[*].kind}'; }
 backups_uid() { system get pvc drydock-backups -o 'jsonpath={.metadata.uid}'; }
 is_complete() { prints Complete kubectl get nm "drain-$node" -o 'jsonpath={.spec.stage}'; }
-store_status() { { kubectl drydock doctor -o json || true; } | jq -r '.findings[] | select(.check == "Store").status'; }
-apply_values() { show helm upgrade drydock "${CHART:-deploy/chart}" -n drydock-system -f "$CLUSTER/$1.yaml"; }
-old_values_are_rejected() { mentions 'objects are in etcd' fails apply_values old; }
-go_back_to() { paste_block stop; REVISION=$1 paste_block rollback; }
 # Kubernetes rejects the controller's change, so Helm creates the new servers and deletes nothing.
 fail_to_finish() {
   mentions 'memory limit' fails upgrade_drydock --set storage.migrate=false,controller.resources.limits.memory=1Mi
@@ -39,17 +28,7 @@ fail_to_finish() {
 }
 
 step "Install the released chart with Helm $(helm version --short), and start a drain"
-kubectl create namespace drydock-system
-sed '/- identity/d' deploy/encryption/encryption.yaml | system create secret generic drydock-encryption --from-file=encryption.yaml=/dev/stdin
-cat >"$CLUSTER/old.yaml" <<YAML
-image: {pullPolicy: Never, tag: $(drydock-apiserver --version | cut -d ' ' -f 2)}
-backup: {enabled: true, storageClass: movable}
-apiserver:
-  extraArgs: [--encryption-provider-config=/etc/drydock/encryption/encryption.yaml]
-  extraVolumes: [{name: encryption, secret: {secretName: drydock-encryption, defaultMode: 0440}}]
-  extraVolumeMounts: [{name: encryption, mountPath: /etc/drydock/encryption, readOnly: true}]
-YAML
-CHART=$released_chart install_drydock -f "$CLUSTER/old.yaml"
+CHART=$released_chart install_embedded
 released=$(release_revision)
 backups=$(backups_uid)
 home=$(server_node)
@@ -62,8 +41,6 @@ head -c 180000 /dev/urandom | base64 -w0 | jq -R '. as $text | {apiVersion: "v1"
   spec: {podSelector: {matchLabels: {app: "none"}}, wait: {}, timeoutSeconds: 60}}]}' | kubectl -n bulk create --validate=false -f - >/dev/null
 start_blocked_drain "$node"
 before=$(identities)
-# Requests may have been added.
-is_unchanged() { prints "" comm -23 <(sort <<<"$before") <(identities | sort) && prints "" restored_at; }
 version=$(kubectl get evictionhook build -o 'jsonpath={.metadata.resourceVersion}')
 start_load lists_the_hook
 
@@ -154,7 +131,7 @@ helm template drydock deploy/chart -n drydock-system -f "$CLUSTER/old.yaml" --sh
 mentions 'Two stores' fails kubectl drydock doctor
 
 step "The way back ends that, also if Helm 3 needs two attempts after the released chart"
-go_back_to "$released" || REVISION=$released paste_block rollback
+go_back_to "$released" || go_back_to "$released"
 prints StatefulSet servers
 eventually 180 mentions Restored kubectl get nm "drain-$node" -o 'jsonpath={.status.blockers}'
 is_running witness

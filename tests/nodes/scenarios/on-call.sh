@@ -9,13 +9,8 @@ load_images() {
   local work=$CLUSTER/on-call etcd
   etcd=$(realpath "$CLUSTER/tools/bin/etcd")
   deploy/images/pack.sh "$work/etcd.tar" etcd:on-call "$etcd"{,ctl,utl}
-  skopeo copy --quiet "docker-archive:$CLUSTER/tools/images/busybox.tar" "oci:$work/layout:busybox"
-  mkdir "$work/bin"
-  for program in busybox cat cp rm sh sleep true; do ln -s /usr/local/bin/busybox "$work/bin/$program"; done
-  umoci insert --image "$work/layout:busybox" "$work/bin" /bin
-  umoci config --image "$work/layout:busybox" --clear config.entrypoint --config.env PATH=/bin --config.user 0:0
-  skopeo copy --quiet "oci:$work/layout:busybox" "docker-archive:$work/busybox.tar:busybox:musl"
-  hosts load "$work"/{etcd,busybox}.tar
+  hosts load "$work/etcd.tar"
+  load_busybox
 }
 
 in_rescue_pod() { show system exec rescue-drydock-apiserver-0 -- sh -ec "$1"; }
