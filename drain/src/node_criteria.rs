@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelector};
 
-/// What some rules read of a node, apart from its taints and whether it is schedulable or being drained.
+/// What some rules read of a node, apart from its taints and whether it is schedulable or cordoned.
 #[derive(Debug, Default)]
 pub struct NodeCriteria<'a> {
     /// The keys of the labels, each with the values that a rule names.

@@ -1,6 +1,6 @@
 //! Groups the nodes that a pod's rules cannot tell apart, so that the rules are evaluated for a few of each group.
 //!
-//! The nodes of a group agree in their taints, in being schedulable or drained, and in each label that the rules read. Values that
+//! The nodes of a group agree in their taints, in being schedulable or cordoned, and in each label that the rules read. Values that
 //! only one node has, such as hostnames, count as the same: such a node differs only if a rule names it or counts a pod on it.
 
 use std::collections::{BTreeMap, HashMap};
@@ -8,18 +8,18 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use drydock_drain::node_criteria::NodeCriteria;
-use drydock_drain::node_drain::is_being_drained;
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
+use super::node_state::is_unschedulable;
 use crate::runtime::store_view::View;
 
 /// For how many sets of label keys the groups are kept. Forgetting one costs a pass over the nodes.
 const MAX_GROUPINGS: usize = 32;
 
 pub(super) fn is_schedulable(node: &Node) -> bool {
-    is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
+    is_node_ready(node) && !is_unschedulable(node)
 }
 
 pub(super) fn name(node: &Node) -> &str {
@@ -159,7 +159,7 @@ impl Grouping {
                 .collect::<Vec<_>>()
         });
         self.hasher
-            .hash_one((labels.collect::<Vec<_>>(), taints, is_being_drained(node)))
+            .hash_one((labels.collect::<Vec<_>>(), taints, is_unschedulable(node)))
     }
 }
 

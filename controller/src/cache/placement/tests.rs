@@ -234,3 +234,14 @@ fn the_rules_see_no_more_of_a_larger_cluster() {
         assert_eq!(stores.counted_pods(&rules, &pod).len(), 1);
     }
 }
+
+#[test]
+fn an_unready_node_does_not_stand_for_a_cordoned_one() {
+    let (mut informers, stores) = Informers::new();
+    for (name, is_cordoned) in [("a", true), ("b", false)] {
+        let spec = json!({"unschedulable": is_cordoned, "taints": [{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]});
+        let node = json!({"metadata": {"name": name}, "spec": spec, "status": {}});
+        informers.nodes.deliver(Event::Apply(typed(node)));
+    }
+    assert_eq!(stores.other_nodes(NodeCriteria::default(), "own").len(), 2);
+}
