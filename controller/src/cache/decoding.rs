@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use drydock_client::metadata::without_managed_fields;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntry, ObjectMeta, Time};
 use kube::Resource;
-use kube::api::ObjectMeta;
 use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
 
 use super::pod::Pod;
 use crate::runtime::informer::Object;
@@ -72,13 +73,35 @@ impl Cached for PodDisruptionBudget {
     decode_parts!();
 }
 
-/// Its managed fields say who has cordoned it.
 #[derive(Deserialize)]
 struct SentNode {
     #[serde(default)]
-    metadata: ObjectMeta,
+    metadata: SentNodeMetadata,
     spec: Option<NodeSpec>,
     status: Option<SentNodeStatus>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SentNodeMetadata {
+    managed_fields: Option<Vec<SentManager>>,
+    #[serde(flatten)]
+    rest: ObjectMeta,
+}
+
+/// The managers of a node's spec show who has cordoned it.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SentManager {
+    manager: Option<String>,
+    time: Option<Time>,
+    fields_v1: Option<SpecFields>,
+}
+
+#[derive(Deserialize)]
+struct SpecFields {
+    #[serde(rename = "f:spec")]
+    spec: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -90,8 +113,21 @@ struct SentNodeStatus {
 impl Cached for Node {
     fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self, D::Error> {
         let sent = SentNode::deserialize(object)?;
+        let managers = sent.metadata.managed_fields.into_iter().flatten();
+        let managers = managers.filter_map(|one| {
+            let spec = one.fields_v1?.spec?;
+            Some(ManagedFieldsEntry {
+                manager: one.manager,
+                time: one.time,
+                fields_v1: Some(FieldsV1(json!({"f:spec": spec}))),
+                ..ManagedFieldsEntry::default()
+            })
+        });
         Ok(Self {
-            metadata: sent.metadata,
+            metadata: ObjectMeta {
+                managed_fields: Some(managers.collect()),
+                ..sent.metadata.rest
+            },
             spec: sent.spec,
             status: sent.status.map(|status| NodeStatus {
                 addresses: status.addresses,
@@ -138,5 +174,32 @@ impl<K: Cached> Resource for Decoded<K> {
 
     fn meta_mut(&mut self) -> &mut ObjectMeta {
         self.0.meta_mut()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_drain::node_drain::cordon_fields;
+
+    use super::*;
+    use crate::fixtures::typed;
+
+    #[test]
+    fn a_node_keeps_its_metadata_and_who_has_cordoned_it() {
+        let time = "2026-01-01T00:00:00Z";
+        let managers = json!([
+            {"manager": "kubelet", "fieldsV1": {"f:status": {}}},
+            {"manager": "kured", "time": time, "fieldsV1": {"f:spec": {"f:unschedulable": {}}}},
+        ]);
+        let sent = json!({
+            "metadata": {"name": "one", "labels": {"zone": "a"}, "creationTimestamp": time, "managedFields": managers},
+            "spec": {"unschedulable": true},
+            "status": {"conditions": [{"type": "Ready", "status": "False"}], "addresses": [{"address": "10.0.0.1"}]},
+        });
+        let [decoded, whole] = [Node::decode(&sent).unwrap(), typed(sent)].map(|mut node| {
+            node.metadata.managed_fields = Some(cordon_fields(&node).unwrap());
+            node
+        });
+        assert_eq!(decoded, whole);
     }
 }

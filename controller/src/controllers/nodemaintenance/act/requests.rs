@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use drydock_client::evictionrequest::{self, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
+use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Preconditions;
@@ -136,7 +137,7 @@ impl Requester {
         match action {
             RequestAction::Create { origin } => {
                 let origin = origin.and_then(|is_first| origin_of(node, pod, is_first));
-                self.create(&requests, pod, origin.as_deref(), terms).await
+                self.create(pod, origin.as_deref(), terms).await
             }
             RequestAction::Join { origin } => {
                 let origin = origin.and_then(|is_first| origin_of(node, pod, is_first));
@@ -152,13 +153,9 @@ impl Requester {
     }
 
     /// Creates the request, or joins it when somebody else created it meanwhile.
-    async fn create(
-        &self,
-        requests: &Api<EvictionRequest>,
-        pod: &PodFacts,
-        origin: Option<&str>,
-        terms: Terms,
-    ) -> Result<Written, Error> {
+    async fn create(&self, pod: &PodFacts, origin: Option<&str>, terms: Terms) -> Result<Written, Error> {
+        let requests: &Api<Lean<EvictionRequest>> =
+            &Api::namespaced(self.context.clients.drydock.clone(), &pod.namespace);
         let replaced = lock(&self.memory).replaced.get(&pod.uid).copied();
         let config = complete(&self.context.labels, pod, origin, replaced, Some(terms));
         match api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await {
