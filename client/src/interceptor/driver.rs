@@ -89,7 +89,10 @@ async fn keep_reporting(turn: &Turn) {
                 return;
             }
             tracing::warn!(%error, "writing the status of the EvictionRequest failed; retrying");
-            sleep(backoff).await;
+            // A new fence ends the backoff: the step behind it may have a timeout that is already running.
+            let fences = turn.state.borrow().wanted.fences;
+            let is_fenced = |state: &State| state.wanted.fences > fences;
+            timeout(backoff, turn.until(is_fenced)).await.ok();
             backoff = MAX_WRITE_BACKOFF.min(backoff * 2);
         }
     }

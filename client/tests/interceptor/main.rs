@@ -189,6 +189,18 @@ async fn the_fence_finds_an_end_that_the_watch_has_not_delivered() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_fence_after_an_outage_waits_for_no_backoff() {
+    let (server, _, calls) = started();
+    let (turn, _complete) = calls.next().await.unwrap();
+    server.state().outage = Some(503);
+    turn.progress("Waiting.");
+    advance(20).await;
+    server.state().outage = None;
+    let fenced = tokio::time::timeout(Duration::from_secs(1), turn.fence()).await;
+    assert_eq!(fenced, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn forbidding_returns_only_when_it_is_stored() {
     for code in [403, 404, 409, 429, 503] {
         let (server, _, calls) = started();
