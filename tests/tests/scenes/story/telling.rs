@@ -267,7 +267,16 @@ impl Narrator<'_> {
             let mut pods = state.all("Pod");
             pods.retain(|pod| drained.wants(trial, pod));
             for pod in &pods {
-                self.facts.borrow_mut().ask(pod);
+                let mut facts = self.facts.borrow_mut();
+                // A maintenance asks for a pod as soon as it arrives, not at the next round.
+                if by.is_drydock()
+                    && let Some(arrival) = trial.history.first(pod, |one| drained.has_node_of(&one.object))
+                    && arrival.seen > drained.period.since
+                {
+                    let asks = facts.asks.entry(uid(pod).to_owned());
+                    asks.or_insert_with(|| vec![arrival.seen]);
+                }
+                facts.ask(pod);
             }
             let awaits_condition = by.is_drydock()
                 && !state
