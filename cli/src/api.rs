@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::codec::FieldValidation;
 use drydock_machinery::patch::merge;
@@ -217,30 +218,57 @@ impl Session {
         namespace: Option<&str>,
         selectors: &ListParams,
     ) -> Result<Vec<T>, Error> {
-        self.list_with::<K, T, T>(namespace, selectors, std::convert::identity)
+        self.list_with::<K, T>(namespace, selectors, |json| serde_json::from_str(json).map(Some))
             .await
     }
 
-    /// Reads the objects one by one as `R`, and holds only what `keep` makes of each.
-    pub(crate) async fn list_with<K: Kind, R: DeserializeOwned, T>(
+    /// Reads the objects without the lists in their managed fields, and holds only what `keep` makes of each.
+    pub(crate) async fn list_trimmed<K: Kind, T>(
         &self,
         namespace: Option<&str>,
         selectors: &ListParams,
-        keep: fn(R) -> T,
+        mut keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
-        // Not through `Api`, whose objects would be converted twice more: that is most of the time of a large list.
+        self.list_with::<K, T>(namespace, selectors, |json| trim::parse(json).map(&mut keep))
+            .await
+    }
+
+    /// How many objects all namespaces have, if the server says so. It sends only one.
+    pub(crate) async fn count<K: Kind>(&self) -> Result<Option<usize>, Error> {
+        let text = self.page::<K>(None, &ListParams::default().limit(1)).await?;
+        let page: Page<'_> = decoded(serde_json::from_str(&text))?;
+        let is_last = page.metadata.continue_.is_none_or(|token| token.is_empty());
+        let remaining = page.metadata.remaining_item_count.or(is_last.then_some(0));
+        Ok(remaining.and_then(|count| {
+            usize::try_from(count)
+                .ok()?
+                .checked_add(page.items.unwrap_or_default().len())
+        }))
+    }
+
+    /// Not through [`Api`], whose objects would be converted twice more: that is most of the time of a large list.
+    async fn page<K: Kind>(&self, namespace: Option<&str>, params: &ListParams) -> Result<String, Error> {
         let requests = kube::core::Request::new(K::url_path(&(), namespace.map(escaped).as_deref()));
+        let request = requests
+            .list(params)
+            .map_err(|error| Error::Usage(error.to_string()))?;
+        checked::<K, _>(self.client.request_text(request).await)
+    }
+
+    /// Holds only what `keep` makes of the JSON of each object.
+    pub(crate) async fn list_with<K: Kind, T>(
+        &self,
+        namespace: Option<&str>,
+        selectors: &ListParams,
+        mut keep: impl FnMut(&str) -> serde_json::Result<Option<T>>,
+    ) -> Result<Vec<T>, Error> {
         let mut params = selectors.clone().limit(self.chunk_size);
         let mut items = Vec::new();
         loop {
-            let request = requests
-                .list(&params)
-                .map_err(|error| Error::Usage(error.to_string()))?;
-            let text = checked::<K, _>(self.client.request_text(request).await)?;
-            let undecodable = |error: serde_json::Error| Error::Decode(error.to_string());
-            let page: Page<'_> = serde_json::from_str(&text).map_err(undecodable)?;
+            let text = self.page::<K>(namespace, &params).await?;
+            let page: Page<'_> = decoded(serde_json::from_str(&text))?;
             for item in page.items.unwrap_or_default() {
-                items.push(keep(serde_json::from_str(item.get()).map_err(undecodable)?));
+                items.extend(decoded(keep(item.get()))?);
             }
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
@@ -362,9 +390,11 @@ pub(crate) fn merged(object: &Value, changes: &Value) -> Result<Value, Error> {
 
 /// The same JSON in another type.
 pub(crate) fn typed<T: DeserializeOwned>(object: impl Serialize) -> Result<T, Error> {
-    serde_json::to_value(object)
-        .and_then(serde_json::from_value)
-        .map_err(|error| Error::Decode(error.to_string()))
+    decoded(serde_json::to_value(object).and_then(serde_json::from_value))
+}
+
+fn decoded<T>(result: serde_json::Result<T>) -> Result<T, Error> {
+    result.map_err(|error| Error::Decode(error.to_string()))
 }
 
 #[cfg(test)]

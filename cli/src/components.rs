@@ -13,7 +13,7 @@ pub(crate) fn component(pod: &Pod) -> Option<&str> {
 }
 
 /// The container that is named as the component is, or else the first: a sidecar may be injected before it.
-fn main_container(pod: &Pod) -> Option<&Container> {
+pub(crate) fn main_container(pod: &Pod) -> Option<&Container> {
     let all = &pod.spec.as_ref()?.containers;
     all.iter()
         .find(|one| Some(one.name.as_str()) == component(pod))

@@ -81,6 +81,11 @@ pub fn stops<'a>(pod: &Pod, node: Option<&Node>, others: impl IntoIterator<Item 
             .into_iter()
             .any(|one| is_named(one) && pod_fields::is_ready(one))
     };
+    stops_if(pod, node, is_ready)
+}
+
+/// The same if `is_ready(namespace, name)` knows the pods of that node.
+pub(crate) fn stops_if(pod: &Pod, node: Option<&Node>, is_ready: impl FnOnce(&str, &str) -> bool) -> bool {
     node.filter(|_| pods::is_static(&pod.metadata))
         .and_then(|node| Agent::of(node, is_ready))
         .is_some_and(|agent| agent.stops(pod_fields::namespace(pod), pod_fields::name(pod)))

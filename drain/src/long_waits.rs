@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+
 use crate::plan::{Rules, Treatment};
 use crate::pods::Profile;
-use crate::preflight::{Facts, FoundPod};
+use crate::preflight::{Facts, FoundPod, by_namespace};
 use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, PodFacts, STATEFUL_SET_INTERCEPTOR, Startup, Timeout};
 use crate::{budgets, hooks, pod_fields, times};
 
@@ -42,15 +44,18 @@ pub fn warnings(facts: &Facts, drain_timeout: Duration) -> Vec<String> {
     }
     let rules = Rules::of(&facts.spec);
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for found in &facts.pods {
+    let budgets = by_namespace(&facts.budgets, |budget| &budget.metadata);
+    for packed in &facts.pods {
+        let found = &packed.unpack();
         let pod = &found.pod;
         if pod_fields::is_terminal(pod) || matches!(rules.treat(&Profile::of(pod)), Treatment::Stay(_)) {
             continue;
         }
         let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));
         let subject = format!("{name} in {}", pod_fields::namespace(pod));
-        let group = groups.entry((subject, pod_fields::node(pod))).or_default();
-        group.push(wait(facts, found));
+        let group = groups.entry((subject, &*packed.resident.node)).or_default();
+        let budgets = budgets.get(pod_fields::namespace(pod)).map(Vec::as_slice);
+        group.push(wait(facts, found, budgets.unwrap_or_default()));
     }
     let mut long: Vec<_> = groups
         .iter()
@@ -72,12 +77,12 @@ pub fn warnings(facts: &Facts, drain_timeout: Duration) -> Vec<String> {
     sentences.chain(rest).collect()
 }
 
-fn wait<'a>(facts: &'a Facts, found: &FoundPod) -> Wait<'a> {
+fn wait<'a>(facts: &'a Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]) -> Wait<'a> {
     let (pod, interceptors) = (&found.pod, facts.interceptors(found).interceptors);
     let has = |name: &str| interceptors.iter().any(|one| one.name == name);
     let workload = facts.workloads.of(pod).filter(|_| pod_fields::is_ready(pod));
     let workload = workload.filter(|workload| match &workload.deployment {
-        Some(_) => has(DEPLOYMENT_INTERCEPTOR) && awaits_replacement(facts, found),
+        Some(_) => has(DEPLOYMENT_INTERCEPTOR) && awaits_replacement(facts, found, budgets),
         None => has(STATEFUL_SET_INTERCEPTOR) && workload.replicas > 1,
     });
     let namespace = facts
@@ -106,7 +111,7 @@ fn wait<'a>(facts: &'a Facts, found: &FoundPod) -> Wait<'a> {
 }
 
 /// Whether nothing rules out a surge that will still be so when the node's turn comes.
-fn awaits_replacement(facts: &Facts, found: &FoundPod) -> bool {
+fn awaits_replacement(facts: &Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]) -> bool {
     let surging = facts
         .workloads
         .of(&found.pod)
@@ -114,8 +119,13 @@ fn awaits_replacement(facts: &Facts, found: &FoundPod) -> bool {
     let Some((workload, (deployment, consent))) = surging else {
         return false;
     };
+    let (namespace, labels) = (pod_fields::namespace(&found.pod), Profile::of(&found.pod).labels);
+    let selecting = budgets
+        .iter()
+        .copied()
+        .filter(|budget| budgets::selects(budget, namespace, labels));
     let lasting = PodFacts {
-        closed_budget: surge::closed_budget(budgets::of_pod(&found.pod, &facts.budgets)),
+        closed_budget: surge::closed_budget(selecting),
         ..workload.lasting_facts(&deployment.template, found.names_surge(), &facts.claims)
     };
     surge::method(consent, &deployment, &lasting).is_ok()
@@ -159,6 +169,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
+    use crate::preflight::PodPacker;
     use crate::surge::{MAX_SURGE_ANNOTATION, Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
     use crate::workloads::Workloads;
 
@@ -177,7 +188,7 @@ mod tests {
                     "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": ready}],
                 },
             });
-            from_value::<FoundPod>(object).unwrap()
+            PodPacker::default().pack(&from_value(object).unwrap())
         });
         let metadata = json!({"name": "web", "namespace": "shop", "annotations": annotations});
         let web = from_value(json!({"metadata": metadata, "spec": {"replicas": nodes.len()}})).unwrap();

@@ -52,16 +52,16 @@ pub(crate) fn custom_owner(object: &ObjectMeta) -> Option<&OwnerReference> {
 }
 
 /// The custom resource that has created the pod itself. A Rollout of Argo only stands in for a Deployment.
-pub(crate) fn of_pod(pod: &Pod) -> Option<&OwnerReference> {
-    match pods::controller(&pod.metadata) {
+pub(crate) fn of_pod(pod: &ObjectMeta) -> Option<&OwnerReference> {
+    match pods::controller(pod) {
         Some(owner) => (is_custom(owner) && Owner::of(owner).is_none()).then_some(owner),
-        None => custom_owner(&pod.metadata),
+        None => custom_owner(pod),
     }
 }
 
 /// The custom resource that has created the pod, or its workload.
-pub(crate) fn above<'a>(pod: &'a Pod, workloads: &'a Workloads) -> Option<&'a OwnerReference> {
-    of_pod(pod).or_else(|| custom_owner(&workloads.of(pod)?.metadata))
+pub(crate) fn above<'a>(pod: &'a ObjectMeta, workloads: &'a Workloads) -> Option<&'a OwnerReference> {
+    of_pod(pod).or_else(|| custom_owner(&workloads.of_metadata(pod)?.metadata))
 }
 
 /// The custom resource that owns this PDB of the pod, itself or through the pod's workload.
@@ -84,7 +84,7 @@ pub(crate) fn of_budget<'a>(
     pod: &'a Pod,
     workloads: &'a Workloads,
 ) -> Option<Operator<'a>> {
-    if let Some(owner) = owner_of_budget(budget, pod, workloads).or_else(|| of_pod(pod)) {
+    if let Some(owner) = owner_of_budget(budget, pod, workloads).or_else(|| of_pod(&pod.metadata)) {
         return Some(Operator::Of(&owner.kind));
     }
     let template = workloads.of(pod)?.template_labels.as_ref()?;

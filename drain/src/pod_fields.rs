@@ -1,6 +1,7 @@
 //! Reads fields of pods, for reports to people.
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
 use crate::names::shown;
@@ -98,8 +99,11 @@ pub(crate) fn unschedulable(pod: &Pod) -> Option<&str> {
 /// Its workload as `kubectl` names it: `deployment/web`. Whoever creates a pod chooses this text.
 #[must_use]
 pub fn workload(pod: &Pod) -> Option<String> {
-    pods::workload(&pod.metadata)
-        .map(|(kind, name)| format!("{}/{}", shown(kind).to_lowercase(), shown(name)))
+    workload_of(&pod.metadata)
+}
+
+pub(crate) fn workload_of(pod: &ObjectMeta) -> Option<String> {
+    pods::workload(pod).map(|(kind, name)| format!("{}/{}", shown(kind).to_lowercase(), shown(name)))
 }
 
 /// Why its replacement can land on a cordoned node.

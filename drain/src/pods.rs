@@ -34,7 +34,7 @@ pub(crate) fn is_stuck_terminating(pod: &Pod, now: Timestamp) -> bool {
     overdue.is_some_and(|overdue| overdue > STUCK_TERMINATING_AFTER)
 }
 
-static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
+pub(crate) static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
 /// What the [rules](crate::plan::Rules) of a maintenance read of a pod.
 #[derive(Debug, Clone, Copy)]

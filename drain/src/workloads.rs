@@ -11,7 +11,10 @@ use serde_json::json;
 
 use crate::names::word;
 use crate::surge::{ArgoRollout, PodFacts, Template};
-use crate::{budgets, pod_fields, pods, shell, surge};
+use crate::{budgets, pod_fields, pods, shell, surge, trim};
+
+/// What the keys of Drydock's annotations have in common.
+const OWN_DOMAIN: &str = "coordination.k8s.io/";
 
 /// Labels and annotations by which tools mark their objects. Those that drive Helm come before it.
 const TOOLS: [(&str, &str); 6] = [
@@ -73,6 +76,7 @@ pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
 pub struct Workload {
     /// As kubectl names it: `deployment/web`.
     pub(crate) name: String,
+    /// Its name, its owners, and the marks of Drydock and of [`TOOLS`].
     pub(crate) metadata: ObjectMeta,
     pub(crate) replicas: i32,
     pub(crate) deployment: Option<surge::Deployment>,
@@ -114,12 +118,15 @@ impl From<&StatefulSet> for Workload {
 
 impl Workload {
     fn new(kind: &str, metadata: &ObjectMeta, replicas: Option<i32>, template: &PodTemplateSpec) -> Self {
-        let mut metadata = metadata.clone();
-        // These are most of a workload's size.
-        metadata.managed_fields = None;
-        if let Some(annotations) = &mut metadata.annotations {
-            annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-        }
+        let is_read = |key: &str| key.contains(OWN_DOMAIN) || TOOLS.iter().any(|(mark, _)| *mark == key);
+        let metadata = ObjectMeta {
+            name: metadata.name.clone(),
+            namespace: metadata.namespace.clone(),
+            owner_references: metadata.owner_references.clone(),
+            labels: trim::entries(metadata.labels.as_ref(), is_read),
+            annotations: trim::entries(metadata.annotations.as_ref(), is_read),
+            ..ObjectMeta::default()
+        };
         Self {
             name: format!("{kind}/{}", metadata.name.as_deref().unwrap_or_default()),
             metadata,
@@ -316,7 +323,13 @@ impl Workloads {
     }
 
     pub(crate) fn of(&self, pod: &Pod) -> Option<&Workload> {
-        self.0
-            .get(&(pod_fields::namespace(pod).to_owned(), pod_fields::workload(pod)?))
+        self.of_metadata(&pod.metadata)
+    }
+
+    pub(crate) fn of_metadata(&self, pod: &ObjectMeta) -> Option<&Workload> {
+        self.0.get(&(
+            pod.namespace.clone().unwrap_or_default(),
+            pod_fields::workload_of(pod)?,
+        ))
     }
 }

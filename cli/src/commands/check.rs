@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_drain::node_drain::DeadlineSetting;
-use drydock_drain::pod_fields;
 use drydock_drain::preflight::check::{Bridge, Scenario, predict};
-use drydock_drain::preflight::{Facts, FoundPod};
+use drydock_drain::preflight::{Facts, FoundPod, PackedPod, PodPacker};
 use drydock_drain::surge::Mode;
+use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::child_spec;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
@@ -18,6 +18,7 @@ use kube::api::ListParams;
 use super::installation;
 use super::partial::Partial;
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
+use super::read::list_nodes;
 use crate::api::Session;
 use crate::args::{CheckFlags, DrainOptions, FailOn, Format, StartFlags, node_name};
 use crate::check::{Detail, Forecast, Installation};
@@ -40,7 +41,7 @@ struct Scope<'a> {
     spec: NodeMaintenanceSpec,
     scenario: Scenario,
     /// All pods, if they are not to be listed.
-    pods: Option<Vec<FoundPod>>,
+    pods: Option<Vec<PackedPod>>,
 }
 
 pub(super) async fn run(
@@ -124,7 +125,7 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
 }
 
 /// The drains of a rollout with the plugin's defaults.
-pub(super) fn default_drain() -> NodeMaintenanceSpec {
+fn default_drain() -> NodeMaintenanceSpec {
     DrainOptions::default().with_defaults(child_spec(&MaintenanceTemplate::default(), ""))
 }
 
@@ -169,9 +170,7 @@ async fn scope<'a>(
         .map(|word| node_name(word).to_owned())
         .collect();
     if let Some(selector) = flags.selector.as_deref().filter(|selector| !selector.is_empty()) {
-        let selected: Vec<Node> = session
-            .list(None, &ListParams::default().labels(selector))
-            .await?;
+        let selected = list_nodes(session, &ListParams::default().labels(selector)).await?;
         if selected.is_empty() {
             return Err(Error::NotFound("the selector selects no node".to_owned()));
         }
@@ -190,14 +189,9 @@ async fn scope<'a>(
     })
 }
 
-/// What a rollout with such drains does to these nodes, or to all if there are none, and what was read for that.
-pub(super) async fn of_rollout(
-    session: &Session,
-    nodes: Vec<String>,
-    spec: NodeMaintenanceSpec,
-    clock: &dyn Clock,
-) -> Result<(Forecast, Facts), Error> {
-    let scope = Scope {
+/// A rollout with such drains of these nodes, or of all if there are none.
+fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> Scope<'static> {
+    Scope {
         nodes,
         namespace: None,
         spec,
@@ -206,8 +200,17 @@ pub(super) async fn of_rollout(
             ..Scenario::default()
         },
         pods: None,
-    };
-    Box::pin(forecast(session, scope, clock)).await
+    }
+}
+
+/// What a rollout of all nodes would meet.
+pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<Facts, Error> {
+    let mut scope = rollout_scope(Vec::new(), default_drain());
+    Ok(
+        Box::pin(read_facts(session, &mut Partial::new(session), &mut scope, clock))
+            .await?
+            .0,
+    )
 }
 
 /// Prints the summary for the nodes of a rollout on standard error, and returns what it has read. A failure only warns.
@@ -225,7 +228,7 @@ pub(super) async fn before_rollout(
     }
     let mut spec = child_spec(&rollout.template, "");
     spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(flags.default_busy_pod_timeout());
-    match Box::pin(of_rollout(session, names, spec, clock)).await {
+    match Box::pin(forecast(session, rollout_scope(names, spec), clock)).await {
         Ok((forecast, facts)) => {
             note(
                 &forecast
@@ -249,31 +252,7 @@ async fn forecast(
     clock: &dyn Clock,
 ) -> Result<(Forecast, Facts), Error> {
     let mut read = Partial::new(session);
-    read.default_surge = RECOMMENDED.0;
-    let mut facts = Box::pin(read_pods(session, &mut read, &mut scope)).await?;
-    let mut owned = namespaces_of(&facts);
-    owned.extend(scope.namespace.map(str::to_owned));
-    let namespaces: BTreeSet<&str> = owned.iter().map(String::as_str).collect();
-    Box::pin(read_workloads(&mut read, &mut facts, &namespaces)).await?;
-    let all: Vec<Namespace> = match (session.all(None).await, scope.namespace) {
-        (Err(error), Some(name)) if error.is_forbidden() => {
-            let own = session.get(None, name).await.map(|own| vec![own]);
-            read.or_default("namespaces", own)?
-        }
-        (all, _) => read.or_default("namespaces", all)?,
-    };
-    facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
-    if let Some(name) = scope.namespace {
-        require_namespace(&facts, name)?;
-    }
-    let (installation, bridge) = Box::pin(read_installation(
-        session,
-        &mut read,
-        &mut facts,
-        &namespaces,
-        clock,
-    ))
-    .await?;
+    let (facts, installation, bridge) = Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
     let unbridged_namespaces = bridge.iter().flat_map(|bridge| bridge.left_out.clone()).collect();
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
     let mut upgrade = predict(&facts, &scope.scenario, session.cluster_time(clock));
@@ -292,10 +271,40 @@ async fn forecast(
     Ok((forecast, facts))
 }
 
+async fn read_facts(
+    session: &Session,
+    read: &mut Partial<'_>,
+    scope: &mut Scope<'_>,
+    clock: &dyn Clock,
+) -> Result<(Facts, Installation, Option<Bridge>), Error> {
+    read.default_surge = RECOMMENDED.0;
+    let mut facts = Box::pin(read_pods(session, read, scope)).await?;
+    let mut owned = namespaces_of(&facts);
+    owned.extend(scope.namespace.map(str::to_owned));
+    let namespaces: BTreeSet<&str> = owned.iter().map(String::as_str).collect();
+    Box::pin(read_workloads(read, &mut facts, &namespaces)).await?;
+    let all: Vec<Namespace> = match (
+        session.list_trimmed(None, &ListParams::default(), Some).await,
+        scope.namespace,
+    ) {
+        (Err(error), Some(name)) if error.is_forbidden() => {
+            let own = session.get(None, name).await.map(|own| vec![own]);
+            read.or_default("namespaces", own)?
+        }
+        (all, _) => read.or_default("namespaces", all)?,
+    };
+    facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
+    if let Some(name) = scope.namespace {
+        require_namespace(&facts, name)?;
+    }
+    let (installation, bridge) =
+        Box::pin(read_installation(session, read, &mut facts, &namespaces, clock)).await?;
+    Ok((facts, installation, bridge))
+}
+
 /// A mistyped namespace must not pass for a safe one. Where no Namespace can be read, only a pod shows that it exists.
 fn require_namespace(facts: &Facts, name: &str) -> Result<(), Error> {
-    let mut pods = facts.pods.iter().map(|found| &found.pod).chain(&facts.all_pods);
-    if facts.namespaces.contains_key(name) || pods.any(|pod| pod_fields::namespace(pod) == name) {
+    if facts.namespaces.contains_key(name) || facts.residents().any(|pod| pod.namespace() == name) {
         return Ok(());
     }
     let what = if facts.namespaces.is_empty() {
@@ -334,7 +343,7 @@ async fn read_installation(
         Err(error) if !error.is_forbidden() => return Err(error),
         _ => {}
     }
-    facts.requests = read.lean("eviction requests", namespaces).await?;
+    facts.requests = read.within("eviction requests", namespaces).await?;
     Box::pin(read_drydock(session, read, facts, namespaces, clock)).await?;
     Ok(match Box::pin(installation::bridge(session)).await {
         installation::Bridge::On(selector) if facts.controller_down.is_none() => {
@@ -355,12 +364,14 @@ async fn read_installation(
 async fn read_pods(session: &Session, read: &mut Partial<'_>, scope: &mut Scope<'_>) -> Result<Facts, Error> {
     let mut facts = Facts {
         spec: scope.spec.clone(),
-        all_nodes: read.all(Subject::Nodes).await?,
+        all_nodes: read.all_as(Subject::Nodes, |node| Some(trim::node(node))).await?,
         ..Facts::default()
     };
     let list = async |namespace| {
+        let mut packer = PodPacker::default();
+        let pack = |json: &str| Ok(Some(packer.pack(&FoundPod::parse(json)?)));
         session
-            .list_as::<Pod, FoundPod>(namespace, &ListParams::default())
+            .list_with::<Pod, _>(namespace, &ListParams::default(), pack)
             .await
     };
     let within = scope.namespace.filter(|_| facts.all_nodes.is_empty());
@@ -379,15 +390,14 @@ async fn read_pods(session: &Session, read: &mut Partial<'_>, scope: &mut Scope<
     let is_chosen = |node: &str| !node.is_empty() && (chosen.is_empty() || chosen.contains(node));
     let mut nodes: BTreeSet<String> = facts.all_nodes.iter().map(ResourceExt::name_any).collect();
     nodes.retain(|node| is_chosen(node));
-    let stays = |found: &mut FoundPod| {
+    let stays = |pod: &mut PackedPod| {
         let is_elsewhere = scope
             .namespace
-            .is_some_and(|name| name != pod_fields::namespace(&found.pod));
-        is_elsewhere || !is_chosen(pod_fields::node(&found.pod))
+            .is_some_and(|name| name != pod.resident.namespace());
+        is_elsewhere || !is_chosen(&pod.resident.node)
     };
-    // In place, since a second list would add a tenth to the memory.
-    facts.all_pods = pods.extract_if(.., stays).map(|found| found.pod).collect();
-    nodes.extend(pods.iter().map(|found| pod_fields::node(&found.pod).to_owned()));
+    facts.all_pods = pods.extract_if(.., stays).map(|pod| pod.resident).collect();
+    nodes.extend(pods.iter().map(|pod| pod.resident.node.to_string()));
     facts.pods = pods;
     if let Some(name) = chosen.iter().find(|name| !nodes.contains(**name)) {
         let what = if facts.all_nodes.is_empty() {

@@ -3,6 +3,7 @@
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
+use kube::api::ListParams;
 use serde_json::json;
 
 use super::maintenance::{self, is_active, name_for};
@@ -27,7 +28,15 @@ pub(super) fn report(session: &Session, flags: &NodesFlags, line: &str) -> Resul
 /// For `-o`: prints the nodes as they are now.
 pub(super) async fn print_nodes(session: &Session, flags: &NodesFlags) -> Result<(), Error> {
     if flags.output.is_some() {
-        let nodes = read::nodes(session, flags).await?;
+        let nodes = match &flags.selector {
+            // Whole, as kubectl prints them.
+            Some(selector) => {
+                session
+                    .list(None, &ListParams::default().labels(selector))
+                    .await?
+            }
+            None => read::nodes(session, flags).await?,
+        };
         print_as(
             flags.output,
             &list(nodes.iter().map(|node| json!(node)).collect()),

@@ -6,6 +6,7 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_drain::history::History;
 use drydock_drain::surge::{DETACHED_MARK, Mode};
+use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, PART_OF};
 use drydock_machinery::selector::Selector;
@@ -23,6 +24,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::partial::Partial;
+use super::read::list_nodes;
 use super::{installation, report};
 use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
@@ -101,14 +103,9 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         _ => Ok(Vec::new()),
     };
     let workloads = workloads(session, namespace).await;
-    let mut secrets = BTreeMap::new();
-    for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {
-        secrets.insert(
-            name.to_owned(),
-            optional(session.get_as::<Secret, _>(Some(namespace), name).await),
-        );
-    }
+    let secrets = secrets(session, namespace, &workloads).await;
     let user = session.create::<SelfSubjectReview>(&json!({})).await;
+    let all = ListParams::default();
     let mut facts = Facts {
         now: session.cluster_time(clock),
         namespace: namespace.to_owned(),
@@ -118,7 +115,9 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         workloads,
         pods: labeled::<Pod, _>(session, namespace).await,
         claims: session.all(Some(namespace)).await,
-        volumes: session.all(None).await,
+        volumes: session
+            .list_trimmed(None, &all, |one| Some(trim::volume(one)))
+            .await,
         secrets,
         has_etcd_client: Box::pin(has_etcd_client(session, namespace)).await,
         controller,
@@ -130,9 +129,10 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
             .and_then(|review| text_at(&review, "/status/userInfo/username")),
         denied_to_user: denied(session, None, reviews(OF_USER, namespace)).await,
         denied: Vec::new(),
-        nodes: session.all(None).await,
+        nodes: list_nodes(session, &all).await,
+        pod_count: session.count::<Pod>().await.ok().flatten(),
         detached: session
-            .list(None, &ListParams::default().labels(DETACHED_MARK))
+            .list_trimmed(None, &all.labels(DETACHED_MARK), |pod| Some(trim::pod(&pod)))
             .await
             .unwrap_or_default(),
         maintenances,
@@ -156,6 +156,21 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     }
     Box::pin(review_components(session, &mut facts)).await;
     Ok(facts)
+}
+
+async fn secrets<T: DeserializeOwned>(
+    session: &Session,
+    namespace: &str,
+    workloads: &Read<Vec<Workload>>,
+) -> BTreeMap<String, Read<Option<T>>> {
+    let mut secrets = BTreeMap::new();
+    for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {
+        secrets.insert(
+            name.to_owned(),
+            optional(session.get_as::<Secret, _>(Some(namespace), name).await),
+        );
+    }
+    secrets
 }
 
 async fn has_etcd_client(session: &Session, namespace: &str) -> Read<bool> {

@@ -195,9 +195,7 @@ async fn summarize(
             "Warning: the effects of the drain were not checked: {error}"
         )]
     });
-    let held = session
-        .list::<Node>(None, &ListParams::default().labels(HELD_LABEL))
-        .await;
+    let held = read::list_nodes(session, &ListParams::default().labels(HELD_LABEL)).await;
     let by_others = |node: &Node| {
         let mut holders = read::holders(node);
         holders.retain(|holder| holder != name);

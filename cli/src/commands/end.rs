@@ -113,7 +113,7 @@ async fn selected(session: &Session, text: &str) -> Result<Vec<NodeMaintenance>,
     }
     of_nodes(
         session,
-        &session.list(None, &ListParams::default().labels(text)).await?,
+        &read::list_nodes(session, &ListParams::default().labels(text)).await?,
     )
     .await
 }

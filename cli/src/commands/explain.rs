@@ -4,26 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::nodemaintenance::NodeMaintenance;
-use drydock_drain::explain::{
-    Blocked, Explanation, Facts, State, Surroundings, awaited_pod, explain, explain_blocker,
-};
+use drydock_drain::explain::{Blocked, Explanation, Facts, State, Surroundings, explain, explain_blocker};
 use drydock_drain::history::Workload;
 use drydock_drain::pod_fields;
-use drydock_drain::pods::Profile;
-use drydock_drain::preemption::nominated_node;
-use drydock_drain::surge::shared_volume;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::node_release::{Mark, release};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Event, Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
+use kube::api::ListParams;
 use serde::Serialize;
 
 use super::installation;
-use super::partial::Partial;
 use super::past;
-use super::read::{budgets_of, is_active_on, mark_restored, pod_warnings, pods_on, selected_nodes};
+use super::read::{budgets_of, is_active_on, mark_restored, pods_on, selected_nodes};
 use super::repeat::{Is, repeat};
+use super::surroundings::surroundings;
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::controller::Liveness;
@@ -382,7 +378,7 @@ async fn explain_pods(
         Err(error) if is_named && error.is_forbidden() => Vec::new(),
         read => read?,
     };
-    on_nodes.retain(|pod| by_node.contains_key(pod_fields::node(pod)) && !pod_fields::is_terminal(pod));
+    on_nodes.retain(|pod| !pod_fields::is_terminal(pod));
     if !is_named {
         pods.clone_from(&on_nodes);
     }
@@ -443,73 +439,6 @@ async fn explain_pods(
     })
 }
 
-/// Whether a hook is among the pod's interceptors, may override its mark, or may run its Job.
-fn depends_on_hooks(facts: &Facts<'_>) -> bool {
-    let is_awaited = |pod: Profile<'_>| pod.busy.is_some() || pod.is_hook_job();
-    facts.pod.map(Profile::of).is_some_and(is_awaited) || explain(facts).turns.iter().any(|turn| turn.is_hook)
-}
-
-/// Reads what the advice for the blocked pods needs.
-async fn surroundings(
-    session: &Session,
-    shown: &[Facts<'_>],
-    on_nodes: Vec<Pod>,
-    cached_nodes: Vec<Node>,
-) -> Result<Surroundings, Error> {
-    let blocked = shown.iter().filter(|facts| explain(facts).blocked.is_some());
-    let namespaces: BTreeSet<&str> = blocked
-        .filter_map(|facts| facts.pod.map(pod_fields::namespace))
-        .collect();
-    let hooked = shown.iter().filter(|facts| depends_on_hooks(facts));
-    let hooked: BTreeSet<&str> = hooked
-        .filter_map(|facts| facts.pod.map(pod_fields::namespace))
-        .collect();
-    let writing: BTreeSet<&str> = shown
-        .iter()
-        .filter_map(|facts| facts.pod)
-        .filter(|pod| pod.spec.as_ref().and_then(shared_volume).is_some())
-        .map(pod_fields::namespace)
-        .collect();
-    let mut read = Partial::new(session);
-    let neighbours: Vec<Pod> = read.within("pods", &namespaces).await?;
-    Ok(Surroundings {
-        hooks: read.hooks(&hooked).await?,
-        events: Box::pin(warnings(session, shown, &neighbours)).await,
-        neighbours,
-        on_nodes,
-        nodes: if namespaces.is_empty() || !cached_nodes.is_empty() {
-            cached_nodes
-        } else {
-            read.all("nodes").await?
-        },
-        workloads: read.workloads(&(&namespaces | &writing)).await?,
-        claims: read.lean("volumes", &writing).await?,
-        requests: Box::pin(possible_victims(session, shown)).await?,
-    })
-}
-
-/// The Warning Events of the pods that the blocked ones wait for.
-async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) -> Vec<Event> {
-    let awaited = shown
-        .iter()
-        .filter_map(|facts| awaited_pod(facts.pod?, &explain(facts).blocked?, neighbours));
-    pod_warnings(session, awaited.map(pod_fields::namespace).collect()).await
-}
-
-/// The requests of all namespaces if a pod is nominated to a node. Who may not list them gets those of its namespace.
-async fn possible_victims(session: &Session, shown: &[Facts<'_>]) -> Result<Vec<EvictionRequest>, Error> {
-    let pods = shown.iter().filter_map(|facts| facts.pod);
-    let nominated = pods.filter(|pod| nominated_node(pod).is_some());
-    let namespaces: BTreeSet<&str> = nominated.map(pod_fields::namespace).collect();
-    if namespaces.is_empty() {
-        return Ok(Vec::new());
-    }
-    match session.all::<EvictionRequest>(None).await {
-        Err(error) if error.is_forbidden() => Partial::new(session).within("requests", &namespaces).await,
-        all => all,
-    }
-}
-
 /// The nodes of pods. Who may not read nodes is told nothing about them.
 async fn nodes_of(session: &Session, pods: &[Pod]) -> Result<Vec<Node>, Error> {
     let names: BTreeSet<&str> = pods
@@ -542,7 +471,9 @@ async fn requests_of(session: &Session, pods: &[Pod]) -> Result<BTreeMap<String,
     }
     let namespaces: BTreeSet<&str> = pods.iter().map(pod_fields::namespace).collect();
     for namespace in namespaces {
-        let found: Vec<EvictionRequest> = session.all(Some(namespace)).await?;
+        let found: Vec<EvictionRequest> = session
+            .list_trimmed(Some(namespace), &ListParams::default(), Some)
+            .await?;
         let named = found
             .into_iter()
             .filter_map(|request| Some((request.metadata.name.clone()?, request)));

@@ -160,8 +160,16 @@ pub(super) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
     };
     let found: Option<Service> = session.find(Some(&namespace), &name).await?;
     let selector = found.and_then(|found| found.spec?.selector).unwrap_or_default();
-    let mut own: Vec<Pod> = session.all(Some(&namespace)).await?;
-    own.retain(|pod| pod.metadata.labels.iter().any(|labels| is_own(labels, &selector)));
+    let keep = |pod: Pod| {
+        pod.metadata
+            .labels
+            .iter()
+            .any(|labels| is_own(labels, &selector))
+            .then_some(pod)
+    };
+    let mut own = session
+        .list_trimmed(Some(&namespace), &ListParams::default(), keep)
+        .await?;
     if own.iter().any(needs_dns) {
         let dns = format!("{}={}", DNS_LABEL.0, DNS_LABEL.1);
         own.extend(

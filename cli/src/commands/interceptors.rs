@@ -11,6 +11,7 @@ use drydock_drain::{hooks, pod_fields};
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use super::evict::bare;
@@ -89,8 +90,9 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         (facts.surge, _, facts.surges_rollouts) = read.controller_settings().await;
     }
     // Whether an interceptor has been heard of is known from all requests that one may read.
-    let requests: Vec<EvictionRequest> = match session.all(None).await {
-        Err(error) if error.is_forbidden() => session.all(Some(namespace)).await?,
+    let all = ListParams::default();
+    let requests: Vec<EvictionRequest> = match session.list_trimmed(None, &all, Some).await {
+        Err(error) if error.is_forbidden() => session.list_trimmed(Some(namespace), &all, Some).await?,
         result => result?,
     };
     let own = requests.iter().find(|request| {

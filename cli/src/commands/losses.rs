@@ -41,11 +41,9 @@ pub(super) async fn pause(
     if warned_checks(session, given).is_empty() {
         return Ok(());
     }
-    let lines = match read::pods_on::<Pod>(session, nodes).await {
-        Ok(mut pods) => {
-            pods.retain(|pod| nodes.iter().any(|node| node == pod_fields::node(pod)));
-            losses(&pods, spec, given)
-        }
+    let rules = Rules::of(spec);
+    let lines = match read::pods_on_as(session, nodes, |pod| Evicted::of(&pod, &rules)).await {
+        Ok(pods) => losses(&pods, given),
         Err(error) => vec![format!(
             "Pods without a controller and emptyDir data would be lost for good, and the pods cannot be read: {error}\n  \
              Choose with --unmanaged-pods and --emptydir-pods."
@@ -67,21 +65,34 @@ pub(super) async fn pause(
     }
 }
 
-/// A paragraph for each kind of loss that no flag has chosen.
-fn losses(pods: &[Pod], spec: &NodeMaintenanceSpec, given: &NodeMaintenanceSpec) -> Vec<String> {
-    let rules = Rules::of(spec);
-    let (mut unmanaged, mut with_data) = (Vec::new(), Vec::new());
-    for pod in pods {
+/// A pod that the drain evicts.
+struct Evicted {
+    name: String,
+    has_controller: bool,
+    has_data: bool,
+}
+
+impl Evicted {
+    fn of(pod: &Pod, rules: &Rules) -> Option<Self> {
         let profile = Profile::of(pod);
         let is_evicted = matches!(rules.treat(&profile), Treatment::Evict(_));
-        if !is_evicted || profile.deleted.is_some() || profile.is(&PodType::Static) {
-            continue;
+        (is_evicted && profile.deleted.is_none() && !profile.is(&PodType::Static)).then(|| Self {
+            name: pod_fields::full_name(pod),
+            has_controller: profile.has_controller,
+            has_data: empty_dir_content(pod) > Some(Content::Disposable),
+        })
+    }
+}
+
+/// A paragraph for each kind of loss that no flag has chosen.
+fn losses(pods: &[Evicted], given: &NodeMaintenanceSpec) -> Vec<String> {
+    let (mut unmanaged, mut with_data) = (Vec::new(), Vec::new());
+    for pod in pods {
+        if !pod.has_controller && given.unmanaged_pods.is_none() {
+            unmanaged.push(pod.name.clone());
         }
-        if !profile.has_controller && given.unmanaged_pods.is_none() {
-            unmanaged.push(pod_fields::full_name(pod));
-        }
-        if empty_dir_content(pod) > Some(Content::Disposable) && given.empty_dir_pods.is_none() {
-            with_data.push(pod_fields::full_name(pod));
+        if pod.has_data && given.empty_dir_pods.is_none() {
+            with_data.push(pod.name.clone());
         }
     }
     [
@@ -149,7 +160,8 @@ mod tests {
             (json!({"podSelector": {"matchLabels": {"app": "cached"}}}), vec![]),
         ] {
             let spec = typed(&given).unwrap();
-            let text = losses(&pods, &spec, &spec).join("\n");
+            let evicted = pods.iter().filter_map(|pod| Evicted::of(pod, &Rules::of(&spec)));
+            let text = losses(&evicted.collect::<Vec<_>>(), &spec).join("\n");
             let mut named: Vec<&str> = pods.iter().map(pod_fields::name).collect();
             named.retain(|name| text.contains(&format!("shop/{name}")));
             assert_eq!(

@@ -174,17 +174,20 @@ async fn forbidden_cancellations(
     maintenance: &NodeMaintenance,
 ) -> Result<Vec<(String, String)>, Error> {
     let nodes = read::node_names_of(session, maintenance).await?;
-    let mut found: Vec<Pod> = read::pods_on(session, &Vec::from_iter(nodes.clone())).await?;
-    found.retain(|pod| nodes.contains(pod_fields::node(pod)));
-    let by_uid: BTreeMap<_, _> = found.iter().map(|pod| (pod_fields::uid(pod), pod)).collect();
+    let mut namespaces = BTreeSet::new();
+    let named = |pod: Pod| {
+        namespaces.insert(pod_fields::namespace(&pod).to_owned());
+        Some((pod_fields::uid(&pod).to_owned(), pod_fields::full_name(&pod)))
+    };
+    let by_uid = BTreeMap::from_iter(read::pods_on_as(session, &Vec::from_iter(nodes), named).await?);
     let mut forbidden = Vec::new();
-    for namespace in found.iter().map(pod_fields::namespace).collect::<BTreeSet<_>>() {
+    for namespace in &namespaces {
         for request in session.all::<EvictionRequest>(Some(namespace)).await? {
             if let (Some(pod), Some(status)) = (by_uid.get(request.name_any().as_str()), &request.status)
                 && status.eviction_request_cancellation_policy == Some(CancellationPolicy::Forbid)
                 && !status.is_finished()
             {
-                forbidden.push((pod_fields::full_name(pod), status.active_interceptors.join(", ")));
+                forbidden.push((pod.clone(), status.active_interceptors.join(", ")));
             }
         }
     }

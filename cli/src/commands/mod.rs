@@ -24,6 +24,7 @@ mod repeat;
 mod report;
 mod rollout;
 mod status;
+mod surroundings;
 mod ui;
 
 use drydock_machinery::clock::SystemClock;

@@ -1,13 +1,13 @@
 //! Reads for reports, which go on without what the user may not read, and say so.
 
 use std::collections::BTreeSet;
-use std::convert::identity;
 use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::preflight::Webhook;
 use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
 use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, Mode};
+use drydock_drain::trim;
 use drydock_drain::workloads::{Workload, Workloads};
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -26,8 +26,15 @@ use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::unread::{Subject, Unread, Why};
 
-/// Above this many namespaces, one list of all is tried first.
+/// Up to this many namespaces are always listed one by one.
 const FEW_NAMESPACES: usize = 10;
+/// A call takes about as long as the transfer of this many objects.
+const OBJECTS_PER_CALL: usize = 100;
+
+fn lean<K: Kind>(mut object: K) -> K {
+    trim::metadata(object.meta_mut());
+    object
+}
 
 pub(super) struct Partial<'a> {
     session: &'a Session,
@@ -68,7 +75,19 @@ impl<'a> Partial<'a> {
     }
 
     pub(super) async fn all<K: Kind>(&mut self, what: impl Into<Subject>) -> Result<Vec<K>, Error> {
-        let read = self.session.all(None).await;
+        self.all_as(what, |object| Some(lean(object))).await
+    }
+
+    /// What `keep` makes of them.
+    pub(super) async fn all_as<K: Kind, T>(
+        &mut self,
+        what: impl Into<Subject>,
+        keep: impl FnMut(K) -> Option<T>,
+    ) -> Result<Vec<T>, Error> {
+        let read = self
+            .session
+            .list_trimmed(None, &ListParams::default(), keep)
+            .await;
         self.or_default(what, read)
     }
 
@@ -78,38 +97,29 @@ impl<'a> Partial<'a> {
         what: impl Into<Subject>,
         namespaces: &BTreeSet<&str>,
     ) -> Result<Vec<K>, Error> {
-        self.within_as(what, namespaces, identity).await
+        self.within_as(what, namespaces, |object| Some(lean(object)))
+            .await
     }
 
-    /// The same without their managed fields, which are most of their size.
-    pub(super) async fn lean<K: Kind>(
+    /// What `keep` makes of them. All namespaces are listed at once only where that costs less than a call for each.
+    pub(super) async fn within_as<K: Kind, T>(
         &mut self,
         what: impl Into<Subject>,
         namespaces: &BTreeSet<&str>,
-    ) -> Result<Vec<K>, Error> {
-        let trim = |mut object: K| {
-            object.meta_mut().managed_fields = None;
-            object
-        };
-        self.within_as(what, namespaces, trim).await
-    }
-
-    async fn within_as<K: Kind, T>(
-        &mut self,
-        what: impl Into<Subject>,
-        namespaces: &BTreeSet<&str>,
-        keep: fn(K) -> T,
+        mut keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
         let (session, everything) = (self.session, ListParams::default());
         if namespaces.len() > FEW_NAMESPACES
-            && let Ok(all) = session.list_with::<K, K, T>(None, &everything, keep).await
+            && let Ok(count) = session.count::<K>().await
+            && count.is_none_or(|count| count <= namespaces.len() * OBJECTS_PER_CALL)
+            && let Ok(all) = session.list_trimmed(None, &everything, &mut keep).await
         {
             return Ok(all);
         }
         let (what, mut all) = (what.into(), Vec::new());
         for namespace in namespaces {
             let read = session
-                .list_with::<K, K, T>(Some(namespace), &everything, keep)
+                .list_trimmed(Some(namespace), &everything, &mut keep)
                 .await;
             all.extend(self.or_default(what, read)?);
         }
@@ -126,17 +136,21 @@ impl<'a> Partial<'a> {
 
     pub(super) async fn workloads(&mut self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
         let deployments = self
-            .within_as("deployments", namespaces, |one: Deployment| Workload::from(&one))
+            .within_as("deployments", namespaces, |one: Deployment| {
+                Some(Workload::from(&one))
+            })
             .await?;
         let sets = self
             .within_as("statefulsets", namespaces, |one: StatefulSet| {
-                Workload::from(&one)
+                Some(Workload::from(&one))
             })
             .await?;
         Ok(Workloads::join(
             deployments.into_iter().chain(sets),
             &self.argo_rollouts(namespaces).await?,
-            &self.lean("autoscalers", namespaces).await?,
+            &self
+                .within_as("autoscalers", namespaces, |one| Some(trim::autoscaler(one)))
+                .await?,
         ))
     }
 
@@ -224,6 +238,26 @@ mod tests {
 
     use super::*;
     use crate::mock;
+
+    #[tokio::test]
+    async fn other_namespaces_are_listed_only_if_they_add_little() {
+        let names: Vec<_> = (0..12).map(|number| format!("team-{number}")).collect();
+        for (remaining, lists) in [(Some(149_999), 12), (Some(500), 1), (None, 1)] {
+            let session = mock::session_with_bodies(move |uri, _| {
+                let next = uri.query().unwrap().ends_with("limit=1").then_some("next");
+                (
+                    200,
+                    json!({"metadata": {"continue": next, "remainingItemCount": remaining}, "items": [{}]}),
+                )
+            });
+            let namespaces = names.iter().map(String::as_str).collect();
+            let found: Vec<Lease> = Partial::new(&session)
+                .within("Leases", &namespaces)
+                .await
+                .unwrap();
+            assert_eq!(found.len(), lists, "{remaining:?}");
+        }
+    }
 
     #[tokio::test]
     async fn hooks_are_missed_only_where_the_server_has_the_kind() {

@@ -3,12 +3,13 @@
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::explain::{Explanation, Facts, State, Surroundings, explain};
 use drydock_drain::history::{RETENTION, Workload};
-use drydock_drain::pod_fields;
+use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use kube::api::ListParams;
 
 use super::partial::Partial;
 use super::report::of_period;
@@ -36,8 +37,12 @@ pub(super) fn workload(namespace: &str, kind: &str, name: &str) -> Option<Worklo
 /// Its unfinished pods; an error if it does not exist.
 pub(super) async fn pods_of(session: &Session, workload: &Workload) -> Result<Vec<Pod>, Error> {
     let namespace = Some(workload.namespace.as_str());
-    let mut pods: Vec<Pod> = session.all(namespace).await?;
-    pods.retain(|pod| !pod_fields::is_terminal(pod) && Workload::of(&pod.metadata) == *workload);
+    let keep = |pod: Pod| {
+        (!pod_fields::is_terminal(&pod) && Workload::of(&pod.metadata) == *workload).then(|| trim::pod(&pod))
+    };
+    let pods = session
+        .list_trimmed(namespace, &ListParams::default(), keep)
+        .await?;
     match workload.kind.as_str() {
         _ if !pods.is_empty() => {}
         "Deployment" => drop(session.get::<Deployment>(namespace, &workload.name).await?),

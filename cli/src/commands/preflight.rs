@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_drain::plan::{Exemption, Rules, Treatment};
-use drydock_drain::pod_fields;
 use drydock_drain::pods::Profile;
-use drydock_drain::preflight::{Check, Facts, Finding, FoundPod, Severity, predict};
+use drydock_drain::preflight::{Check, Facts, Finding, PodPacker, Severity, predict};
+use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
 use kube::ResourceExt;
 
 use super::partial::Partial;
@@ -96,10 +96,10 @@ fn as_kubectl(facts: &Facts, allows_daemon_sets: bool, now: Timestamp, findings:
         finding.severity = Severity::Warns;
     }
     let rules = Rules::of(&facts.spec);
-    let mut pods: Vec<_> = facts.pods.iter().map(|found| &found.pod).collect();
+    let mut pods: Vec<_> = facts.pods.iter().map(|pod| pod.unpack().pod).collect();
     pods.retain(|pod| rules.treat(&Profile::of(pod)) != Treatment::Stay(Exemption::NotSelected));
     let mut by_node: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for pod in pods {
+    for pod in &pods {
         by_node.entry(pod_fields::node(pod)).or_default().push(pod);
     }
     for (node, pods) in by_node {
@@ -136,20 +136,18 @@ async fn check(
         nodes: nodes.to_vec(),
         ..Facts::default()
     };
-    let names: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
-    facts.pods = read::pods_on::<FoundPod>(session, nodes).await?;
-    facts
-        .pods
-        .retain(|found| names.contains(pod_fields::node(&found.pod)));
+    let mut packer = PodPacker::default();
+    facts.pods = read::pods_on_as(session, nodes, |found| Some(packer.pack(&found))).await?;
     let owned = namespaces_of(&facts);
     let namespaces = owned.iter().map(String::as_str).collect();
     let mut read = Partial::new(session);
-    facts.all_nodes = read.all("other nodes").await?;
+    facts.all_nodes = read.all_as("other nodes", |node| Some(trim::node(node))).await?;
+    let resident = |pod| Some(packer.resident(&pod));
     if facts.all_nodes.len() <= most_nodes {
-        facts.all_pods = read.all("other pods").await?;
+        facts.all_pods = read.all_as("other pods", resident).await?;
         facts.requests = read.all("eviction requests").await?;
     } else {
-        facts.all_pods = read.within("other pods", &namespaces).await?;
+        facts.all_pods = read.within_as("other pods", &namespaces, resident).await?;
         read.unread.explain("free resources", "preflight checks them");
     }
     read_workloads(&mut read, &mut facts, &namespaces).await?;
@@ -166,7 +164,7 @@ async fn check(
 
 /// The namespaces of the pods to drain.
 pub(super) fn namespaces_of(facts: &Facts) -> BTreeSet<String> {
-    let names = facts.pods.iter().map(|found| pod_fields::namespace(&found.pod));
+    let names = facts.pods.iter().map(|pod| pod.resident.namespace());
     names.map(str::to_owned).collect()
 }
 
@@ -176,15 +174,22 @@ pub(super) async fn read_workloads(
     facts: &mut Facts,
     namespaces: &BTreeSet<&str>,
 ) -> Result<(), Error> {
-    facts.budgets = read.lean(Subject::Budgets, namespaces).await?;
-    facts.quotas = read.lean("quotas", namespaces).await?;
-    facts.limit_ranges = read.lean("LimitRanges", namespaces).await?;
-    facts.services = read.lean("Services", namespaces).await?;
+    facts.budgets = read.within(Subject::Budgets, namespaces).await?;
+    facts.quotas = read.within("quotas", namespaces).await?;
+    facts.limit_ranges = read.within("LimitRanges", namespaces).await?;
+    facts.services = read
+        .within_as("Services", namespaces, |one| Some(trim::service(one)))
+        .await?;
     facts.workloads = read.workloads(namespaces).await?;
     facts.webhooks = read.webhooks(facts.has_operated_pods()).await;
-    facts.claims = read.lean("volumes", namespaces).await?;
+    facts.claims = read
+        .within_as("volumes", namespaces, |one| Some(trim::claim(one)))
+        .await?;
     if !facts.claims.is_empty() {
-        facts.volumes = read.all("volumes").await?;
+        let specs = facts.claims.iter().flat_map(|claim| &claim.spec);
+        let bound: BTreeSet<_> = specs.map(|spec| &spec.volume_name).collect();
+        let keep = |one: PersistentVolume| bound.contains(&one.metadata.name).then(|| trim::volume(one));
+        facts.volumes = read.all_as("volumes", keep).await?;
     }
     Ok(())
 }
@@ -226,7 +231,7 @@ mod tests {
         let object =
             serde_json::json!({"metadata": {"ownerReferences": [{"kind": "DaemonSet", "controller": true}]}});
         let facts = Facts {
-            pods: vec![serde_json::from_value(object).unwrap()],
+            pods: vec![PodPacker::default().pack(&serde_json::from_value(object).unwrap())],
             ..Facts::default()
         };
         for is_allowed in [true, false] {

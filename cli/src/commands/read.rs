@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, Stage};
 use drydock_drain::hooks::Allowance;
 use drydock_drain::pods::Profile;
-use drydock_drain::{pod_fields, wait_hooks};
+use drydock_drain::{pod_fields, trim, wait_hooks};
 use drydock_machinery::node_release::{Mark, release, released_from};
 use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::Session;
@@ -28,10 +29,17 @@ pub(super) async fn node(session: &Session, name: &str) -> Result<Node, Error> {
     session.get(None, name).await
 }
 
+/// The nodes that match selectors, trimmed.
+pub(super) async fn list_nodes(session: &Session, selectors: &ListParams) -> Result<Vec<Node>, Error> {
+    session
+        .list_trimmed(None, selectors, |node| Some(trim::node(node)))
+        .await
+}
+
 /// The nodes of a command line, each once, in its order. Named nodes must exist.
 pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
     if let Some(selector) = &flags.selector {
-        return session.list(None, &ListParams::default().labels(selector)).await;
+        return list_nodes(session, &ListParams::default().labels(selector)).await;
     }
     let mut nodes = Vec::new();
     for name in flags.names() {
@@ -53,8 +61,8 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
         return Ok(nodes);
     }
     let matcher = NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
-    let nodes: Vec<Node> = session.all(None).await?;
-    Ok(nodes.into_iter().filter(|node| matches(&matcher, node)).collect())
+    let keep = |node| matches(&matcher, &node).then(|| trim::node(node));
+    session.list_trimmed(None, &ListParams::default(), keep).await
 }
 
 /// Corrects the status of a maintenance that comes from a backup. It stays as it is if the nodes cannot be read.
@@ -90,18 +98,43 @@ fn names_only(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
 }
 
 /// The pods on nodes.
-pub(super) async fn pods_on<T: DeserializeOwned>(
+pub(super) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<Pod>, Error> {
+    pods_on_as(session, nodes, |pod| Some(trim::pod(&pod))).await
+}
+
+/// What `keep` makes of the pods on nodes.
+pub(super) async fn pods_on_as<P: DeserializeOwned, T>(
     session: &Session,
     nodes: &[String],
+    mut keep: impl FnMut(P) -> Option<T>,
 ) -> Result<Vec<T>, Error> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Bound {
+        spec: Binding,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default, rename_all = "camelCase")]
+    struct Binding {
+        node_name: String,
+    }
+    let names: BTreeSet<&String> = nodes.iter().collect();
+    let mut read = |json: &str| {
+        if !names.contains(&serde_json::from_str::<Bound>(json)?.spec.node_name) {
+            return Ok(None);
+        }
+        trim::parse(json).map(&mut keep)
+    };
     if nodes.len() > FEW_NODES {
-        return session.list_as::<Pod, T>(None, &ListParams::default()).await;
+        return session
+            .list_with::<Pod, T>(None, &ListParams::default(), read)
+            .await;
     }
     let mut pods = Vec::new();
     for name in nodes {
         let selector = format!("spec.nodeName={name}");
         let query = ListParams::default().fields(&selector);
-        pods.extend(session.list_as::<Pod, T>(None, &query).await?);
+        pods.extend(session.list_with::<Pod, T>(None, &query, &mut read).await?);
     }
     Ok(pods)
 }
@@ -161,7 +194,10 @@ pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<Po
     let namespaces: BTreeSet<&str> = pods.iter().map(drydock_drain::pod_fields::namespace).collect();
     let mut budgets = Vec::new();
     for namespace in namespaces {
-        match session.all(Some(namespace)).await {
+        match session
+            .list_trimmed::<PodDisruptionBudget, _>(Some(namespace), &ListParams::default(), Some)
+            .await
+        {
             Ok(found) => budgets.extend(found),
             Err(error) if error.is_forbidden() => {}
             Err(error) => return Err(error),
@@ -201,4 +237,21 @@ pub(super) async fn pod_warnings(session: &Session, namespaces: BTreeSet<&str>) 
         }
     }
     events
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::mock;
+
+    #[tokio::test]
+    async fn a_list_of_all_pods_leaves_only_those_on_the_nodes() {
+        let items = json!([{"spec": {"nodeName": "1"}}, {"spec": {"nodeName": "other"}}, {"spec": {}}]);
+        let session = mock::session(move |_| (200, json!({"items": items})));
+        let nodes: Vec<_> = (0..=FEW_NODES).map(|number| number.to_string()).collect();
+        let pods = pods_on(&session, &nodes).await.unwrap();
+        assert_eq!(pods.iter().map(pod_fields::node).collect::<Vec<_>>(), ["1"]);
+    }
 }

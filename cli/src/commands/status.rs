@@ -19,7 +19,7 @@ use super::end::bare;
 use super::follow::{Goal, follow, observe, read_nodes};
 use super::installation;
 use super::intercepted::intercepted;
-use super::read::{FEW_NODES, mark_restored};
+use super::read::{FEW_NODES, list_nodes, mark_restored};
 use super::repeat::{Is, repeat};
 use super::report::store_loss;
 use crate::api::Session;
@@ -172,7 +172,7 @@ async fn marked_nodes(session: &Session) -> Vec<Node> {
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
     let mut nodes: Vec<Node> = Vec::new();
     for params in [labeled, cordoned] {
-        nodes.extend(session.list::<Node>(None, &params).await.unwrap_or_default());
+        nodes.extend(list_nodes(session, &params).await.unwrap_or_default());
     }
     nodes.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     nodes.dedup_by(|one, other| one.metadata.name == other.metadata.name);

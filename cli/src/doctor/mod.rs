@@ -4,6 +4,7 @@ mod backups;
 mod certificates;
 mod history;
 mod hooks;
+mod memory;
 mod nodes;
 pub(crate) mod permissions;
 mod prerequisites;
@@ -88,6 +89,8 @@ pub(crate) struct Facts {
     /// The permissions that each component lacks.
     pub(crate) denied: Vec<(&'static str, Read<Vec<String>>)>,
     pub(crate) nodes: Read<Vec<Node>>,
+    /// How many pods the cluster has, if the user may list them.
+    pub(crate) pod_count: Option<usize>,
     /// Why the dry run of a maintenance's cordon was denied, if it was.
     pub(crate) cordon_denial: Option<String>,
     /// The pods that a surge has detached, if the user may list pods.
@@ -428,6 +431,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
             facts.is_unavailable(),
         ));
         findings.push(workloads::leader(facts));
+        findings.extend(memory::check(facts));
         findings.push(registration::bridge(facts));
         findings.extend(registration::pinned_server(facts));
         findings.extend(scheduling::check(facts));

@@ -1,4 +1,5 @@
 mod before_install;
+mod memory;
 mod stores;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
@@ -89,6 +90,7 @@ fn installed(data: Certificates) -> Facts {
         denied_to_user: Ok(Vec::new()),
         denied: components.map(|name| (name, Ok(Vec::new()))).into(),
         nodes: Ok(Vec::new()),
+        pod_count: None,
         maintenances: Ok(Vec::new()),
         rollouts: Ok(Vec::new()),
         detached: Vec::new(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_drain::packed::Packed;
 use drydock_machinery::own_pods::API_SERVICE;
 use drydock_machinery::selector::Selector;
 use http::{Request, Response, Uri};
@@ -19,7 +20,7 @@ use crate::same_cluster::SameCluster;
 use crate::transport::Transport;
 
 /// The JSON of objects: by resource, then by namespace and name.
-pub(super) type Objects = BTreeMap<&'static str, BTreeMap<(String, String), Arc<str>>>;
+pub(super) type Objects = BTreeMap<&'static str, BTreeMap<(String, String), Packed>>;
 
 /// A session whose cluster has these objects, and whose clock stands at this time.
 pub(super) fn session(objects: Objects, time: Timestamp, same_cluster: SameCluster) -> Session {
@@ -61,19 +62,37 @@ fn respond(objects: &Objects, uri: &Uri) -> Option<String> {
     let all = objects.get(plural);
     if let Some(name) = name {
         let key = (namespace.unwrap_or_default().to_owned(), (*name).to_owned());
-        return all?.get(&key).map(ToString::to_string);
+        return all?.get(&key).map(Packed::text);
     }
-    let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-    let selector = match query.find(|(key, _)| key == "labelSelector") {
-        Some((_, text)) => Some(Selector::parse(&text).ok()?),
-        None => None,
+    let query: BTreeMap<_, _> = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).collect();
+    let selector = query
+        .get("labelSelector")
+        .map(|text| Selector::parse(text))
+        .transpose()
+        .ok()?;
+    let limit = query
+        .get("limit")
+        .and_then(|limit| limit.parse().ok())
+        .filter(|limit| *limit > 0);
+    // The token of a page is the key of its first object.
+    let first: (String, String) = match query.get("continue") {
+        Some(token) => serde_json::from_str(token).ok()?,
+        None => (namespace.unwrap_or_default().to_owned(), String::new()),
     };
-    let items = all.into_iter().flatten().filter(|((of, _), json)| {
-        namespace.is_none_or(|namespace| namespace == of)
-            && selector.iter().all(|selector| selects(selector, json))
-    });
-    let items: Vec<&str> = items.map(|(_, json)| &**json).collect();
-    Some(format!(r#"{{"items":[{}]}}"#, items.join(",")))
+    let rest = all.into_iter().flat_map(|all| all.range(first.clone()..));
+    let mut rest = rest.take_while(|((of, _), _)| namespace.is_none_or(|namespace| namespace == of));
+    let page = rest
+        .by_ref()
+        .take(limit.unwrap_or(usize::MAX))
+        .map(|(_, json)| json.text());
+    let items: Vec<_> = page
+        .filter(|json| selector.iter().all(|selector| selects(selector, json)))
+        .collect();
+    let metadata = json!({"continue": rest.next().map(|(key, _)| json!(key).to_string())});
+    Some(format!(
+        r#"{{"metadata":{metadata},"items":[{}]}}"#,
+        items.join(",")
+    ))
 }
 
 /// An extension is installed if the dump has one of its objects, or Drydock's `APIService`.

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drydock_drain::budgets;
 use drydock_drain::names::shown;
-use drydock_drain::preflight::{FoundPod, Selecting};
-use drydock_drain::{budgets, pod_fields};
+use drydock_drain::preflight::{PackedPod, Selecting};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
@@ -43,7 +43,11 @@ struct Pods {
 }
 
 /// What the dump lacks for a check of this namespace or of all, and why.
-pub(super) fn lacks(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -> Vec<(Subject, String)> {
+pub(super) fn lacks(
+    objects: &Objects,
+    pods: &[PackedPod],
+    namespace: Option<&str>,
+) -> Vec<(Subject, String)> {
     // An application owner may not read nodes, and gets the findings that need none, as from the cluster.
     let is_of_owner = namespace.is_some() && objects.contains_key("poddisruptionbudgets");
     let nodes = missing_nodes(objects, pods).filter(|_| !is_of_owner || objects.contains_key("nodes"));
@@ -73,7 +77,7 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
         None => objects
             .get("nodes")?
             .values()
-            .any(|json| json.contains("kubeletVersion")),
+            .any(|json| json.text().contains("kubeletVersion")),
     };
     let needs_others = namespace.is_none_or(|own| !seen.contains(own));
     let absent = if seen.contains(SYSTEM) {
@@ -86,9 +90,9 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
 }
 
 /// The nodes that pods run on and the dump lacks, and on how many nodes pods run. `None` if it has no nodes.
-fn unknown_nodes<'a>(objects: &Objects, pods: &'a [FoundPod]) -> Option<(BTreeSet<&'a str>, usize)> {
+fn unknown_nodes<'a>(objects: &Objects, pods: &'a [PackedPod]) -> Option<(BTreeSet<&'a str>, usize)> {
     let nodes = objects.get("nodes")?;
-    let mut named: BTreeSet<_> = pods.iter().map(|found| pod_fields::node(&found.pod)).collect();
+    let mut named: BTreeSet<_> = pods.iter().map(|pod| &*pod.resident.node).collect();
     named.remove("");
     let all = named.len();
     for (_, name) in nodes.keys() {
@@ -97,7 +101,7 @@ fn unknown_nodes<'a>(objects: &Objects, pods: &'a [FoundPod]) -> Option<(BTreeSe
     Some((named, all))
 }
 
-fn missing_nodes(objects: &Objects, pods: &[FoundPod]) -> Option<String> {
+fn missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
     let Some((unknown, all)) = unknown_nodes(objects, pods) else {
         return Some("not in the dump".to_owned());
     };
@@ -106,7 +110,7 @@ fn missing_nodes(objects: &Objects, pods: &[FoundPod]) -> Option<String> {
 }
 
 /// A node may have been deleted between two lists, but its absence can change the result.
-pub(super) fn few_missing_nodes(objects: &Objects, pods: &[FoundPod]) -> Option<String> {
+pub(super) fn few_missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
     let (unknown, all) = unknown_nodes(objects, pods)?;
     let (first, missing) = (shown(unknown.first()?), unknown.len());
     (missing * 2 <= all).then(|| {
@@ -114,13 +118,13 @@ pub(super) fn few_missing_nodes(objects: &Objects, pods: &[FoundPod]) -> Option<
     })
 }
 
-fn missing_pods(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -> Option<String> {
+fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) -> Option<String> {
     let counts = |resource: &str| {
         let all = objects.get(resource).into_iter().flatten();
         all.filter_map(|((namespace, _), json)| {
             Some((
                 namespace.as_str(),
-                serde_json::from_str::<Counting>(json).ok()?.status,
+                serde_json::from_str::<Counting>(&json.text()).ok()?.status,
             ))
         })
     };
@@ -133,11 +137,8 @@ fn missing_pods(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -
     for (name, status) in counts("poddisruptionbudgets") {
         namespaces.entry(name).or_default().of_budgets += u64::from(status.current_healthy);
     }
-    for found in pods.iter().filter(|found| !pod_fields::is_terminal(&found.pod)) {
-        namespaces
-            .entry(pod_fields::namespace(&found.pod))
-            .or_default()
-            .present += 1;
+    for pod in pods.iter().filter(|pod| !pod.resident.is_terminal) {
+        namespaces.entry(pod.resident.namespace()).or_default().present += 1;
     }
     namespaces.retain(|name, _| namespace.is_none_or(|own| own == *name));
     let (mut all, mut missing) = (0, 0);
@@ -158,10 +159,10 @@ fn missing_pods(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -
 }
 
 /// However few pods are missing, those of a PDB that allows no disruption decide the result.
-fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str>) -> Option<String> {
+fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) -> Option<String> {
     let all = objects.get("poddisruptionbudgets")?.iter();
     let closed = all.filter_map(|((within, name), json)| {
-        let budget: PodDisruptionBudget = serde_json::from_str(json).ok()?;
+        let budget: PodDisruptionBudget = serde_json::from_str(&json.text()).ok()?;
         let (status, selector) = (budget.status.as_ref()?, budgets::selector_of(&budget)?);
         let is_closed = status.expected_pods.max(status.current_healthy) > Some(0)
             && status.disruptions_allowed <= Some(0);
@@ -174,10 +175,10 @@ fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
         .map(|(within, .., labels)| (within.as_str(), labels.as_ref()));
     let index = Selecting::new(&required.collect::<Vec<_>>());
     let mut missed: BTreeMap<_, _> = closed.iter().enumerate().collect();
-    for pod in pods.iter().map(|found| &found.pod) {
-        for position in index.candidates(pod) {
+    for pod in pods.iter().map(|pod| &pod.resident) {
+        for position in index.candidates(&pod.metadata) {
             if let Some((_, _, selector, _)) = missed.get(&position)
-                && selector.matches(|key| pod_fields::label(pod, key))
+                && selector.matches(|key| pod.labels().get(key).map(String::as_str))
             {
                 missed.remove(&position);
             }
@@ -195,6 +196,6 @@ fn missing_blockers(objects: &Objects, pods: &[FoundPod], namespace: Option<&str
 fn missing_statuses(objects: &Objects) -> Option<String> {
     let mut found = objects.get("poddisruptionbudgets")?.values();
     found
-        .all(|json| is_manifest(json))
+        .all(|json| is_manifest(&json.text()))
         .then(|| "the dump has only their manifests".to_owned())
 }

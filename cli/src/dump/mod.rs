@@ -20,8 +20,9 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use drydock_drain::names::shown;
-use drydock_drain::pod_fields;
-use drydock_drain::preflight::FoundPod;
+use drydock_drain::packed::{Packed, Packer};
+use drydock_drain::preflight::{FoundPod, PackedPod, PodPacker};
+use drydock_drain::{pod_fields, trim};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
@@ -69,14 +70,18 @@ struct List<'a> {
 #[derive(Default)]
 pub(crate) struct Dump {
     objects: Objects,
-    /// The pods again, parsed. They share their JSON with `objects`.
-    pods: Vec<FoundPod>,
+    /// The pods again. They share their JSON with `objects`.
+    pods: Vec<PackedPod>,
     /// Their positions. A map of the pods themselves would be half empty, and they are large.
     positions: BTreeMap<Key, usize>,
     /// The pods of the current file that have no status, each with its line. Another file may have them running.
     manifests: Vec<(Key, usize)>,
     /// Items whose kind only their list has, which may come after them. Each has its line.
-    unnamed: Vec<(Box<str>, usize)>,
+    unnamed: Vec<(Packed, usize)>,
+    packer: Packer,
+    pod_packer: PodPacker,
+    /// Whether a pod has a resourceVersion.
+    has_stored_pods: bool,
     bytes: u64,
     count: usize,
     /// The latest time that Kubernetes has written into an object.
@@ -91,7 +96,7 @@ pub(crate) struct Dump {
 pub(crate) struct Opened {
     pub(crate) session: Session,
     /// All pods, which are too large to be listed through the session.
-    pub(crate) pods: Vec<FoundPod>,
+    pub(crate) pods: Vec<PackedPod>,
     /// The kinds of which it has no object. The cluster may have some.
     pub(crate) absent_kinds: Vec<&'static str>,
     /// What it is known to leave out, and how that shows.
@@ -131,11 +136,10 @@ impl Dump {
 
     /// A manifest protects nothing until it is applied. In a made-up or redacted dump, manifests cannot be told from the rest.
     fn drop_unapplied(&mut self) {
-        let is_stored = |found: &FoundPod| found.pod.metadata.resource_version.is_some();
-        if self.pods.iter().any(is_stored) {
+        if self.has_stored_pods {
             self.objects.retain(|plural, all| {
                 if PROTECTING.contains(plural) {
-                    all.retain(|_, json| !versions::is_manifest(json));
+                    all.retain(|_, json| !versions::is_manifest(&json.text()));
                 }
                 !all.is_empty()
             });
@@ -226,19 +230,24 @@ impl Dump {
                 self.manifests.push((key, line));
                 return Ok(());
             }
-            (key, found.json(), Some(found))
+            let packed = self.pod_packer.pack(&found);
+            (key, packed.json(), Some((found, packed)))
         } else {
+            let json = trim::json(&json);
             validate(&json).map_err(invalid)?;
             let object: Dated = parse(&json, line)?;
             self.time = self.time.max(object.time(kind));
             (
                 (object.metadata.namespace, object.metadata.name),
-                json.into(),
+                self.packer.pack(&json),
                 None,
             )
         };
         let all = self.objects.entry(&resource.plural).or_default();
-        match all.get(&key).map(|earlier| versions::choose(earlier, &json)) {
+        match all
+            .get(&key)
+            .map(|earlier| versions::choose(&earlier.text(), &json.text()))
+        {
             Some(Choice::Earlier) => return Ok(()),
             Some(Choice::Ambiguous) => {
                 let name = format!("{}/{}", shown(&key.0), shown(&key.1));
@@ -249,14 +258,15 @@ impl Dump {
             }
             Some(Choice::Later) | None => all.insert(key, json),
         };
-        if let Some(found) = pod {
-            self.add_pod(found);
+        if let Some((found, packed)) = pod {
+            self.add_pod(&found, packed);
         }
         Ok(())
     }
 
-    fn add_pod(&mut self, found: FoundPod) {
+    fn add_pod(&mut self, found: &FoundPod, packed: PackedPod) {
         let pod = &found.pod;
+        self.has_stored_pods |= pod.metadata.resource_version.is_some();
         let conditions = pod
             .status
             .iter()
@@ -268,10 +278,10 @@ impl Dump {
                 .map(|time| time.0)
                 .max(),
         );
-        let position = *self.positions.entry(pod_key(&found)).or_insert(self.pods.len());
+        let position = *self.positions.entry(pod_key(found)).or_insert(self.pods.len());
         match self.pods.get_mut(position) {
-            Some(earlier) => *earlier = found,
-            None => self.pods.push(found),
+            Some(earlier) => *earlier = packed,
+            None => self.pods.push(packed),
         }
     }
 
@@ -324,7 +334,7 @@ impl Sink for Dump {
         if let Some(kind) = head.kind.as_str() {
             return self.add(head.api_version.as_str().unwrap_or_default(), kind, json, line);
         }
-        self.unnamed.push((json.into(), line));
+        self.unnamed.push((self.packer.pack(&trim::json(json)), line));
         self.within_limit(self.unnamed.len())
     }
 
@@ -359,7 +369,7 @@ impl Sink for Dump {
         }
         items
             .into_iter()
-            .try_for_each(|(json, line)| self.add(api_version, kind, &json, line))
+            .try_for_each(|(json, line)| self.add(api_version, kind, &json.text(), line))
     }
 }
 

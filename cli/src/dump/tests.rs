@@ -33,7 +33,7 @@ fn read(bytes: &[u8]) -> Result<Dump, Fault> {
 #[track_caller]
 fn has_both_pods(bytes: &[u8]) {
     let dump = read(bytes).unwrap();
-    let pods: Vec<Value> = dump.pods.iter().map(FoundPod::object).collect();
+    let pods: Vec<Value> = dump.pods.iter().map(|pod| pod.unpack().object()).collect();
     assert_eq!(
         json!([pods[0]["metadata"], pods[1]["metadata"]]),
         json!([pod("a")["metadata"], pod("b")["metadata"]])
@@ -252,7 +252,7 @@ fn an_object_of_the_cluster_wins_over_its_manifest_and_two_are_ambiguous() {
     let kept = |first: &Value, second: &Value| {
         let dump = read(format!("{first}{second}").as_bytes())?;
         let json = dump.objects["poddisruptionbudgets"].values().next().unwrap();
-        Ok::<Value, Fault>(serde_json::from_str(json).unwrap())
+        Ok::<Value, Fault>(serde_json::from_str(&json.text()).unwrap())
     };
     for live in [budget(Some("7"), None), budget(None, Some(1))] {
         for other in [budget(None, None), budget(None, Some(0)), live.clone()] {
@@ -274,7 +274,7 @@ fn an_object_of_the_cluster_wins_over_its_manifest_and_two_are_ambiguous() {
     let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": pod("a")["metadata"]});
     fs::write(&file, format!("{manifest}{}{manifest}", pod("a"))).unwrap();
     let dump = Dump::read(&[file.path().to_owned()]).unwrap();
-    assert_eq!(pod_fields::phase(&dump.pods[0].pod), "Running");
+    assert_eq!(pod_fields::phase(&dump.pods[0].unpack().pod), "Running");
 }
 
 #[tokio::test]
@@ -429,4 +429,21 @@ fn a_node_that_only_pods_refer_to_is_named() {
     };
     assert_eq!(warning("Node"), None);
     assert!(warning("Nod").unwrap().contains("node-b"));
+}
+
+#[tokio::test]
+async fn a_dump_is_listed_page_by_page() {
+    let services = ["a1", "b1", "b2", "b3", "c1"].map(|name| {
+json!({"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": name[..1], "name": name}})
+});
+    let dump = read(json!(services).to_string().as_bytes()).unwrap();
+    let mut session = dump
+        .open(None, SameCluster::default(), Timestamp::UNIX_EPOCH)
+        .session;
+    session.chunk_size = 2;
+    for (namespace, expected) in [(None, "a1b1b2b3c1"), (Some("b"), "b1b2b3"), (Some("bb"), "")] {
+        let found: Vec<k8s_openapi::api::core::v1::Service> = session.all(namespace).await.unwrap();
+        let names: String = found.into_iter().filter_map(|one| one.metadata.name).collect();
+        assert_eq!(names, expected);
+    }
 }

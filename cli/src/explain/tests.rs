@@ -165,8 +165,9 @@ impl Scene {
         assert!(text.contains(words) && !text.contains(but_not), "{text}");
     }
 
+    /// Every scene also shows that the neighbours that are left out change nothing.
     fn explain(&self) -> Explanation {
-        explain(&Facts {
+        let whole = Facts {
             pod: self.pod.as_ref(),
             request: self.request.as_ref(),
             node: Some(&self.node),
@@ -175,7 +176,19 @@ impl Scene {
             surroundings: &self.surroundings,
             controller_down: self.controller_down,
             now: now(),
-        })
+        };
+        let mut trimmed = self.surroundings.clone();
+        trimmed
+            .neighbours
+            .retain(drydock_drain::explain::neighbour_filter(std::slice::from_ref(
+                &whole,
+            )));
+        let explanation = explain(&Facts {
+            surroundings: &trimmed,
+            ..whole
+        });
+        assert_eq!(json!(explanation), json!(explain(&whole)));
+        explanation
     }
 
     #[track_caller]
@@ -455,6 +468,9 @@ fn an_only_writer_is_offered_the_opt_in_where_that_helps_and_never_a_second_repl
         Workloads::new(&[typed(web)], &[], &[], &[])
     };
     scene.surroundings.workloads = web("nfs", json!({}));
+    scene.surroundings.is_surge_off = true;
+    scene.says("PDB", "surge=true");
+    scene.surroundings.is_surge_off = false;
     scene.says("kubectl annotate deployment/web -n shop", "2 replicas");
     scene.request = None;
     scene.surroundings.workloads = web("persistentVolumeClaim", json!({"claimName": "a"}));
@@ -662,6 +678,22 @@ fn a_pod_that_comes_back_names_its_workload_and_the_toleration() {
     scene.says("tolerations/1", "tolerations/0");
     scene.surroundings.workloads = database(&json!({"meta.helm.sh/release-name": "db"}));
     scene.says("Helm manages it", "kubectl patch");
+}
+
+#[test]
+fn a_surge_is_limited_by_its_timeout_and_by_heartbeats_only_once_it_is_silent() {
+    use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
+    for name in [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR] {
+        let scene = |status: Value| {
+            let request = json!(request(1, &status))
+                .to_string()
+                .replace("surge.example.com", name);
+            Scene::new(Some(pod(&json!({}))), serde_json::from_str(&request).unwrap())
+        };
+        scene(json!({})).says("surge-timeout", "Without a heartbeat");
+        scene(json!({"conditions": blocked("InterceptorSilent", "")}))
+            .says("Without a heartbeat", "surge-timeout");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! of users.
 
 use drydock_client::evictionhook::NAME_LABEL;
-use drydock_client::evictionrequest::RESTORED_ANNOTATION;
+use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, RESTORED_ANNOTATION};
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use super::{
 use crate::hints::hint;
 use crate::node_drain::terms;
 use crate::pods::{self, ComesBack};
-use crate::surge::Detachment;
+use crate::surge::{Detachment, TIMEOUT_ANNOTATION};
 use crate::times::until;
 use crate::workloads::owner;
 use crate::{budgets, pod_fields, shell};
@@ -416,9 +416,17 @@ impl Case<'_> {
             .iter()
             .find(|turn| turn.state == TurnState::Active);
         let deadline = active.and_then(|turn| turn.deadline);
+        // A surge that is not reported as silent sends heartbeats until its own timeout.
+        let is_surging = self.explanation.blocked.is_none()
+            && active
+                .is_some_and(|turn| [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR].contains(&turn.name.as_str()));
         if let Some(next) = deadline.and_then(|at| until(at, self.facts.now)) {
             let text = if deadline == self.facts.request.and_then(terms::deadline) {
                 format!("It is skipped in {next}, at a requester's deadline.")
+            } else if is_surging {
+                format!(
+                    "The surge's timeout limits the wait. The annotation {TIMEOUT_ANNOTATION} changes it."
+                )
             } else {
                 format!("Without a heartbeat, it is skipped in {next}.")
             };

@@ -4,6 +4,7 @@ mod advice;
 mod blocked;
 mod budget;
 mod hooks;
+mod neighbours;
 mod order;
 mod replacement;
 mod second_writer;
@@ -26,6 +27,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::blocked::Blocked;
+pub use self::neighbours::neighbour_filter;
 pub(crate) use self::order::why_it_stays;
 pub use self::replacement::awaited_pod;
 pub use self::steps::{Advice, does, patch, says};
@@ -76,7 +78,7 @@ impl Facts<'_> {
 /// The objects around a pod, as far as they could be read.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
-    /// The pods of its namespace.
+    /// The pods of its namespace, or at least those that pass [`neighbour_filter`].
     pub neighbours: Vec<Pod>,
     /// The pods on its node, or on all nodes of the drain.
     pub on_nodes: Vec<Pod>,
@@ -86,6 +88,8 @@ pub struct Surroundings {
     pub workloads: Workloads,
     /// The claims of its namespace, if it writes to a shared volume.
     pub claims: Vec<PersistentVolumeClaim>,
+    /// Whether the controller is known to run with `--surge=off`, if the pod writes to such a volume.
+    pub is_surge_off: bool,
     /// The Events of the [`awaited_pod`].
     pub events: Vec<Event>,
     /// The hooks of its namespace.

@@ -10,6 +10,9 @@ use crate::workloads::owner;
 use crate::{pod_fields, shell};
 
 pub(super) fn advice(facts: &Facts<'_>) -> Option<Advice> {
+    if facts.surroundings.is_surge_off {
+        return None;
+    }
     let pod = facts.pod.filter(|pod| !surge::is_marked(&pod.metadata))?;
     let workload = facts.surroundings.workloads.of(pod);
     let workload = workload.filter(|one| surge::opt_in(&one.metadata) != Ok(Some(false)))?;

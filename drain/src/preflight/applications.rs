@@ -5,27 +5,29 @@ use std::collections::{BTreeSet, HashMap};
 use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::disruptions::Budgets;
 use super::facts::Facts;
-use crate::{budgets, operators, pod_fields, pods};
+use super::index::namespace;
+use super::resident::Resident;
+use crate::{budgets, operators, pods};
 
 /// The namespace, kind and name of an owner.
 type Owner<'a> = (&'a str, &'a str, &'a str);
 
-fn owner<'a>(pod: &'a Pod, reference: &'a OwnerReference) -> Owner<'a> {
-    (pod_fields::namespace(pod), &reference.kind, &reference.name)
+fn owner<'a>(pod: &'a ObjectMeta, reference: &'a OwnerReference) -> Owner<'a> {
+    (namespace(pod), &reference.kind, &reference.name)
 }
 
 /// The PDB and the custom owner that the pod shares with the others of its application.
 fn application<'a>(
     facts: &'a Facts,
-    pod: &'a Pod,
+    pod: &'a ObjectMeta,
     budget: &'a PodDisruptionBudget,
 ) -> Option<(&'a str, Owner<'a>)> {
     let of_budget = operators::custom_owner(&budget.metadata);
-    let shared = if let Some(workload) = facts.workloads.of(pod) {
+    let shared = if let Some(workload) = facts.workloads.of_metadata(pod) {
         // An operator may put a resource of its own between the application and each member.
         let own = operators::custom_owner(&workload.metadata)?;
         owner(pod, of_budget.unwrap_or(own))
@@ -33,22 +35,22 @@ fn application<'a>(
         // The pod's controller is not read, so its owner is taken to be that of the PDB.
         owner(pod, reference)
     } else {
-        (
-            pod_fields::namespace(pod),
-            operators::of_pod(pod)?.kind.as_str(),
-            "",
-        )
+        (namespace(pod), operators::of_pod(pod)?.kind.as_str(), "")
     };
     Some((budgets::name(budget), shared))
 }
 
 /// Whatever may own further instances of the pod's application.
-fn owners<'a>(facts: &'a Facts, pod: &'a Pod, budgets: &[&'a PodDisruptionBudget]) -> BTreeSet<Owner<'a>> {
+fn owners<'a>(
+    facts: &'a Facts,
+    pod: &'a ObjectMeta,
+    budgets: &[&'a PodDisruptionBudget],
+) -> BTreeSet<Owner<'a>> {
     let of_budgets = budgets
         .iter()
         .filter_map(|budget| operators::custom_owner(&budget.metadata));
     let custom = of_budgets.chain(operators::above(pod, &facts.workloads));
-    let workload = pods::workload(&pod.metadata).map(|(kind, name)| (pod_fields::namespace(pod), kind, name));
+    let workload = pods::workload(pod).map(|(kind, name)| (namespace(pod), kind, name));
     custom
         .map(|reference| owner(pod, reference))
         .chain(workload)
@@ -64,22 +66,18 @@ pub(super) struct Applications<'a> {
 }
 
 impl<'a> Applications<'a> {
-    pub(super) fn new(facts: &'a Facts, budgets: &Budgets<'a>, all_pods: &[&'a Pod]) -> Self {
+    pub(super) fn new(facts: &'a Facts, budgets: &Budgets<'a>, all_pods: &[&'a Resident]) -> Self {
         let (mut ready, mut instances) = (HashMap::new(), HashMap::new());
-        for pod in all_pods
-            .iter()
-            .copied()
-            .filter(|pod| !pod_fields::is_terminal(pod))
-        {
-            let selecting = budgets.of(pod);
+        for pod in all_pods.iter().copied().filter(|pod| !pod.is_terminal) {
+            let selecting = budgets.of_metadata(&pod.metadata);
             if let [budget] = selecting.as_slice()
-                && pod_fields::is_ready(pod)
-                && let Some(application) = application(facts, pod, budget)
+                && pod.is_ready
+                && let Some(application) = application(facts, &pod.metadata, budget)
             {
                 *ready.entry(application).or_default() += 1;
             }
-            if claims(pod).next().is_some() {
-                for owner in owners(facts, pod, &selecting) {
+            if pod.has_claim {
+                for owner in owners(facts, &pod.metadata, &selecting) {
                     *instances.entry(owner).or_default() += 1;
                 }
             }
@@ -93,7 +91,7 @@ impl<'a> Applications<'a> {
 
     /// How many pods of the pod's application are ready; 0 if it belongs to none.
     pub(super) fn ready(&self, pod: &Pod, budget: &PodDisruptionBudget) -> usize {
-        let application = application(self.facts, pod, budget);
+        let application = application(self.facts, &pod.metadata, budget);
         application
             .and_then(|application| self.ready.get(&application).copied())
             .unwrap_or_default()
@@ -105,6 +103,6 @@ impl<'a> Applications<'a> {
         let has_one = |owner| self.instances.get(owner).is_none_or(|count| *count == 1);
         claims(pod).next().is_some()
             && expected <= Some(1)
-            && owners(self.facts, pod, &[budget]).iter().all(has_one)
+            && owners(self.facts, &pod.metadata, &[budget]).iter().all(has_one)
     }
 }

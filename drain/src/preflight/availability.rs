@@ -92,7 +92,7 @@ pub(super) fn with_opt_in(
     };
     finding.cause = format!("{}, and {}", finding.summary(), no_second_writer(volume));
     finding.message = format!("{} The pod is not surged: {skip}.", finding.message);
-    if operators::above(pod, &cluster.facts.workloads).is_some() {
+    if operators::above(&pod.metadata, &cluster.facts.workloads).is_some() {
         return finding;
     }
     finding.with_remedy(
@@ -135,7 +135,7 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
         SurgeOutcome::Skipped(Skip::Off | Skip::RolloutsOff) => {
             "Let Drydock surge it: see surge.mode and surge.argoRollouts in the chart."
         }
-        _ if operators::above(last.pod, &cluster.facts.workloads).is_some() => {
+        _ if operators::above(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
             "Through its operator, run a second replica with a PDB, if it supports that."
         }
         SurgeOutcome::Skipped(Skip::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {

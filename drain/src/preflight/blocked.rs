@@ -1,30 +1,29 @@
 //! The nodes that a rollout takes later, by the rules that its controller follows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::cluster::Cluster;
 use super::facts::Facts;
-use super::found_pod::FoundPod;
-use super::index::by_namespace;
+use super::resident::{PackedPod, Resident};
 use super::scope::{Drain, SchedulingOrder};
 use super::simulation::Simulation;
-use crate::budgets::{self, Health};
 use crate::plan::Rules;
 use crate::pod_fields;
-use crate::pods::Profile;
 use crate::rollout::{BlockedNodes, Guarded};
 
 /// The nodes with a pod whose PDB allows no disruption, and that no surge frees.
 #[must_use]
 pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
     let (cluster, rules) = (Cluster::new(facts, now), Rules::of(&facts.spec));
-    let would_surge = |found: &&FoundPod| {
+    let would_surge = |pod: &&PackedPod| {
+        let found = &pod.unpack();
         let drain = Drain {
             rules: &rules,
             nodes: BTreeSet::from([pod_fields::node(&found.pod)]),
-            pods: &[*found],
+            pods: &[found],
             spares: &[],
             is_plain: false,
             order: SchedulingOrder::InTurn,
@@ -34,13 +33,22 @@ pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
             .surge_context(found)
             .would_surge(found, &facts.interceptors(found))
     };
-    let pods = by_namespace(&facts.pods, |found| &found.pod.metadata);
+    let mut by_budget: HashMap<_, Vec<_>> = HashMap::new();
+    for pod in &facts.pods {
+        for budget in cluster.budgets.of_metadata(&pod.resident.metadata) {
+            by_budget.entry(std::ptr::from_ref(budget)).or_default().push(pod);
+        }
+    }
     let mut blocked = BlockedNodes::default();
     for budget in &facts.budgets {
-        let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
-        let mut selected = pods.get(namespace).cloned().unwrap_or_default();
-        selected.retain(|found| budgets::selects(budget, namespace, Profile::of(&found.pod).labels));
-        let guarded: Vec<_> = selected.iter().map(|found| guarded(found)).collect();
+        let selected = by_budget.remove(&std::ptr::from_ref(budget)).unwrap_or_default();
+        let named: Vec<_> = selected.iter().map(|pod| with_name(&pod.resident)).collect();
+        let guarded = selected.iter().zip(&named).map(|(pod, metadata)| Guarded {
+            metadata,
+            node: Some(&pod.resident.node),
+            health: pod.resident.health,
+        });
+        let guarded: Vec<_> = guarded.collect();
         blocked.add(budget, &guarded, false, |index| {
             selected.get(index).is_some_and(would_surge)
         });
@@ -48,10 +56,9 @@ pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
     blocked.names
 }
 
-fn guarded(found: &FoundPod) -> Guarded<'_> {
-    Guarded {
-        metadata: &found.pod.metadata,
-        node: Some(pod_fields::node(&found.pod)),
-        health: Health::of(&found.pod),
+fn with_name(pod: &Resident) -> ObjectMeta {
+    ObjectMeta {
+        name: Some(pod.name.to_string()),
+        ..ObjectMeta::clone(&pod.metadata)
     }
 }

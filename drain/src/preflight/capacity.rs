@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use super::alike::{Alike, is_open, name};
 use super::facts::Facts;
 use super::index::Labelled;
-use super::resources::{Amounts, HOST_PORT, ONE, amounts, merge, requests};
+use super::resident::Resident;
+use super::resources::{Amounts, HOST_PORT, ONE, amounts, merge};
 use crate::pod_fields;
 
 /// A node that takes pods.
@@ -34,9 +35,12 @@ impl<'a> OpenNode<'a> {
         }
     }
 
-    pub(super) fn add(&mut self, pod: &Pod) {
-        let used = self.used.entry(priority(pod)).or_default();
-        merge(used, requests(pod), i128::saturating_add);
+    pub(super) fn add(&mut self, priority: i32, requests: Amounts) {
+        merge(
+            self.used.entry(priority).or_default(),
+            requests,
+            i128::saturating_add,
+        );
     }
 
     /// A resource that is short with these further pods, even after preempting the pods below this priority.
@@ -64,13 +68,6 @@ impl<'a> OpenNode<'a> {
     }
 }
 
-pub(super) fn priority(pod: &Pod) -> i32 {
-    pod.spec
-        .as_ref()
-        .and_then(|spec| spec.priority)
-        .unwrap_or_default()
-}
-
 pub(super) struct Capacity<'a> {
     /// Empty if the nodes cannot be listed.
     pub(super) nodes: BTreeMap<&'a str, &'a Node>,
@@ -83,7 +80,7 @@ pub(super) struct Capacity<'a> {
 }
 
 impl<'a> Capacity<'a> {
-    pub(super) fn new(facts: &'a Facts, pods: &[&'a Pod]) -> Self {
+    pub(super) fn new(facts: &'a Facts, pods: &[&'a Resident]) -> Self {
         let alike = Alike::new(&facts.all_nodes);
         let mut open = BTreeMap::new();
         for (group, nodes) in alike.groups.iter().enumerate() {
@@ -93,10 +90,10 @@ impl<'a> Capacity<'a> {
         }
         let mut labelled = Labelled::default();
         for pod in pods.iter().copied() {
-            if !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none() {
+            if !pod.is_terminal && pod.metadata.deletion_timestamp.is_none() {
                 labelled.add(pod);
-                if let Some(node) = open.get_mut(pod_fields::node(pod)) {
-                    node.add(pod);
+                if let Some(node) = open.get_mut(&*pod.node) {
+                    node.add(pod.priority, Amounts::clone(&pod.requests));
                 }
             }
         }
@@ -111,6 +108,10 @@ impl<'a> Capacity<'a> {
     }
 
     pub(super) fn node_of(&self, pod: &Pod) -> Option<&'a Node> {
-        self.nodes.get(pod_fields::node(pod)).copied()
+        self.node(pod_fields::node(pod))
+    }
+
+    pub(super) fn node(&self, name: &str) -> Option<&'a Node> {
+        self.nodes.get(name).copied()
     }
 }

@@ -12,16 +12,17 @@ pub use super::accepted::{IGNORE_ANNOTATION, Ignore, InvalidIgnore};
 pub use super::assumptions::Assumption;
 use super::cluster::Cluster;
 use super::facts::Facts;
-use super::found_pod::FoundPod;
 use super::outcome::{Judge, Judged};
 pub use super::outcome::{NEVER_BEGUN, Outcome};
+use super::replaced::Tied;
 use super::report::Severity::Warns;
 use super::report::{Finding, Report};
+use super::resident::PackedPod;
 use super::scope::{Drain, SchedulingOrder};
 pub use super::upgrader::Bridge;
 use super::upgrader::{self, Columns};
 use super::walk::{Walk, walk};
-use super::{nodes, pools, replaced};
+use super::{nodes, pools};
 use crate::checks::Check;
 use crate::plan::Rules;
 use crate::{budgets, names, pod_fields, pods};
@@ -150,6 +151,20 @@ fn key(pod: &Pod) -> Key {
     (pod_fields::namespace(pod).to_owned(), name)
 }
 
+fn by_node(facts: &Facts) -> BTreeMap<&str, Vec<&PackedPod>> {
+    let mut by_node: BTreeMap<_, _> = facts
+        .nodes
+        .iter()
+        .map(|name| (name.as_str(), Vec::new()))
+        .collect();
+    for pod in &facts.pods {
+        if let Some(pods) = by_node.get_mut(&*pod.resident.node) {
+            pods.push(pod);
+        }
+    }
+    by_node
+}
+
 /// Predicts an upgrade of [`Facts::nodes`]. [`Facts::spec`] has the options of Drydock's drains.
 #[must_use]
 pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
@@ -159,18 +174,16 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
         daemon_set_pods: Some(DaemonSetPods::Ignore),
         ..NodeMaintenanceSpec::default()
     });
-    let mut by_node: BTreeMap<&str, Vec<&FoundPod>> = facts
-        .nodes
-        .iter()
-        .map(|name| (name.as_str(), Vec::new()))
-        .collect();
-    for found in &facts.pods {
-        if let Some(pods) = by_node.get_mut(pod_fields::node(&found.pod)) {
-            pods.push(found);
-        }
-    }
+    let (by_node, mut tied) = (by_node(facts), Tied::default());
     let (mut effects, mut report) = (Effects::new(&cluster, scenario), Report::default());
-    for (name, pods) in &by_node {
+    for (name, packed) in &by_node {
+        let unpacked: Vec<_> = packed.iter().map(|pod| pod.unpack()).collect();
+        let pods = &Vec::from_iter(&unpacked);
+        if scenario.spare_nodes > 0 {
+            for (packed, found) in packed.iter().zip(pods) {
+                tied.count(&cluster, packed, &found.pod);
+            }
+        }
         let node = cluster.capacity.nodes.get(name).copied();
         let of_others = node.filter(|_| !scenario.is_rollout);
         for finding in nodes::state(facts, name, node)
@@ -220,9 +233,7 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
             .extend(needs_device.then_some(Assumption::Devices));
         effects.add(columns);
     }
-    if scenario.spare_nodes > 0 {
-        effects.add_replaced_nodes();
-    }
+    effects.add_replaced_nodes(&tied);
     let (workloads, assumptions) = effects.finish();
     Upgrade {
         nodes: by_node.len(),
@@ -238,8 +249,8 @@ struct Effects<'a> {
     cluster: &'a Cluster<'a>,
     judge: Judge<'a>,
     scenario: &'a Scenario,
-    /// By workload, each effect with its nodes.
-    all: BTreeMap<Key, BTreeMap<Effect, BTreeSet<String>>>,
+    /// By workload, each effect with its nodes. Boxed, since even a map of one has room for eleven.
+    all: BTreeMap<Key, BTreeMap<Box<Effect>, BTreeSet<String>>>,
     /// By workload, how many of its pods a hook lets be unavailable.
     group_limits: BTreeMap<Key, usize>,
     assumptions: BTreeSet<Assumption>,
@@ -323,18 +334,17 @@ impl<'a> Effects<'a> {
         first
     }
 
-    fn add_replaced_nodes(&mut self) {
-        let (cluster, members) = (self.cluster, replaced::members(self.cluster));
+    fn add_replaced_nodes(&mut self, tied: &Tied<'_>) {
         let left_out = self.scenario.bridge.as_ref().map(|bridge| &bridge.left_out);
-        let group_limit = |pod: &Pod| {
+        for packed in &tied.pods {
+            let pod = &packed.unpack().pod;
             let is_bridged = left_out.is_none_or(|names| !names.contains(pod_fields::namespace(pod)));
-            self.group_limits.get(&key(pod)).copied().filter(|_| is_bridged)
-        };
-        let ours = replaced::judge(cluster, &members, group_limit);
-        self.add(Columns {
-            plain: replaced::judge(cluster, &members, |_| None),
-            ours,
-        });
+            let group_limit = self.group_limits.get(&key(pod)).copied().filter(|_| is_bridged);
+            self.add(Columns {
+                plain: tied.judge(self.cluster, pod, None),
+                ours: tied.judge(self.cluster, pod, group_limit),
+            });
+        }
     }
 
     fn add(&mut self, columns: Columns<'_>) {
@@ -395,7 +405,12 @@ impl<'a> Effects<'a> {
             command: finding.command,
             is_warning: judged.is_warning,
         };
-        let nodes = self.all.entry(key).or_default().entry(effect).or_default();
+        let nodes = self
+            .all
+            .entry(key)
+            .or_default()
+            .entry(Box::new(effect))
+            .or_default();
         nodes.insert(pod_fields::node(pod).to_owned());
     }
 
@@ -414,7 +429,7 @@ impl<'a> Effects<'a> {
         let workloads = self.all.into_iter().map(|((namespace, name), effects)| {
             let findings: Vec<_> = effects
                 .into_iter()
-                .map(|(effect, nodes)| Effect { nodes, ..effect })
+                .map(|(effect, nodes)| Effect { nodes, ..*effect })
                 .collect();
             let worst = |with| {
                 let first = findings.iter().find(|one| one.with == with && !one.is_accepted);

@@ -13,9 +13,10 @@ use super::facts::Facts;
 use super::hooks::AllHooks;
 use super::index::{Selecting, namespace};
 use super::requests::Requests;
-use super::serving::{Ready, serving_workload};
+use super::resident::can_finish;
+use super::serving::{Ready, served_by};
 use super::webhooks::Webhooks;
-use crate::{busy, surge};
+use crate::surge;
 
 pub(super) struct Cluster<'a> {
     pub(super) facts: &'a Facts,
@@ -39,7 +40,7 @@ impl<'a> Cluster<'a> {
     pub(super) fn new(facts: &'a Facts, now: Timestamp) -> Self {
         let pods = facts.every_pod();
         let mut ready = Ready::new();
-        for key in pods.iter().copied().filter_map(serving_workload) {
+        for key in pods.iter().copied().filter_map(served_by) {
             *ready.entry(key).or_default() += 1;
         }
         let claims = |is_kept: fn(&PersistentVolumeClaim) -> bool| {
@@ -74,7 +75,7 @@ impl<'a> Cluster<'a> {
     /// The first Service that selects the pod.
     pub(super) fn service_of(&self, pod: &Pod) -> Option<&'a Service> {
         let labels = pod.metadata.labels.as_ref()?;
-        let positions = self.services.candidates(pod).into_iter();
+        let positions = self.services.candidates(&pod.metadata).into_iter();
         let mut services = positions.filter_map(|position| self.facts.services.get(position));
         services.find(|one| surge::is_backend(one, labels))
     }
@@ -92,10 +93,6 @@ impl<'a> Cluster<'a> {
     pub(super) fn may_run_to_an_end(&self, pod: &Pod) -> bool {
         can_finish(pod) && !self.is_behind_service(pod)
     }
-}
-
-pub(super) fn can_finish(pod: &Pod) -> bool {
-    busy::can_finish(pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref()))
 }
 
 fn is_shared(claim: &PersistentVolumeClaim) -> bool {

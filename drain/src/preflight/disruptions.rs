@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::reason::Reason;
 use drydock_machinery::selector::Selector;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -13,13 +13,11 @@ use super::facts::Facts;
 use super::index::{Selecting, namespace};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
+use super::resident::{Resident, stuck_after};
 use crate::budgets::{self, Health, Verdict};
 use crate::checks::Check;
 use crate::names::shown;
-use crate::{pod_fields, pods, shell, surge};
-
-/// A pod that is unready for longer is not expected to recover by itself.
-const STARTUP: SignedDuration = SignedDuration::from_mins(10);
+use crate::{pod_fields, pods, shell};
 
 /// Why a PDB keeps a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,19 +132,6 @@ fn lacks_scale(pod: &Pod) -> bool {
     pods::workload(&pod.metadata).is_none_or(|(kind, _)| ["DaemonSet", "Job"].contains(&kind))
 }
 
-pub(super) fn is_stuck(pod: &Pod, now: Timestamp) -> bool {
-    let containers = pod
-        .status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().flatten());
-    let mut waiting = containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
-    let unready = pod_fields::condition(pod, "Ready").filter(|one| one.status != "True");
-    let since = unready.and_then(|one| one.last_transition_time.as_ref());
-    pod_fields::unschedulable(pod).is_some()
-        || waiting.any(|reason| surge::is_start_failure(reason))
-        || since.is_some_and(|since| now.duration_since(since.0) > STARTUP)
-}
-
 struct Account<'a> {
     budget: &'a PodDisruptionBudget,
     selector: Selector,
@@ -155,8 +140,9 @@ struct Account<'a> {
 }
 
 impl Account<'_> {
-    fn selects(&self, pod: &Pod) -> bool {
-        self.selector.matches(|key| pod_fields::label(pod, key))
+    fn selects(&self, pod: &ObjectMeta) -> bool {
+        self.selector
+            .matches(|key| pod.labels.as_ref()?.get(key).map(String::as_str))
     }
 
     /// The response of the eviction API with so many more healthy pods.
@@ -193,7 +179,7 @@ pub(super) struct Budgets<'a> {
 }
 
 impl<'a> Budgets<'a> {
-    pub(super) fn new(facts: &'a Facts, all_pods: &[&Pod], now: Timestamp) -> Self {
+    pub(super) fn new(facts: &'a Facts, all_pods: &[&Resident], now: Timestamp) -> Self {
         let (mut accounts, mut required) = (Vec::new(), Vec::new());
         for budget in &facts.budgets {
             if let Some(selector) = budgets::selector_of(budget) {
@@ -214,13 +200,12 @@ impl<'a> Budgets<'a> {
             // A StatefulSet replaces a pod only once it is gone; others have done so already.
             let is_replaced = pod.metadata.deletion_timestamp.is_some()
                 && pods::controller(&pod.metadata).is_none_or(|owner| owner.kind != "StatefulSet");
-            if !(pod_fields::is_ready(pod)
-                || pod_fields::is_terminal(pod)
-                || is_replaced
-                || is_stuck(pod, now))
-            {
-                for position in index.candidates(pod) {
-                    if let Some(account) = accounts.get_mut(position).filter(|one| one.selects(pod)) {
+            if !(pod.is_ready || pod.is_terminal || is_replaced || pod.is_stuck(now)) {
+                for position in index.candidates(&pod.metadata) {
+                    if let Some(account) = accounts
+                        .get_mut(position)
+                        .filter(|one| one.selects(&pod.metadata))
+                    {
                         account.starting += 1;
                     }
                 }
@@ -229,13 +214,17 @@ impl<'a> Budgets<'a> {
         Self { accounts, index, now }
     }
 
-    fn selecting(&self, pod: &Pod) -> Vec<(usize, &Account<'a>)> {
+    fn selecting(&self, pod: &ObjectMeta) -> Vec<(usize, &Account<'a>)> {
         let positions = self.index.candidates(pod).into_iter();
         let accounts = positions.filter_map(|position| Some((position, self.accounts.get(position)?)));
         accounts.filter(|(_, account)| account.selects(pod)).collect()
     }
 
     pub(super) fn of(&self, pod: &Pod) -> Vec<&'a PodDisruptionBudget> {
+        self.of_metadata(&pod.metadata)
+    }
+
+    pub(super) fn of_metadata(&self, pod: &ObjectMeta) -> Vec<&'a PodDisruptionBudget> {
         self.selecting(pod).iter().map(|(_, one)| one.budget).collect()
     }
 }
@@ -263,7 +252,7 @@ impl<'a> Disruptions<'a> {
     /// Records that the pod is evicted and not replaced.
     pub(super) fn lose(&mut self, pod: &Pod, needs_node: bool) {
         if pod_fields::is_ready(pod) {
-            for (position, _) in self.budgets.selecting(pod) {
+            for (position, _) in self.budgets.selecting(&pod.metadata) {
                 let lost = self.lost.entry(position).or_default();
                 *lost = (lost.0 + 1, lost.1 || needs_node);
             }
@@ -277,11 +266,11 @@ impl<'a> Disruptions<'a> {
         if selecting.len() > 1 {
             return budgets::rejection(health, &selecting).map(|_| overlap(&selecting, namespace));
         }
-        let (position, account) = self.budgets.selecting(pod).pop()?;
+        let (position, account) = self.budgets.selecting(&pod.metadata).pop()?;
         let (lost, needs_node) = self.lost.get(&position).copied().unwrap_or_default();
         let more = i32::from(is_surged) - lost;
         account.rejection(health, more)?;
-        let later = if is_stuck(pod, self.budgets.now) {
+        let later = if self.budgets.now > stuck_after(pod) {
             health
         } else {
             Health::Ready

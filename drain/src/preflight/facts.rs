@@ -18,6 +18,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
 use super::found_pod::FoundPod;
+use super::resident::{PackedPod, Resident};
 use crate::interceptors::{self, Declared, RuleSource};
 use crate::surge::{self, Consent, Deployment, Mode, Owner, Skip};
 use crate::workloads::Workloads;
@@ -40,9 +41,9 @@ pub struct Facts {
     /// The names of the nodes to drain.
     pub nodes: Vec<String>,
     /// Every pod on these nodes.
-    pub pods: Vec<FoundPod>,
+    pub pods: Vec<PackedPod>,
     /// Every pod of the cluster, or at least of the namespaces of those pods. Those in `pods` need not be repeated.
-    pub all_pods: Vec<Pod>,
+    pub all_pods: Vec<Resident>,
     /// All nodes; empty if they cannot be listed.
     pub all_nodes: Vec<Node>,
     /// The budgets of these namespaces.
@@ -57,7 +58,7 @@ pub struct Facts {
     pub services: Vec<Service>,
     /// The workloads of these namespaces.
     pub workloads: Workloads,
-    /// All volumes.
+    /// The volumes of these claims.
     pub volumes: Vec<PersistentVolume>,
     /// The namespaces, by name.
     pub namespaces: BTreeMap<String, Namespace>,
@@ -167,11 +168,12 @@ impl Facts {
             .iter()
             .find(|one| one.metadata.name.as_deref() == Some(pod_fields::node(pod)));
         let mut open = self.requests.iter().filter(|one| !one.is_finished());
-        agent::stops(
-            pod,
-            node,
-            self.pods.iter().map(|one| &one.pod).chain(&self.all_pods),
-        ) && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed(one))
+        let is_ready = |namespace: &str, name: &str| {
+            self.residents()
+                .any(|one| *one.name == *name && one.namespace() == namespace && one.is_ready)
+        };
+        agent::stops_if(pod, node, is_ready)
+            && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed(one))
     }
 
     /// A label of a namespace. That with its name is known also if namespaces cannot be read.
@@ -195,7 +197,7 @@ impl Facts {
     pub fn has_operated_pods(&self) -> bool {
         self.pods
             .iter()
-            .any(|found| operators::of_pod(&found.pod).is_some())
+            .any(|pod| operators::of_pod(&pod.resident.metadata).is_some())
     }
 
     pub(super) fn namespace(&self, pod: &Pod) -> Option<&Namespace> {
@@ -211,15 +213,17 @@ impl Facts {
             )
     }
 
-    /// Each known pod once.
-    pub(super) fn every_pod(&self) -> Vec<&Pod> {
-        let mut seen = HashSet::new();
-        let all = self
-            .all_pods
+    /// The known pods. Those to drain may come twice.
+    pub fn residents(&self) -> impl Iterator<Item = &Resident> {
+        self.all_pods
             .iter()
-            .chain(self.pods.iter().map(|found| &found.pod));
-        all.filter(|pod| seen.insert((pod_fields::namespace(pod), pod_fields::name(pod))))
-            .collect()
+            .chain(self.pods.iter().map(|pod| &pod.resident))
+    }
+
+    /// Each known pod once.
+    pub(super) fn every_pod(&self) -> Vec<&Resident> {
+        let mut seen = HashSet::new();
+        self.residents().filter(|pod| seen.insert(pod.key())).collect()
     }
 
     pub(super) fn is_own(&self, pod: &Pod) -> bool {

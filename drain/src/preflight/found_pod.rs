@@ -1,7 +1,6 @@
-//! A pod as a prediction holds it. Large clusters have to fit into the memory of a laptop or a CI job.
+//! A pod whose eviction is being simulated.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
 use drydock_machinery::interceptors::Declarations;
@@ -13,54 +12,21 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::names::{MAX_NAME_BYTES, shown};
+use crate::trim;
 
 /// A pod with all its fields, also those that typed clients do not know.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct FoundPod {
     /// The pod without the large fields that no rule reads.
     pub pod: Pod,
     /// The whole pod but for the lists in its managed fields, as text: parsed, it would take ten times the memory.
-    json: Arc<str>,
+    pub(super) json: String,
     newer: NewerSpec,
 }
 
-/// What is read of a pod before it is parsed.
 #[derive(Deserialize)]
-struct Skimmed<'a> {
-    #[serde(borrow)]
-    metadata: Option<SkimmedMetadata<'a>>,
+struct NewerPod {
     spec: Option<NewerSpec>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SkimmedMetadata<'a> {
-    #[serde(borrow)]
-    managed_fields: Option<Vec<SkimmedManager<'a>>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SkimmedManager<'a> {
-    #[serde(borrow)]
-    fields_v1: Option<&'a RawValue>,
-}
-
-impl Skimmed<'_> {
-    /// The text that it was read from, without the lists of managed fields. They are half of a pod, and all that matters of
-    /// them is who has chosen the node.
-    fn shorten(&self, json: &str) -> Option<String> {
-        let managers = self.metadata.as_ref()?.managed_fields.iter().flatten();
-        let lists = managers.filter_map(|manager| Some(manager.fields_v1?.get()));
-        let (mut short, mut end) = (String::with_capacity(json.len()), 0);
-        for list in lists.filter(|list| !list.contains("f:nodeName")) {
-            let start = list.as_ptr().addr().checked_sub(json.as_ptr().addr())?;
-            short.extend([json.get(end..start)?, "{}"]);
-            end = start + list.len();
-        }
-        short.push_str(json.get(end..)?);
-        Some(short)
-    }
 }
 
 /// The fields of the spec that only some versions of Kubernetes have.
@@ -80,8 +46,7 @@ impl FoundPod {
     ///
     /// It is no pod.
     pub fn parse(json: &str) -> serde_json::Result<Self> {
-        let skimmed: Skimmed<'_> = serde_json::from_str(json)?;
-        let json: Arc<str> = skimmed.shorten(json).map_or_else(|| json.into(), Arc::from);
+        let json = trim::json(json).into_owned();
         let mut pod: Pod = serde_json::from_str(&json)?;
         trim_metadata(&mut pod.metadata);
         pod.spec.iter_mut().for_each(trim_spec);
@@ -93,14 +58,8 @@ impl FoundPod {
             ];
             lists.into_iter().flatten().for_each(trim_statuses);
         }
-        let newer = skimmed.spec.unwrap_or_default();
+        let newer = serde_json::from_str::<NewerPod>(&json)?.spec.unwrap_or_default();
         Ok(Self { pod, json, newer })
-    }
-
-    /// The text of [`Self::object`].
-    #[must_use]
-    pub fn json(&self) -> Arc<str> {
-        Arc::clone(&self.json)
     }
 
     /// The whole pod, for expressions. Each call parses it.

@@ -10,13 +10,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::capacity::Capacity;
-use super::disruptions::is_stuck;
 use super::facts::Facts;
-use crate::busy;
+use super::resident::{Resident, can_finish, is_probed};
 use crate::hooks::group::{self, Census, Group, Health, Member};
 use crate::hooks::{slots, waits_for_slot_without_limit};
 use crate::pod_fields;
-use crate::scheduling_gate::GATE;
 use crate::surge::Mode;
 
 const LOST: &str = "gets no running replacement";
@@ -33,21 +31,21 @@ pub(super) enum NoSlot {
 /// The owners of the pods of one namespace, by UID.
 #[derive(Default)]
 pub(super) struct Owners<'a> {
-    pods: HashMap<String, Vec<&'a Pod>>,
+    pods: HashMap<String, Vec<&'a Resident>>,
     /// How many pods each wants, where that is known.
     replicas: HashMap<String, usize>,
 }
 
 impl<'a> Owners<'a> {
     /// `pods` must be all those of the namespace, or the others would count as missing.
-    pub(super) fn new(facts: &Facts, pods: &[&'a Pod]) -> Self {
+    pub(super) fn new(facts: &Facts, pods: &[&'a Resident]) -> Self {
         let mut owners = Self::default();
         let mut workloads: HashMap<_, BTreeSet<String>> = HashMap::new();
-        for pod in pods.iter().copied().filter(|pod| !pod_fields::is_terminal(pod)) {
+        for pod in pods.iter().copied().filter(|pod| !pod.is_terminal) {
             let Some(owner) = group::owner(&pod.metadata).filter(|uid| !uid.is_empty()) else {
                 continue;
             };
-            if let Some(workload) = facts.workloads.of(pod) {
+            if let Some(workload) = facts.workloads.of_metadata(&pod.metadata) {
                 let uids = workloads.entry((&workload.name, workload.replicas));
                 uids.or_default().insert(owner.to_string());
             }
@@ -64,14 +62,14 @@ impl<'a> Owners<'a> {
     }
 
     /// The group of a hook that selects these pods.
-    pub(super) fn roster(&self, hook: &'a EvictionHook, selected: Vec<&'a Pod>) -> Roster<'a> {
+    pub(super) fn roster(&self, hook: &'a EvictionHook, selected: Vec<&'a Resident>) -> Roster<'a> {
         let of_slots = slots(hook).iter().map(|slot| Cow::from(&slot.owner_uid));
         let of_pods = selected
             .iter()
             .copied()
             .filter_map(|pod| group::owner(&pod.metadata));
         let uids: BTreeSet<Cow<'a, str>> = of_slots.chain(of_pods).collect();
-        let names: HashSet<&str> = selected.iter().copied().map(pod_fields::name).collect();
+        let names: HashSet<&str> = selected.iter().map(|pod| &*pod.name).collect();
         let owned = uids
             .iter()
             .filter_map(|uid| self.pods.get(&**uid))
@@ -79,9 +77,7 @@ impl<'a> Owners<'a> {
             .copied();
         let replicas = uids.iter().filter_map(|uid| self.replicas.get_key_value(&**uid));
         Roster {
-            siblings: owned
-                .filter(|pod| !names.contains(pod_fields::name(pod)))
-                .collect(),
+            siblings: owned.filter(|pod| !names.contains(&*pod.name)).collect(),
             replicas: replicas.map(|(uid, count)| (uid.clone(), *count)).collect(),
             slots: slots(hook).iter().collect(),
             selected,
@@ -92,9 +88,9 @@ impl<'a> Owners<'a> {
 /// The group of a hook before any drain.
 pub(super) struct Roster<'a> {
     /// The pods that the hook selects, and that have not ended.
-    pub(super) selected: Vec<&'a Pod>,
+    pub(super) selected: Vec<&'a Resident>,
     /// The other pods of their owners.
-    siblings: Vec<&'a Pod>,
+    siblings: Vec<&'a Resident>,
     slots: Vec<&'a Slot>,
     replicas: HashMap<String, usize>,
 }
@@ -130,10 +126,10 @@ impl<'a> Groups<'a> {
         now: Timestamp,
     ) -> Self {
         let (mut worst, mut best) = (Vec::new(), Vec::new());
-        for pod in roster.selected.iter().filter(|pod| !is_gated(pod)) {
-            let member = member(spec, capacity, pod);
+        for pod in roster.selected.iter().filter(|pod| !pod.is_gated) {
+            let member = resident_member(spec, capacity, pod);
             // A pod that is evicted starts anew elsewhere.
-            let stays_down = is_stuck(pod, now) && !drained.contains(pod_fields::node(pod));
+            let stays_down = pod.is_stuck(now) && !drained.contains(&*pod.node);
             match member.health {
                 Health::Terminating => {}
                 health => best.push(Member {
@@ -145,7 +141,7 @@ impl<'a> Groups<'a> {
         }
         worst.extend(roster.siblings.iter().map(|pod| Member {
             is_selected: false,
-            ..member(spec, capacity, pod)
+            ..resident_member(spec, capacity, pod)
         }));
         let outlook = |members: Vec<Member<'a>>, roster: Option<&'a Roster<'a>>| Outlook {
             group: count(spec, &members, roster, now),
@@ -242,19 +238,26 @@ fn count(
     })
 }
 
-fn is_gated(pod: &Pod) -> bool {
-    let mut gates = pod
-        .spec
-        .iter()
-        .flat_map(|spec| spec.scheduling_gates.iter().flatten());
-    gates.any(|gate| gate.name == GATE)
+fn resident_member<'a>(spec: &EvictionHookSpec, capacity: &'a Capacity<'a>, pod: &'a Resident) -> Member<'a> {
+    Member {
+        name: &pod.name,
+        uid: &pod.uid,
+        owner: group::owner(&pod.metadata).unwrap_or_default(),
+        zone: capacity.node(&pod.node).map(|node| group::zone(spec, node)),
+        created: pod.created,
+        health: Health::new(
+            pod.metadata.deletion_timestamp.is_some(),
+            pod.is_ready,
+            pod.is_pending,
+        ),
+        is_selected: true,
+        is_task: group::is_task(spec, &pod.metadata, pod.can_finish, pod.is_probed),
+        ..Member::default()
+    }
 }
 
 fn member<'a>(spec: &EvictionHookSpec, capacity: &'a Capacity<'a>, pod: &'a Pod) -> Member<'a> {
     let metadata = &pod.metadata;
-    let can_finish = busy::can_finish(pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref()));
-    let first = pod.spec.as_ref().and_then(|spec| spec.containers.first());
-    let is_probed = first.is_some_and(|one| one.readiness_probe.is_some());
     Member {
         name: pod_fields::name(pod),
         uid: pod_fields::uid(pod),
@@ -271,7 +274,7 @@ fn member<'a>(spec: &EvictionHookSpec, capacity: &'a Capacity<'a>, pod: &'a Pod)
             pod_fields::phase(pod) == "Pending",
         ),
         is_selected: true,
-        is_task: group::is_task(spec, metadata, can_finish, is_probed),
+        is_task: group::is_task(spec, metadata, can_finish(pod), is_probed(pod)),
         ..Member::default()
     }
 }

@@ -15,6 +15,7 @@ use super::groups::{Groups, NoSlot, Owners, Roster};
 use super::index::by_namespace;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::report::{Finding, Severity};
+use super::resident::Resident;
 use super::scope::Drain;
 use crate::busy::can_finish;
 use crate::checks::Check;
@@ -98,7 +99,7 @@ pub(super) struct AllHooks<'a> {
 }
 
 impl<'a> AllHooks<'a> {
-    pub(super) fn new(facts: &'a Facts, all_pods: &[&'a Pod]) -> Self {
+    pub(super) fn new(facts: &'a Facts, all_pods: &[&'a Resident]) -> Self {
         let pods = by_namespace(all_pods.iter().copied(), |pod| &pod.metadata);
         let compile = |hook: &EvictionHook| Selection::of(hook).ok().map(Arc::new);
         let all = by_namespace(&facts.hooks, |hook| &hook.metadata).into_iter();
@@ -113,8 +114,8 @@ impl<'a> AllHooks<'a> {
             };
             let namespace = hooks::namespace(hook);
             let mut members = pods.get(namespace).cloned().unwrap_or_default();
-            members.retain(|pod| !pod_fields::is_terminal(pod) && selection.selects(Profile::of(pod).labels));
-            let labels: Vec<_> = members.iter().map(|pod| Profile::of(pod).labels).collect();
+            members.retain(|pod| !pod.is_terminal && selection.selects(pod.labels()));
+            let labels: Vec<_> = members.iter().map(|pod| pod.labels()).collect();
             let ranking = rankings.get(namespace);
             let conflict = ranking.and_then(|ranking| ranking.conflict(hooks::name(hook), &labels));
             let neighbours = pods.get(namespace).map(Vec::as_slice).unwrap_or_default();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
+use super::resident::Resident;
 use crate::{pod_fields, pods};
 
 type Labels = BTreeMap<String, String>;
@@ -16,7 +17,7 @@ pub(super) fn namespace(object: &ObjectMeta) -> &str {
     object.namespace.as_deref().unwrap_or_default()
 }
 
-pub(super) fn by_namespace<'a, T>(
+pub(crate) fn by_namespace<'a, T>(
     objects: impl IntoIterator<Item = &'a T>,
     metadata: fn(&T) -> &ObjectMeta,
 ) -> ByNamespace<'a, T> {
@@ -54,9 +55,9 @@ impl<'a> Selecting<'a> {
 
     /// The positions of the objects that may select the pod, in order.
     #[must_use]
-    pub fn candidates(&self, pod: &Pod) -> Vec<usize> {
-        let labels = pairs(pod.metadata.labels.as_ref()).map(Some).chain([None]);
-        let found = labels.filter_map(|label| self.0.get(&(pod_fields::namespace(pod), label)));
+    pub fn candidates(&self, pod: &ObjectMeta) -> Vec<usize> {
+        let labels = pairs(pod.labels.as_ref()).map(Some).chain([None]);
+        let found = labels.filter_map(|label| self.0.get(&(namespace(pod), label)));
         let mut positions: Vec<usize> = found.flatten().copied().collect();
         positions.sort_unstable();
         positions
@@ -66,18 +67,17 @@ impl<'a> Selecting<'a> {
 /// Pods by their labels and their workloads.
 #[derive(Default)]
 pub(super) struct Labelled<'a> {
-    /// Every pod is also under `None`.
-    by_label: HashMap<Option<Label<'a>>, ByNamespace<'a, Pod>>,
+    /// By label and namespace. Every pod is also under `None`.
+    by_label: BTreeMap<(Option<Label<'a>>, &'a str), Vec<&'a Resident>>,
     /// By namespace, and the kind and name of the workload.
-    by_workload: HashMap<(&'a str, &'a str, &'a str), Vec<&'a Pod>>,
+    by_workload: HashMap<(&'a str, &'a str, &'a str), Vec<&'a Resident>>,
 }
 
 impl<'a> Labelled<'a> {
-    pub(super) fn add(&mut self, pod: &'a Pod) {
-        let namespace = pod_fields::namespace(pod);
+    pub(super) fn add(&mut self, pod: &'a Resident) {
+        let namespace = pod.namespace();
         for label in pairs(pod.metadata.labels.as_ref()).map(Some).chain([None]) {
-            let namespaces = self.by_label.entry(label).or_default();
-            namespaces.entry(namespace).or_default().push(pod);
+            self.by_label.entry((label, namespace)).or_default().push(pod);
         }
         if let Some((kind, name)) = pods::workload(&pod.metadata) {
             self.by_workload
@@ -88,7 +88,7 @@ impl<'a> Labelled<'a> {
     }
 
     /// The pods of the pod's workload.
-    pub(super) fn replicas(&'a self, pod: &'a Pod) -> &'a [&'a Pod] {
+    pub(super) fn replicas(&'a self, pod: &'a Pod) -> &'a [&'a Resident] {
         let key = pods::workload(&pod.metadata).map(|(kind, name)| (pod_fields::namespace(pod), kind, name));
         let found = key.and_then(|key| self.by_workload.get(&key));
         found.map(Vec::as_slice).unwrap_or_default()
@@ -98,14 +98,13 @@ impl<'a> Labelled<'a> {
     pub(super) fn candidates<'s>(
         &'s self,
         selector: &'s LabelSelector,
-        namespace: Option<&str>,
-    ) -> Vec<&'a Pod> {
-        let with = |label: Option<Label<'s>>| -> Vec<&'s Vec<&'a Pod>> {
-            let found = self.by_label.get(&label).into_iter();
-            match namespace {
-                Some(namespace) => found.filter_map(|all| all.get(namespace)).collect(),
-                None => found.flat_map(BTreeMap::values).collect(),
-            }
+        namespace: Option<&'s str>,
+    ) -> Vec<&'a Resident> {
+        let with = |label: Option<Label<'s>>| -> Vec<&'s Vec<&'a Resident>> {
+            let from = self.by_label.range((label, namespace.unwrap_or_default())..);
+            let found =
+                from.take_while(|(key, _)| key.0 == label && namespace.is_none_or(|name| name == key.1));
+            found.map(|(_, pods)| pods).collect()
         };
         let equal = pairs(selector.match_labels.as_ref()).map(|label| with(Some(label)));
         let expressions = selector.match_expressions.iter().flatten();

@@ -110,7 +110,7 @@ fn lost_work(pod: &Pod, awaited: Awaited, work: Work, now: Timestamp) -> Option<
 }
 
 fn unmanaged(pod: &Pod) -> Finding {
-    match operators::of_pod(pod) {
+    match operators::of_pod(&pod.metadata) {
         Some(owner) => {
             let message = format!(
                 "These pods have no controller. The operator of {} may create them again.",
@@ -215,7 +215,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
     // The agents of nodes, and the pods of operators, are about the node that they run on.
     let moves = || {
         !pods::is_daemon_set_pod(&pod.metadata)
-            && operators::of_pod(pod).is_none()
+            && operators::of_pod(&pod.metadata).is_none()
             && !is_tied_to_node(&cluster.capacity, pod)
     };
     if let Some(path) = written_host_path(pod).filter(|_| moves()) {

@@ -28,6 +28,7 @@ mod pools;
 mod replaced;
 mod report;
 mod requests;
+mod resident;
 mod resources;
 mod room;
 mod scope;
@@ -48,8 +49,10 @@ use self::cluster::Cluster;
 pub use self::facts::{Facts, Webhook};
 pub use self::found_pod::FoundPod;
 pub use self::index::Selecting;
+pub(crate) use self::index::by_namespace;
 use self::report::Report;
 pub use self::report::{Finding, Severity};
+pub use self::resident::{PackedPod, PodPacker, Resident};
 use self::scope::{Drain, SchedulingOrder};
 pub use crate::checks::Check;
 use crate::plan::Rules;
@@ -81,7 +84,8 @@ pub struct Prediction {
 #[must_use]
 pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
     let rules = Rules::of(&facts.spec).with_gate(facts.has_gate);
-    let (cluster, pods) = (Cluster::new(facts, now), Vec::from_iter(&facts.pods));
+    let unpacked: Vec<_> = facts.pods.iter().map(PackedPod::unpack).collect();
+    let (cluster, pods) = (Cluster::new(facts, now), Vec::from_iter(&unpacked));
     let drain = Drain {
         rules: &rules,
         nodes: facts.nodes.iter().map(String::as_str).collect(),
@@ -98,11 +102,7 @@ pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
             report.on_node(name, finding);
         }
     }
-    for found in facts
-        .pods
-        .iter()
-        .filter(|found| !pod_fields::is_terminal(&found.pod))
-    {
+    for found in pods.iter().filter(|found| !pod_fields::is_terminal(&found.pod)) {
         nodes
             .entry(pod_fields::node(&found.pod).to_owned())
             .or_default()

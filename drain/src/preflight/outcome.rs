@@ -15,8 +15,9 @@ use super::losses::Work;
 use super::pools::HOSTNAME;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
+use super::resident::PackedPod;
 use super::resources::{HOST_PORT, requests};
-use super::serving::serving_workload;
+use super::serving::{served_by, serving_workload};
 use super::walk::Walk;
 use crate::checks::Check;
 use crate::node_drain::upgrader_of;
@@ -83,15 +84,16 @@ impl<'a> Judge<'a> {
             .facts
             .all_pods
             .iter()
-            .filter(|pod| !drained.contains(pod_fields::node(pod)));
-        let is_kept = |pod: &&Pod| match cluster.budgets.of(pod).as_slice() {
-            [budget] => allowed(budget) == 0 && relaxing(cluster, pod, budget).is_some(),
+            .filter(|pod| !drained.contains(&*pod.node));
+        let is_kept = |pod: &&PackedPod| match cluster.budgets.of_metadata(&pod.resident.metadata).as_slice()
+        {
+            [budget] => allowed(budget) == 0 && relaxing(cluster, &pod.unpack().pod, budget).is_some(),
             _ => false,
         };
-        let leaders = cluster.facts.pods.iter().map(|found| &found.pod).filter(is_kept);
+        let leaders = cluster.facts.pods.iter().filter(is_kept).map(|pod| &pod.resident);
         Self {
             cluster,
-            anchored: others.chain(leaders).filter_map(serving_workload).collect(),
+            anchored: others.chain(leaders).filter_map(served_by).collect(),
         }
     }
 

@@ -67,8 +67,10 @@ pub(super) fn is_tied(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> bo
                     .facts
                     .all_pods
                     .iter()
-                    .filter(meets)
-                    .all(|other| is_beside(&other))
+                    .filter(|other| {
+                        !other.is_terminal && is_met_by(term, &pod.metadata, &other.metadata, node)
+                    })
+                    .all(|other| *other.node == *pod_fields::node(pod))
         })
 }
 

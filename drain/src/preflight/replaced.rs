@@ -9,11 +9,13 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use super::budget_advice::relaxing;
 use super::cluster::Cluster;
 use super::disruptions::{allowed, show_command};
+use super::index::namespace;
 use super::outcome::{Judged, Outcome};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
+use super::resident::PackedPod;
 use super::room::is_tied_to_node;
-use super::serving::serving_workload;
+use super::serving::{Ready, served_by, serving_workload};
 use crate::checks::Check;
 use crate::names::shown;
 use crate::{budgets, operators, pod_fields};
@@ -21,51 +23,54 @@ use crate::{budgets, operators, pod_fields};
 const MOVE_FIRST: &str =
     "Upgrade those nodes in place, or move each member and its data to a new node before the next drain.";
 
-/// The pods of the drained nodes that serve, and whether each is tied to its node.
-pub(super) fn members<'a>(cluster: &Cluster<'a>) -> Vec<(&'a Pod, bool)> {
-    let pods = cluster.facts.pods.iter().map(|found| &found.pod);
-    let serving = pods.filter(|pod| serving_workload(pod).is_some());
-    serving
-        .map(|pod| (pod, is_tied_to_node(&cluster.capacity, pod)))
-        .collect()
+/// The pods that serve, and are lost with their nodes.
+#[derive(Default)]
+pub(super) struct Tied<'a> {
+    pub(super) pods: Vec<&'a PackedPod>,
+    of_workloads: Ready<'a>,
+    /// By the namespace and name of a PDB, how many of its pods are lost, and how many are drained.
+    of_budgets: BTreeMap<(&'a str, &'a str), (usize, usize)>,
 }
 
-/// What the loss of their nodes does to them. `group_limit` is how many pods like one a hook lets be unavailable.
-pub(super) fn judge<'a>(
-    cluster: &Cluster<'a>,
-    members: &[(&'a Pod, bool)],
-    group_limit: impl Fn(&Pod) -> Option<usize>,
-) -> Vec<Judged<'a>> {
-    let budget_key = |pod: &'a Pod| {
-        Some((
-            pod_fields::namespace(pod),
-            budgets::name(only_budget(cluster, pod)?),
-        ))
-    };
-    let (mut of_workloads, mut of_budgets) =
-        (BTreeMap::<_, usize>::new(), BTreeMap::<_, (usize, usize)>::new());
-    for &(pod, is_tied) in members {
-        *of_workloads.entry(serving_workload(pod)).or_default() += usize::from(is_tied);
-        let (lost, drained) = of_budgets.entry(budget_key(pod)).or_default();
-        (*lost, *drained) = (*lost + usize::from(is_tied), *drained + 1);
+impl<'a> Tied<'a> {
+    /// Counts a pod of a drained node.
+    pub(super) fn count(&mut self, cluster: &Cluster<'a>, packed: &'a PackedPod, pod: &Pod) {
+        let Some(workload) = served_by(&packed.resident) else {
+            return;
+        };
+        let is_tied = is_tied_to_node(&cluster.capacity, pod);
+        if is_tied {
+            self.pods.push(packed);
+            *self.of_workloads.entry(workload).or_default() += 1;
+        }
+        if let Some(budget) = only_budget(cluster, pod) {
+            let (lost, drained) = self.of_budgets.entry(budget_key(budget)).or_default();
+            (*lost, *drained) = (*lost + usize::from(is_tied), *drained + 1);
+        }
     }
-    let mut judged = Vec::new();
-    for pod in members
-        .iter()
-        .filter_map(|&(pod, is_tied)| is_tied.then_some(pod))
-    {
+
+    /// What the loss of their nodes does to one of them. `group_limit` is how many pods like it a hook lets be unavailable.
+    pub(super) fn judge<'p>(
+        &self,
+        cluster: &Cluster<'_>,
+        pod: &'p Pod,
+        group_limit: Option<usize>,
+    ) -> Vec<Judged<'p>> {
         let (key, budget) = (serving_workload(pod), only_budget(cluster, pod));
-        let lost = of_workloads.get(&key).copied().unwrap_or_default();
+        let lost = key
+            .as_ref()
+            .and_then(|key| self.of_workloads.get(key).copied())
+            .unwrap_or_default();
         let is_member = budget.is_some_and(|budget| cluster.applications.ready(pod, budget) > lost);
         let is_down = key.is_some_and(|key| cluster.ready.get(&key) == Some(&lost)) && !is_member;
-        let outcome = match operators::above(pod, &cluster.facts.workloads) {
+        let outcome = match operators::above(&pod.metadata, &cluster.facts.workloads) {
             _ if !is_down => Outcome::Unharmed,
             // An operator may build a member anew, and needs no data for one without a claim.
             Some(_) if lost > 1 || claims(pod).next().is_none() => Outcome::MayGoDown,
             _ => Outcome::Down,
         };
-        judged.push(Judged::new(pod, stranded(pod), outcome));
-        if group_limit(pod).is_some_and(|limit| lost > limit) {
+        let mut judged = vec![Judged::new(pod, stranded(pod), outcome)];
+        if group_limit.is_some_and(|limit| lost > limit) {
             let message =
                 "Members that have lost their node never return, so the hook's group keeps the next one.";
             let finding = Blocks
@@ -78,11 +83,19 @@ pub(super) fn judge<'a>(
             ));
         }
         if let Some(budget) = budget {
-            let counts = of_budgets.get(&budget_key(pod)).copied().unwrap_or_default();
+            let counts = self
+                .of_budgets
+                .get(&budget_key(budget))
+                .copied()
+                .unwrap_or_default();
             judged.extend(used_up(cluster, pod, budget, counts));
         }
+        judged
     }
-    judged
+}
+
+fn budget_key(budget: &PodDisruptionBudget) -> (&str, &str) {
+    (namespace(&budget.metadata), budgets::name(budget))
 }
 
 fn only_budget<'a>(cluster: &Cluster<'a>, pod: &Pod) -> Option<&'a PodDisruptionBudget> {
@@ -110,9 +123,9 @@ fn stranded(pod: &Pod) -> Finding {
 
 /// For a PDB of which the upgrade evicts `drained` pods, and loses `lost` of them. One that is closed already has its finding.
 fn used_up<'a>(
-    cluster: &Cluster<'a>,
+    cluster: &Cluster<'_>,
     pod: &'a Pod,
-    budget: &'a PodDisruptionBudget,
+    budget: &PodDisruptionBudget,
     (lost, drained): (usize, usize),
 ) -> Option<Judged<'a>> {
     let allowed = allowed(budget);

@@ -80,3 +80,10 @@ pub(super) fn requests(pod: &Pod) -> Amounts {
 pub(super) fn limits(pod: &Pod) -> Amounts {
     total(pod, |resources| resources.limits.as_ref())
 }
+
+pub(super) fn priority(pod: &Pod) -> i32 {
+    pod.spec
+        .as_ref()
+        .and_then(|spec| spec.priority)
+        .unwrap_or_default()
+}

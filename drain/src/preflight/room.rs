@@ -9,10 +9,11 @@ use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::alike::name;
-use super::capacity::{Capacity, OpenNode, priority};
+use super::capacity::{Capacity, OpenNode};
 use super::index::namespace;
 use super::pools::{NEW_NODE, next_of_pool, spare};
-use super::resources::{Amounts, requests};
+use super::resident::Resident;
+use super::resources::{Amounts, priority, requests};
 use super::scope::{Drain, Scarce, SchedulingOrder};
 use crate::surge::{Constraints, Layout, Obstacle, Topology, selects_one_node};
 use crate::{pod_fields, pods};
@@ -143,7 +144,7 @@ impl<'a> Room<'a> {
         for spare in &mut spares {
             for pod in drain.pods.iter().map(|found| &found.pod) {
                 if pods::is_daemon_set_pod(&pod.metadata) && !pod_fields::is_terminal(pod) {
-                    spare.add(pod);
+                    spare.add(priority(pod), requests(pod));
                 }
             }
         }
@@ -336,7 +337,7 @@ impl<'a> Room<'a> {
         if !constraints.depend_on_pods() {
             return Placed::new();
         }
-        let key = |pod: &'p Pod| (pod_fields::namespace(pod), pod_fields::name(pod));
+        let key = (pod_fields::namespace(pod), pod_fields::name(pod));
         let within = AntiAffinity::of(pod)
             .is_within_namespace()
             .then(|| pod_fields::namespace(pod));
@@ -344,15 +345,15 @@ impl<'a> Room<'a> {
         let selected = constraints
             .selectors()
             .flat_map(|selector| all.candidates(selector, within));
-        let mut others: Vec<&Pod> = selected.chain(all.replicas(pod).iter().copied()).collect();
-        others.sort_unstable_by_key(|other| std::ptr::from_ref::<Pod>(other));
+        let mut others: Vec<&Resident> = selected.chain(all.replicas(pod).iter().copied()).collect();
+        others.sort_unstable_by_key(|other| std::ptr::from_ref::<Resident>(other));
         others.dedup_by(|a, b| std::ptr::eq(*a, *b));
-        others.retain(|other| is_surge || key(other) != key(pod));
+        others.retain(|other| is_surge || other.key() != key);
         let placed = others.into_iter().filter_map(|other| {
-            let moved = self.moved.get(&key(other)).copied();
+            let moved = self.moved.get(&other.key()).copied();
             Some((
-                &other.metadata,
-                moved.unwrap_or_else(|| self.capacity.node_of(other))?,
+                &*other.metadata,
+                moved.unwrap_or_else(|| self.capacity.node(&other.node))?,
             ))
         });
         placed.collect()

@@ -3,16 +3,26 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::index::namespace;
+use super::resident::Resident;
 use crate::{pod_fields, pods, role};
 
 /// The workload that the pod serves for.
 pub(super) fn serving_workload(pod: &Pod) -> Option<(&str, String)> {
-    let (kind, _) = pods::workload(&pod.metadata)?;
-    let serves = pod_fields::is_ready(pod)
-        && !["DaemonSet", "Job"].contains(&kind)
-        && !role::is_dependant(&pod.metadata);
-    serves.then_some((pod_fields::namespace(pod), pod_fields::workload(pod)?))
+    workload(&pod.metadata).filter(|_| pod_fields::is_ready(pod))
+}
+
+/// The same for a pod that is not unpacked.
+pub(super) fn served_by(pod: &Resident) -> Option<(&str, String)> {
+    workload(&pod.metadata).filter(|_| pod.is_ready)
+}
+
+fn workload(pod: &ObjectMeta) -> Option<(&str, String)> {
+    let (kind, _) = pods::workload(pod)?;
+    let serves = !["DaemonSet", "Job"].contains(&kind) && !role::is_dependant(pod);
+    serves.then_some((namespace(pod), pod_fields::workload_of(pod)?))
 }
 
 /// How many pods serve for each workload.

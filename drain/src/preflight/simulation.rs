@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::admission::Admission;
 use super::availability::{Move, with_opt_in};
-use super::cluster::{Cluster, can_finish};
+use super::cluster::Cluster;
 use super::disruptions::Disruptions;
 use super::found_pod::FoundPod;
 use super::handover::{Replicas, SurgeContext, SurgeOutcome, invalid_annotations};
@@ -14,6 +14,7 @@ use super::hooks::Hooks;
 use super::losses::Work;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
+use super::resident::can_finish;
 use super::room::{Destination, NoRoom, Room, is_tied_to_node, other_scheduler};
 use super::scope::Drain;
 use super::serving::serving_workload;
@@ -351,7 +352,7 @@ fn coming_back(pod: &Pod, workload: &str, why: ComesBack, has_room: bool) -> Fin
             finding.because("it tolerates the cordon, so the scheduler may put it back"),
             NARROW_TOLERATION,
         )
-    } else if operators::of_pod(pod).is_some() {
+    } else if operators::of_pod(&pod.metadata).is_some() {
         let message = format!("The operator of {workload} may recreate the pod on the cordoned node: {why}.");
         let finding = Warns.finding(Check::ComesBack, message);
         (

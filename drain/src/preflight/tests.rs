@@ -3,9 +3,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::pods;
 use crate::surge::{Mode, SURGE_ANNOTATION};
 use crate::workloads::Workloads;
+use crate::{pods, trim};
 
 mod argo;
 mod check;
@@ -99,22 +99,42 @@ impl Scene {
     }
 
     fn predict(&self) -> Prediction {
-        predict(&self.facts(), NOW.parse().unwrap())
+        self.verdict(|facts| predict(facts, NOW.parse().unwrap()))
+    }
+
+    /// Every scene also shows that the verdict on trimmed objects is that on whole ones.
+    fn verdict<T: PartialEq + std::fmt::Debug>(&self, judge: impl Fn(&Facts) -> T) -> T {
+        let (mut whole, mut trimmed) = (self.facts(), self.facts());
+        for (resident, pod) in whole.all_pods.iter_mut().zip(self.0["pods"].as_array().unwrap()) {
+            resident.metadata = std::sync::Arc::new(typed(pod["metadata"].clone()));
+        }
+        trimmed.all_nodes = trimmed.all_nodes.into_iter().map(trim::node).collect();
+        trimmed.services = trimmed.services.into_iter().map(trim::service).collect();
+        trimmed.claims = trimmed.claims.into_iter().map(trim::claim).collect();
+        trimmed.volumes = trimmed.volumes.into_iter().map(trim::volume).collect();
+        for budget in &mut trimmed.budgets {
+            trim::metadata(&mut budget.metadata);
+        }
+        let verdict = judge(&trimmed);
+        assert_eq!(verdict, judge(&whole));
+        verdict
     }
 
     fn facts(&self) -> Facts {
         let part = |name: &str| self.0[name].clone();
         let nodes: Vec<String> = typed(part("drain"));
-        let pods = typed::<Vec<FoundPod>>(part("pods")).into_iter();
+        let (pods, mut packer) = (typed::<Vec<FoundPod>>(part("pods")), PodPacker::default());
         Facts {
             is_surge_assumed: part("assumed") == true,
             has_gate: part("gate") == true,
             spec: typed(part("spec")),
             pods: pods
+                .iter()
                 .filter(|one| nodes.iter().any(|node| node == pod_fields::node(&one.pod)))
+                .map(|found| packer.pack(found))
                 .collect(),
             nodes,
-            all_pods: typed(part("pods")),
+            all_pods: pods.iter().map(|found| packer.resident(&found.pod)).collect(),
             all_nodes: typed(part("nodes")),
             budgets: typed(part("budgets")),
             claims: typed(part("claims")),
@@ -125,7 +145,7 @@ impl Scene {
                 &[vec![typed(part("deployment"))], typed(part("deployments"))].concat(),
                 typed::<Option<_>>(part("rollout")).as_slice(),
                 &typed::<Vec<_>>(part("sets")),
-                typed::<Option<_>>(part("hpa")).as_slice(),
+                typed::<Option<_>>(part("hpa")).map(trim::autoscaler).as_slice(),
             ),
             surges_rollouts: part("argo") == true,
             volumes: typed(part("volumes")),

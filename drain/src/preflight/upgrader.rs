@@ -7,12 +7,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::budget_advice::relaxing;
-use super::cluster::{Cluster, can_finish};
+use super::cluster::Cluster;
 use super::found_pod::FoundPod;
 use super::losses;
 use super::outcome::{Judged, Outcome};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
+use super::resident::can_finish;
 use crate::budgets::{self, Verdict};
 use crate::checks::Check;
 use crate::karpenter::{self, DO_NOT_DISRUPT};

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::facts::{Facts, Webhook};
 use super::report::Finding;
 use super::report::Severity::Warns;
+use super::resident::Resident;
 use crate::checks::Check;
 use crate::names::word;
 use crate::{operators, pod_fields};
@@ -64,14 +65,14 @@ pub(super) struct Webhooks<'a> {
 }
 
 impl<'a> Webhooks<'a> {
-    pub(super) fn new(facts: &'a Facts, all_pods: &[&Pod]) -> Self {
+    pub(super) fn new(facts: &'a Facts, all_pods: &[&Resident]) -> Self {
         let mut webhooks = Vec::from_iter(&facts.webhooks);
         webhooks.retain(|webhook| {
             !webhook.name.ends_with(OWN_DOMAIN) && webhook.resources().any(|resource| resource == EVICTION)
         });
         let owners = all_pods
             .iter()
-            .filter_map(|pod| operators::above(pod, &facts.workloads));
+            .filter_map(|pod| operators::above(&pod.metadata, &facts.workloads));
         let domains: HashSet<&str> = owners.map(|owner| domain(&owner.api_version)).collect();
         let all = webhooks.into_iter().filter_map(|webhook| {
             let audience = if domains.contains(domain(&webhook.name)) {
@@ -102,10 +103,10 @@ impl<'a> Webhooks<'a> {
     pub(super) fn deciding(&self, pod: &Pod) -> Option<&'a str> {
         let found = self.all.iter().find(|(webhook, selector, audience)| {
             let is_meant = match audience {
-                Audience::Domain => operators::above(pod, &self.facts.workloads)
+                Audience::Domain => operators::above(&pod.metadata, &self.facts.workloads)
                     .is_some_and(|owner| domain(&owner.api_version) == domain(&webhook.name)),
                 Audience::Namespaces => true,
-                Audience::AnyOperator => operators::of_pod(pod).is_some(),
+                Audience::AnyOperator => operators::of_pod(&pod.metadata).is_some(),
             };
             is_meant && selector.matches(|key| self.facts.namespace_label(pod_fields::namespace(pod), key))
         });

@@ -2,11 +2,12 @@
 
 use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
-use k8s_openapi::api::core::v1::Node;
+use kube::api::ListParams;
 
 use super::read::{observe, or_too_old, own_nodes, postponed, prefixed};
 use crate::api::Session;
 use crate::args::ExplainFlags;
+use crate::commands::read::list_nodes;
 use crate::commands::repeat::{Is, repeat};
 use crate::error::Error;
 use crate::output::{print, print_as};
@@ -57,7 +58,7 @@ async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Exp
     let mut skippable = Skippable::default();
     // Only the advice to skip a node needs the nodes.
     if progress.state == State::Waiting
-        && let Ok(nodes) = session.all::<Node>(None).await
+        && let Ok(nodes) = list_nodes(session, &ListParams::default()).await
     {
         let postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
         skippable = Skippable::of(

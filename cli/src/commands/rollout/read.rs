@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::budgets::{Verdict, verdict};
-use drydock_drain::pod_fields;
 use drydock_drain::pods::Profile;
-use drydock_drain::preflight;
 use drydock_drain::rollout::{LastPods, OwnNodes, Postponed, is_stateful, waits_for_busy_pods};
+use drydock_drain::{pod_fields, preflight, trim};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
+use kube::api::ListParams;
 
 use crate::api::{DRYDOCK, Session, is_served};
 use crate::commands::{check, installation, read};
@@ -66,31 +66,22 @@ fn has_claim(pod: &Pod) -> bool {
 /// Whether a drain that does not wait for busy pods would interrupt one on these nodes.
 pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], clock: &dyn Clock) -> bool {
     let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
-    let pods: Vec<Pod> = read::pods_on(session, &names).await.unwrap_or_default();
-    let names: BTreeSet<String> = names.into_iter().collect();
-    let on_nodes = pods.iter().filter(|pod| names.contains(pod_fields::node(pod)));
-    !read::only_marked(session, on_nodes, session.cluster_time(clock))
-        .await
-        .is_empty()
+    let now = session.cluster_time(clock);
+    let busy = |pod: Pod| Profile::of(&pod).is_busy(now).then(|| trim::pod(&pod));
+    let pods = read::pods_on_as(session, &names, busy).await.unwrap_or_default();
+    !read::only_marked(session, &pods, now).await.is_empty()
 }
 
 /// The nodes with a pod whose PDB allows no disruption, and that no surge frees. It reads pods only if there is such a PDB.
 async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String> {
-    let budgets = session.all(None).await.unwrap_or_default();
-    if budgets
-        .iter()
-        .all(|one| matches!(verdict(one), Verdict::Allows(_)))
-    {
+    let closed = |budget| (!matches!(verdict(&budget), Verdict::Allows(_))).then_some(());
+    let closed = session.list_trimmed(None, &ListParams::default(), closed).await;
+    if closed.unwrap_or_default().is_empty() {
         return BTreeSet::new();
     }
-    let read = Box::pin(check::of_rollout(
-        session,
-        Vec::new(),
-        check::default_drain(),
-        clock,
-    ))
-    .await;
-    let (_, facts) = read.unwrap_or_default();
+    let facts = Box::pin(check::facts_of_cluster(session, clock))
+        .await
+        .unwrap_or_default();
     preflight::blocked_nodes(&facts, session.cluster_time(clock))
 }
 
@@ -102,37 +93,34 @@ pub(super) async fn postponed(
     clock: &dyn Clock,
 ) -> Postponed {
     let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
-    let pods: Vec<Pod> = read::pods_on(session, &names).await.unwrap_or_default();
-    let nodes_with = |is_wanted: &dyn Fn(&Pod) -> bool| -> BTreeSet<String> {
-        let wanted = pods
-            .iter()
-            .filter(|pod| !pod_fields::is_terminal(pod) && is_wanted(pod));
-        let found: BTreeSet<&str> = wanted.map(pod_fields::node).collect();
-        names
-            .iter()
-            .filter(|name| found.contains(name.as_str()))
-            .cloned()
-            .collect()
-    };
     let mut postponed = Postponed {
         blocked: blocked_nodes(session, clock).await,
-        stateful: nodes_with(&|pod| is_stateful(&pod.metadata, has_claim(pod))),
         ..Postponed::default()
     };
-    if waits_for_busy_pods(rollout) {
-        let now = session.cluster_time(clock);
-        postponed.busy = nodes_with(&|pod| Profile::of(pod).is_busy(now));
+    let (now, waits) = (session.cluster_time(clock), waits_for_busy_pods(rollout));
+    let node_of = |pod: &Pod| (!pod_fields::is_terminal(pod)).then(|| pod_fields::node(pod).to_owned());
+    let classify = |pod: Pod| {
+        Some((
+            node_of(&pod)?,
+            is_stateful(&pod.metadata, has_claim(&pod)),
+            Profile::of(&pod).is_busy(now),
+        ))
+    };
+    for (node, is_stateful, is_busy) in read::pods_on_as(session, &names, classify)
+        .await
+        .unwrap_or_default()
+    {
+        postponed.stateful.extend(is_stateful.then(|| node.clone()));
+        postponed.busy.extend((waits && is_busy).then_some(node));
     }
     let hooks = session.all(None).await.unwrap_or_default();
     let last = LastPods::of(&hooks);
     for namespace in last.namespaces() {
-        let pods: Vec<Pod> = session.all(Some(namespace)).await.unwrap_or_default();
-        let pods = pods
-            .iter()
-            .filter(|pod| !pod_fields::is_terminal(pod) && last.contains(namespace, pod.labels()));
-        postponed
-            .last
-            .extend(pods.map(|pod| pod_fields::node(pod).to_owned()));
+        let keep = |pod: Pod| node_of(&pod).filter(|_| last.contains(namespace, pod.labels()));
+        let found = session
+            .list_trimmed(Some(namespace), &ListParams::default(), keep)
+            .await;
+        postponed.last.extend(found.unwrap_or_default());
     }
     postponed
 }

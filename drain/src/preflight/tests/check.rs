@@ -16,7 +16,7 @@ pub(super) fn upgraded(pods: &str) -> Scene {
 
 impl Scene {
     pub(super) fn upgrade_as(&self, scenario: &Scenario) -> Upgrade {
-        predict(&self.facts(), scenario, NOW.parse().unwrap())
+        self.verdict(|facts| predict(facts, scenario, NOW.parse().unwrap()))
     }
 
     pub(super) fn upgrade(&self, spare_nodes: usize) -> Upgrade {

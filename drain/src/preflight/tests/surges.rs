@@ -149,7 +149,8 @@ fn replicas_that_were_unready_before_use_up_max_unavailable() {
 
 #[test]
 fn a_node_is_blocked_by_a_closed_pdb_unless_a_surge_opens_it() {
-    let blocked = |scene: &Scene| Vec::from_iter(blocked_nodes(&scene.facts(), NOW.parse().unwrap()));
+    let blocked =
+        |scene: &Scene| Vec::from_iter(scene.verdict(|facts| blocked_nodes(facts, NOW.parse().unwrap())));
     assert_eq!(blocked(&scene("ab").pdb(2, 2)), ["a"]);
     assert!(blocked(&scene("ab").pdb(2, 1)).is_empty());
     assert!(blocked(&surged("ab").pdb(2, 2)).is_empty());

@@ -1,0 +1,90 @@
+//! Reads what the advice of `explain` needs beyond the pods that it shows.
+
+use std::collections::BTreeSet;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::explain::{Facts, Surroundings, awaited_pod, explain, neighbour_filter};
+use drydock_drain::pods::Profile;
+use drydock_drain::preemption::nominated_node;
+use drydock_drain::surge::{Mode, shared_volume};
+use drydock_drain::{pod_fields, trim};
+use k8s_openapi::api::core::v1::{Event, Node, Pod};
+use kube::api::ListParams;
+
+use super::partial::Partial;
+use super::read::pod_warnings;
+use crate::api::Session;
+use crate::error::Error;
+
+/// Whether a hook is among the pod's interceptors, may override its mark, or may run its Job.
+fn depends_on_hooks(facts: &Facts<'_>) -> bool {
+    let is_awaited = |pod: Profile<'_>| pod.busy.is_some() || pod.is_hook_job();
+    facts.pod.map(Profile::of).is_some_and(is_awaited) || explain(facts).turns.iter().any(|turn| turn.is_hook)
+}
+
+/// Reads what the advice for the blocked pods needs.
+pub(super) async fn surroundings(
+    session: &Session,
+    shown: &[Facts<'_>],
+    on_nodes: Vec<Pod>,
+    cached_nodes: Vec<Node>,
+) -> Result<Surroundings, Error> {
+    let blocked = shown.iter().filter(|facts| explain(facts).blocked.is_some());
+    let namespaces: BTreeSet<&str> = blocked
+        .filter_map(|facts| facts.pod.map(pod_fields::namespace))
+        .collect();
+    let hooked = shown.iter().filter(|facts| depends_on_hooks(facts));
+    let hooked: BTreeSet<&str> = hooked
+        .filter_map(|facts| facts.pod.map(pod_fields::namespace))
+        .collect();
+    let writing: BTreeSet<&str> = shown
+        .iter()
+        .filter_map(|facts| facts.pod)
+        .filter(|pod| pod.spec.as_ref().and_then(shared_volume).is_some())
+        .map(pod_fields::namespace)
+        .collect();
+    let mut read = Partial::new(session);
+    let matters = neighbour_filter(shown);
+    let neighbours = read
+        .within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod)))
+        .await?;
+    Ok(Surroundings {
+        hooks: read.hooks(&hooked).await?,
+        events: Box::pin(warnings(session, shown, &neighbours)).await,
+        neighbours,
+        on_nodes,
+        nodes: if namespaces.is_empty() || !cached_nodes.is_empty() {
+            cached_nodes
+        } else {
+            read.all_as("nodes", |node| Some(trim::node(node))).await?
+        },
+        workloads: read.workloads(&(&namespaces | &writing)).await?,
+        claims: read
+            .within_as("volumes", &writing, |one| Some(trim::claim(one)))
+            .await?,
+        is_surge_off: !writing.is_empty() && Box::pin(read.controller_settings()).await.0 == Mode::Off,
+        requests: Box::pin(possible_victims(session, shown)).await?,
+    })
+}
+
+/// The Warning Events of the pods that the blocked ones wait for.
+async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) -> Vec<Event> {
+    let awaited = shown
+        .iter()
+        .filter_map(|facts| awaited_pod(facts.pod?, &explain(facts).blocked?, neighbours));
+    pod_warnings(session, awaited.map(pod_fields::namespace).collect()).await
+}
+
+/// The requests of all namespaces if a pod is nominated to a node. Who may not list them gets those of its namespace.
+async fn possible_victims(session: &Session, shown: &[Facts<'_>]) -> Result<Vec<EvictionRequest>, Error> {
+    let pods = shown.iter().filter_map(|facts| facts.pod);
+    let nominated = pods.filter(|pod| nominated_node(pod).is_some());
+    let namespaces: BTreeSet<&str> = nominated.map(pod_fields::namespace).collect();
+    if namespaces.is_empty() {
+        return Ok(Vec::new());
+    }
+    match session.list_trimmed(None, &ListParams::default(), Some).await {
+        Err(error) if error.is_forbidden() => Partial::new(session).within("requests", &namespaces).await,
+        all => all,
+    }
+}

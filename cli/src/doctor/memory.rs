@@ -1,0 +1,45 @@
+//! Whether the controller requests the memory that a cluster of this size takes.
+
+use drydock_drain::pod_fields;
+use drydock_machinery::policy_expression::Quantity;
+use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
+
+use super::{Check, Facts, Finding, Fix};
+use crate::components::{component, main_container};
+use crate::controller::CONTROLLER;
+
+/// The controller at rest, as in the table of `docs/reference/limits.md`.
+const BASE_MIB: usize = 35;
+const KIB_PER_POD: usize = 6;
+/// The chart's request. A cluster that fits into it gets no warning, even without any request.
+const DEFAULT_MIB: usize = 128;
+
+fn requested_mib(pod: &Pod) -> Option<usize> {
+    let memory = |resources: &ResourceRequirements| {
+        let amount = Quantity::parse(&resources.requests.as_ref()?.get("memory")?.0).ok()?;
+        usize::try_from((amount.nanos() / 1_000_000_000) >> 20).ok()
+    };
+    let levels = [&pod.spec.as_ref()?.resources, &main_container(pod)?.resources];
+    levels.into_iter().flatten().find_map(memory)
+}
+
+/// Warns of a request below half of the use. It reads the pods, since a vertical autoscaler leaves their template alone.
+pub(super) fn check(facts: &Facts) -> Option<Finding> {
+    let pods = facts.pod_count?;
+    let used = BASE_MIB + pods.saturating_mul(KIB_PER_POD) / 1024;
+    let controllers = facts.pods.iter().flatten().filter(|pod| {
+        component(pod) == Some(CONTROLLER)
+            && !pod_fields::is_terminal(pod)
+            && pod.metadata.deletion_timestamp.is_none()
+    });
+    let requested = controllers
+        .map(|pod| requested_mib(pod).unwrap_or_default())
+        .min()?;
+    // While it lists again, it holds old and new objects.
+    let advised = (used + used / 2).next_multiple_of(64);
+    (used > DEFAULT_MIB && requested < used / 2).then(|| Check("Controller").warning(
+format!("{CONTROLLER} requests {requested} MiB of memory, and needs about {used} MiB for {pods} pods. \
+                 A node that runs short of memory may evict it."),
+Fix::advice(&format!("Request {advised}Mi (Helm: controller.resources.requests.memory): see docs/reference/limits.md.")),
+))
+}

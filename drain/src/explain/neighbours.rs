@@ -1,0 +1,40 @@
+//! Which other pods an explanation reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+
+use super::Facts;
+use crate::pods::Profile;
+use crate::surge::controller_of;
+use crate::{budgets, pod_fields};
+
+/// Whether a pod belongs among the neighbours of these: it is in the namespace of one, and is unready, or shares its
+/// controller or its PDB.
+pub fn neighbour_filter(shown: &[Facts<'_>]) -> impl Fn(&Pod) -> bool {
+    let mut owners = BTreeSet::new();
+    let mut by_namespace: BTreeMap<&str, BTreeMap<&str, &PodDisruptionBudget>> = BTreeMap::new();
+    for facts in shown {
+        let Some(pod) = facts.pod else { continue };
+        owners.extend(controller_of(&pod.metadata).map(|owner| owner.uid.clone()));
+        let selecting = budgets::of_pod(pod, facts.budgets).into_iter();
+        by_namespace
+            .entry(pod_fields::namespace(pod))
+            .or_default()
+            .extend(selecting.map(|budget| (budgets::name(budget), budget)));
+    }
+    move |other| {
+        let namespace = pod_fields::namespace(other);
+        let counts = |budget: &&PodDisruptionBudget| {
+            let mut disrupted = budget.status.iter().flat_map(|status| &status.disrupted_pods);
+            budgets::selects(budget, namespace, Profile::of(other).labels)
+                || disrupted.any(|pods| pods.contains_key(pod_fields::name(other)))
+        };
+        by_namespace.get(namespace).is_some_and(|selecting| {
+            !pod_fields::is_ready(other)
+                || controller_of(&other.metadata).is_some_and(|owner| owners.contains(&owner.uid))
+                || selecting.values().any(counts)
+        })
+    }
+}

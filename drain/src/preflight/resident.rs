@@ -1,0 +1,211 @@
+//! The pods of a whole cluster. A parsed pod takes 20 KiB, so only those of the drain that is being simulated are parsed.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use drydock_machinery::placement::claims;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::found_pod::FoundPod;
+use super::resources::{Amounts, priority, requests};
+use crate::budgets::Health;
+use crate::packed::{Packed, Packer};
+use crate::pods::{MIRROR_ANNOTATION, NO_LABELS};
+use crate::scheduling_gate::GATE;
+use crate::surge::{self, DETACHED_MARK};
+use crate::{busy, pod_fields, trim};
+
+/// A pod that is unready for longer is not expected to recover by itself.
+const STARTUP: SignedDuration = SignedDuration::from_mins(10);
+
+/// What a pod means to the eviction of others: it takes room, matches their selectors, and counts as their replica.
+#[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct Resident {
+    /// Its name.
+    pub name: Box<str>,
+    /// Empty before it is scheduled.
+    pub node: Box<str>,
+    /// Its namespace, labels and owners, and whether it is terminating, static or detached. Replicas share it.
+    pub metadata: Arc<ObjectMeta>,
+    /// Whether it has ended.
+    pub is_terminal: bool,
+    pub(super) uid: Box<str>,
+    pub(super) created: Timestamp,
+    pub(super) priority: i32,
+    pub(super) requests: Arc<Amounts>,
+    pub(super) health: Health,
+    pub(super) is_ready: bool,
+    pub(super) is_pending: bool,
+    pub(super) is_gated: bool,
+    pub(super) has_claim: bool,
+    pub(super) can_finish: bool,
+    pub(super) is_probed: bool,
+    stuck_after: Timestamp,
+}
+
+impl Resident {
+    /// Its namespace.
+    #[must_use]
+    pub fn namespace(&self) -> &str {
+        self.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// Its labels.
+    #[must_use]
+    pub fn labels(&self) -> &BTreeMap<String, String> {
+        self.metadata.labels.as_ref().unwrap_or(&NO_LABELS)
+    }
+
+    pub(super) fn key(&self) -> (&str, &str) {
+        (self.namespace(), &self.name)
+    }
+
+    pub(super) fn is_stuck(&self, now: Timestamp) -> bool {
+        now > self.stuck_after
+    }
+}
+
+pub(super) fn can_finish(pod: &Pod) -> bool {
+    busy::can_finish(pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref()))
+}
+
+pub(super) fn is_probed(pod: &Pod) -> bool {
+    let first = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+    first.is_some_and(|one| one.readiness_probe.is_some())
+}
+
+/// After which time the pod is not expected to become ready by itself.
+pub(super) fn stuck_after(pod: &Pod) -> Timestamp {
+    let containers = pod
+        .status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten());
+    let mut waiting = containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
+    if pod_fields::unschedulable(pod).is_some() || waiting.any(|reason| surge::is_start_failure(reason)) {
+        return Timestamp::MIN;
+    }
+    let unready = pod_fields::condition(pod, "Ready").filter(|one| one.status != "True");
+    let end = unready.and_then(|one| one.last_transition_time.as_ref()?.0.checked_add(STARTUP).ok());
+    end.unwrap_or(Timestamp::MAX)
+}
+
+/// A pod to drain. Expressions may read any of its fields, so none is dropped.
+#[derive(Debug, Clone)]
+pub struct PackedPod {
+    /// What is known of it without unpacking.
+    pub resident: Resident,
+    json: Packed,
+}
+
+impl PackedPod {
+    /// Parses it again.
+    #[must_use]
+    pub fn unpack(&self) -> FoundPod {
+        // The same text has been parsed before.
+        FoundPod::parse(&self.json.text()).unwrap_or_default()
+    }
+
+    /// The text of [`FoundPod::object`].
+    #[must_use]
+    pub fn json(&self) -> Packed {
+        self.json.clone()
+    }
+}
+
+/// Reduces the pods of a list, one after another. Lists are sorted by name, so replicas are neighbours.
+#[derive(Debug, Default)]
+pub struct PodPacker {
+    texts: Packer,
+    last: Arc<ObjectMeta>,
+    requests: HashSet<Arc<Amounts>>,
+}
+
+impl PodPacker {
+    /// For a pod to drain.
+    pub fn pack(&mut self, found: &FoundPod) -> PackedPod {
+        PackedPod {
+            resident: self.resident(&found.pod),
+            json: self.texts.pack(&found.json),
+        }
+    }
+
+    /// For a pod that stays.
+    pub fn resident(&mut self, pod: &Pod) -> Resident {
+        let whole = &pod.metadata;
+        let metadata = ObjectMeta {
+            namespace: whole.namespace.clone(),
+            labels: whole.labels.clone(),
+            owner_references: whole.owner_references.clone(),
+            deletion_timestamp: whole.deletion_timestamp.clone(),
+            annotations: trim::entries(whole.annotations.as_ref(), |key| {
+                [DETACHED_MARK, MIRROR_ANNOTATION].contains(&key)
+            }),
+            uid: whole.uid.clone().filter(|_| surge::is_marked(whole)),
+            ..ObjectMeta::default()
+        };
+        if *self.last != metadata {
+            self.last = Arc::new(metadata);
+        }
+        let requests = requests(pod);
+        let requests = self
+            .requests
+            .get(&requests)
+            .cloned()
+            .unwrap_or_else(|| Arc::new(requests));
+        self.requests.insert(Arc::clone(&requests));
+        let mut gates = pod
+            .spec
+            .iter()
+            .flat_map(|spec| spec.scheduling_gates.iter().flatten());
+        Resident {
+            name: pod_fields::name(pod).into(),
+            node: pod_fields::node(pod).into(),
+            metadata: Arc::clone(&self.last),
+            is_terminal: pod_fields::is_terminal(pod),
+            uid: pod_fields::uid(pod).into(),
+            created: whole
+                .creation_timestamp
+                .as_ref()
+                .map(|time| time.0)
+                .unwrap_or_default(),
+            priority: priority(pod),
+            requests,
+            health: Health::of(pod),
+            is_ready: pod_fields::is_ready(pod),
+            is_pending: pod_fields::phase(pod) == "Pending",
+            is_gated: gates.any(|gate| gate.name == GATE),
+            has_claim: claims(pod).next().is_some(),
+            can_finish: can_finish(pod),
+            is_probed: is_probed(pod),
+            stuck_after: stuck_after(pod),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn replicas_share_their_metadata_and_unpack_whole() {
+        let mut packer = PodPacker::default();
+        let [first, second, other] = [("a", "web"), ("b", "web"), ("c", "db")].map(|(name, app)| {
+            let object = json!({
+                "metadata": {"name": name, "uid": name, "labels": {"app": app}, "annotations": {"address": name}},
+                "spec": {"containers": [{"env": [{"name": name}]}], "unknown": 1},
+            });
+            let pod = packer.pack(&FoundPod::parse(&object.to_string()).unwrap());
+            assert_eq!(pod.unpack().object(), object);
+            pod.resident
+        });
+        assert!(
+            Arc::ptr_eq(&first.metadata, &second.metadata) && Arc::ptr_eq(&first.requests, &other.requests)
+        );
+        assert_eq!(other.labels()["app"], "db");
+    }
+}

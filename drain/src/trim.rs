@@ -1,0 +1,173 @@
+//! What the plugin keeps of the objects that it lists. Large clusters have to fit into the memory of a laptop or a CI job.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service, ServiceSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use crate::node_drain::cordon_fields;
+
+#[derive(Deserialize)]
+struct Skimmed<'a> {
+    #[serde(borrow)]
+    metadata: SkimmedMetadata<'a>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SkimmedMetadata<'a> {
+    #[serde(borrow)]
+    managed_fields: Vec<SkimmedManager<'a>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SkimmedManager<'a> {
+    #[serde(borrow)]
+    fields_v1: Option<&'a RawValue>,
+}
+
+/// An object without the lists in its managed fields. They are half of its text and most of it once parsed, and all that
+/// matters of them is who has chosen a pod's node, or cordoned a node.
+#[must_use]
+pub fn json(json: &str) -> Cow<'_, str> {
+    let shorten = || {
+        let managers = serde_json::from_str::<Skimmed<'_>>(json)
+            .ok()?
+            .metadata
+            .managed_fields;
+        let lists = managers
+            .iter()
+            .filter_map(|manager| Some(manager.fields_v1?.get()));
+        let (mut short, mut end) = (String::with_capacity(json.len()), 0);
+        for list in lists.filter(|list| !list.contains("f:nodeName") && !list.contains("f:unschedulable")) {
+            let start = list.as_ptr().addr().checked_sub(json.as_ptr().addr())?;
+            short.extend([json.get(end..start)?, "{}"]);
+            end = start + list.len();
+        }
+        short.push_str(json.get(end..)?);
+        Some(short)
+    };
+    shorten().map_or(Cow::Borrowed(json), Cow::Owned)
+}
+
+/// Parses what [`json`] leaves of an object.
+///
+/// # Errors
+///
+/// It is not of this type.
+pub fn parse<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_str(&json(text))
+}
+
+/// The labels or annotations with these keys. Even an emptied map would take half a KiB.
+pub(crate) fn entries(
+    all: Option<&BTreeMap<String, String>>,
+    is_read: impl Fn(&str) -> bool,
+) -> Option<BTreeMap<String, String>> {
+    let read = all?.iter().filter(|(key, _)| is_read(key));
+    Some(read.map(|(key, value)| (key.clone(), value.clone())).collect())
+}
+
+/// Drops the managed fields, and the copy of the object that `kubectl apply` leaves.
+pub fn metadata(metadata: &mut ObjectMeta) {
+    metadata.managed_fields = None;
+    metadata.annotations = entries(metadata.annotations.as_ref(), |key| {
+        key != "kubectl.kubernetes.io/last-applied-configuration"
+    });
+}
+
+fn name_only(metadata: ObjectMeta) -> ObjectMeta {
+    ObjectMeta {
+        name: metadata.name,
+        namespace: metadata.namespace,
+        ..ObjectMeta::default()
+    }
+}
+
+/// The same pod in less memory: a parsed list has room for at least four items, and a container takes kilobytes.
+#[must_use]
+pub fn pod(pod: &Pod) -> Pod {
+    pod.clone()
+}
+
+/// A node without its lists of images and volumes.
+#[must_use]
+pub fn node(mut node: Node) -> Node {
+    node.metadata.managed_fields = cordon_fields(&node);
+    if let Some(status) = &mut node.status {
+        (status.images, status.volumes_attached, status.volumes_in_use) = (None, None, None);
+    }
+    node
+}
+
+/// Which pods a Service selects, and whether it is headless.
+#[must_use]
+pub fn service(service: Service) -> Service {
+    Service {
+        metadata: name_only(service.metadata),
+        spec: service.spec.map(|spec| ServiceSpec {
+            selector: spec.selector,
+            cluster_ip: spec.cluster_ip,
+            ..ServiceSpec::default()
+        }),
+        status: None,
+    }
+}
+
+/// The name and the spec of a claim.
+#[must_use]
+pub fn claim(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
+    PersistentVolumeClaim {
+        metadata: name_only(claim.metadata),
+        spec: claim.spec,
+        status: None,
+    }
+}
+
+/// A volume without its labels, its annotations and the settings of its driver.
+#[must_use]
+pub fn volume(mut volume: PersistentVolume) -> PersistentVolume {
+    volume.metadata = name_only(volume.metadata);
+    if let Some(spec) = &mut volume.spec {
+        spec.csi = None;
+    }
+    volume
+}
+
+/// An HPA without what it scales by.
+#[must_use]
+pub fn autoscaler(mut autoscaler: HorizontalPodAutoscaler) -> HorizontalPodAutoscaler {
+    metadata(&mut autoscaler.metadata);
+    (
+        autoscaler.spec.metrics,
+        autoscaler.spec.behavior,
+        autoscaler.status,
+    ) = (None, None, None);
+    autoscaler
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::node_drain::cordon_manager;
+
+    #[test]
+    fn a_node_still_says_who_has_cordoned_it() {
+        let managers = json!([
+            {"manager": "kubelet", "fieldsV1": {"f:status": {}}},
+            {"manager": "kured", "fieldsV1": {"f:spec": {"f:unschedulable": {}}}},
+        ]);
+        let whole = json!({"metadata": {"managedFields": managers}, "spec": {"unschedulable": true}, "status": {"images": [{}]}});
+        let trimmed = node(parse(&whole.to_string()).unwrap());
+        assert_eq!(cordon_manager(&trimmed), Some("kured"));
+        assert_eq!(trimmed.status.unwrap().images, None);
+    }
+}
