@@ -3,29 +3,26 @@
 use std::ops::Range;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::{Kubectl, Protocol, eventually};
 use drydock_tests::cluster::{ControlPlane, Options, node, own_binaries};
-use drydock_tests::load::{Goal, Report, Unit, peak_bytes};
+use drydock_tests::load::{Goal, Report, Unit};
 use drydock_tests::manual;
 use serde_json::{Value, json};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::calls::{Endpoint, PATIENCE, count};
 use super::drains::workload;
 use super::settings::Settings;
-use super::usage::FLAT;
+use super::usage::{FLAT, run_measured};
 use super::workload::node_name;
 
 /// Each namespace has Deployments of these sizes.
 const REPLICAS: [u64; 10] = [1, 1, 1, 1, 2, 3, 3, 5, 8, 25];
 const PODS_PER_NAMESPACE: u64 = 50;
 const RUNS: usize = 3;
-/// The time between two readings of a command's peak memory.
-const POLL: Duration = Duration::from_millis(5);
 
 /// The most memory that `check` may take.
 const MEMORY: Goal = Goal::AtMost(300.0 * 1024.0 * 1024.0, Unit::Bytes);
@@ -119,18 +116,8 @@ async fn cost(kubectl: &Kubectl, program: &Path, arguments: &[&str], code: i32) 
             .env("KUBECONFIG", &kubectl.kubeconfig)
             .env("HOME", &kubectl.home);
         let started = Instant::now();
-        let mut child = command
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()?;
-        let process = child.id().context("the command runs")?;
-        let status = loop {
-            tokio::select! {
-                status = child.wait() => break status?,
-                () = sleep(POLL) => memory = memory.max(peak_bytes(process).unwrap_or_default()),
-            }
-        };
+        let (status, peak, _) = run_measured(command.stdout(Stdio::null()).stderr(Stdio::null())).await?;
+        memory = memory.max(peak);
         times.push(started.elapsed());
         ensure!(status.code() == Some(code), "{arguments:?} ended with {status}");
     }

@@ -22,6 +22,8 @@
 //! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
 //! | `quorums` | a rollout of 100 nodes with quorums on local volumes, compared with its lower bound |
 //! | `check` | time and memory of `kubectl drydock check`, compared with `kubectl get pods` and with a tenth of the cluster |
+//! | `large-plugin` | memory of `drain`, `preflight` and `check` in generated clusters of 500 and 5,000 nodes |
+//! | `large-controller` | the controller's start and memory in those, and reviews of pods with and without placement rules |
 //!
 //! ```text
 //! DRYDOCK_DRAIN=drain,rest,herd    only these scenarios
@@ -39,6 +41,7 @@
 //! DRYDOCK_DRAIN_HOOK_PODS=10       the pods of each hook
 //! DRYDOCK_DRAIN_ROLLOUTS=100/10,1000/100,1000/10   for each rollout, its nodes and how many go at a time
 //! DRYDOCK_DRAIN_TRIGGER=0          1 gives those rollouts a trigger, a breaker and two gates
+//! DRYDOCK_DRAIN_SIZES=500,5000     the nodes of the generated clusters, from 500 to 10000
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(
@@ -55,6 +58,7 @@ mod drains;
 mod herd;
 mod history;
 mod hooks;
+mod large;
 mod preemption;
 mod quorums;
 mod rest;
@@ -132,6 +136,9 @@ impl Bench<'_> {
         ));
         if self.settings.wants("check") {
             Box::pin(check::measure(self.settings, report)).await?;
+        }
+        if self.settings.wants("large-plugin") || self.settings.wants("large-controller") {
+            Box::pin(self.measure_large(report)).await?;
         }
         if [
             "small", "bridge", "upgrade", "drain", "surge", "hooks", "tenant", "balance", "herd", "history",

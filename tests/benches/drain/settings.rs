@@ -8,7 +8,7 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 16] = [
+const SCENARIOS: [&str; 18] = [
     "small",
     "bridge",
     "upgrade",
@@ -25,6 +25,8 @@ const SCENARIOS: [&str; 16] = [
     "rollout",
     "quorums",
     "check",
+    "large-plugin",
+    "large-controller",
 ];
 /// With a fixed limit a larger pool takes more steps, which shows work per step that grows with the pool.
 const ROLLOUTS: &str = "100/10,1000/100,1000/10";
@@ -62,6 +64,8 @@ pub(crate) struct Settings {
     pub(crate) rollouts: Vec<(u64, u64)>,
     /// Whether those rollouts have a trigger, a breaker and two gates.
     pub(crate) has_trigger: bool,
+    /// The nodes of each generated cluster.
+    pub(crate) sizes: Vec<u64>,
 }
 
 impl Settings {
@@ -86,6 +90,7 @@ impl Settings {
             pods_per_hook: number("DRYDOCK_DRAIN_HOOK_PODS", 10)?.max(1),
             rollouts: rollouts("DRYDOCK_DRAIN_ROLLOUTS")?,
             has_trigger: number("DRYDOCK_DRAIN_TRIGGER", 0)? > 0,
+            sizes: sizes("DRYDOCK_DRAIN_SIZES")?,
         })
     }
 
@@ -113,6 +118,16 @@ fn rollouts(variable: &str) -> Result<Vec<(u64, u64)>> {
         let numbers = pair.split_once('/');
         let numbers = numbers.and_then(|(nodes, limit)| positive(nodes).zip(positive(limit)));
         numbers.with_context(|| format!("{variable}: {pair:?} is not NODES/LIMIT, such as 100/10"))
+    };
+    text.split(',').map(parse).collect()
+}
+
+/// The comma-separated numbers of nodes of an environment variable.
+fn sizes(variable: &str) -> Result<Vec<u64>> {
+    let text = std::env::var(variable).unwrap_or_else(|_| "500,5000".to_owned());
+    let parse = |size: &str| {
+        let nodes = size.parse().ok().filter(|nodes| (500..=10_000).contains(nodes));
+        nodes.with_context(|| format!("{variable}: {size:?} is not a number from 500 to 10000"))
     };
     text.split(',').map(parse).collect()
 }

@@ -1,12 +1,14 @@
 //! What a part of a run cost: CPU time, memory, and writes.
 
 use std::collections::BTreeMap;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{Component, Part};
 use drydock_tests::load::{Call, Goal, Unit, Usage, peak_bytes};
+use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use super::Bench;
@@ -22,6 +24,24 @@ const QUIET: Duration = Duration::from_secs(2);
 const RARE: f64 = 0.05;
 /// A process is idle when it uses less CPU time a second than this.
 const IDLE: Duration = Duration::from_millis(30);
+/// The time between two readings of a command's peak memory.
+const POLL: Duration = Duration::from_millis(5);
+
+/// Runs a command, and returns its status, its peak memory in bytes, and its CPU time.
+pub(crate) async fn run_measured(command: &mut Command) -> Result<(ExitStatus, u64, Duration)> {
+    let mut child = command.kill_on_drop(true).spawn()?;
+    let process = child.id().context("the command runs")?;
+    let (mut memory, mut cpu) = (0, Duration::ZERO);
+    loop {
+        tokio::select! {
+            status = child.wait() => return Ok((status?, memory, cpu)),
+            () = sleep(POLL) => {
+                memory = memory.max(peak_bytes(process).unwrap_or_default());
+                cpu = cpu.max(Usage::of(&[process]).unwrap_or_default().cpu);
+            }
+        }
+    }
+}
 
 /// CPU time of each process so far, and when it was read.
 #[derive(Clone, Copy)]
