@@ -173,10 +173,22 @@ async fn a_drain_continues_through_a_migration_to_etcd_and_a_rollback_does_not_r
         return Ok(());
     }
     let release = run(script("tests/releases/build.sh").arg("--source")).await?;
-    let helm = run(script("tests/cluster/build.sh").arg("helm")).await?;
-    scenario("migration", 3, &[&helm, &release]).await?;
+    with_both_helms(async |helm| scenario("migration", 3, &[helm, &release]).await).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn objects_move_to_an_existing_etcd_and_return_with_their_changes() -> Result<()> {
+    if is_skipped()? {
+        return Ok(());
+    }
+    with_both_helms(async |helm| scenario("existing-etcd", 2, &[helm]).await).await
+}
+
+async fn with_both_helms(test: impl AsyncFn(&str) -> Result<()>) -> Result<()> {
+    test(&run(script("tests/cluster/build.sh").arg("helm")).await?).await?;
     match run(script(".ci/prebuilt.sh").args(["kubernetes-helm", "3.19.0"])).await {
-        Ok(helm) => scenario("migration", 3, &[&helm, &release]).await,
+        Ok(helm) => test(&helm).await,
         Err(error) => drydock_tests::skip(&format!("Helm 3 needs micromamba: {error}")),
     }
 }

@@ -182,6 +182,16 @@ impl Installation<'_> {
         Ok(())
     }
 
+    /// The verb and URI of each of the installer's calls to this control plane so far.
+    fn calls(&self) -> Result<Vec<String>> {
+        let log = std::fs::read_to_string(self.drydock.control_plane().audit_log())?;
+        let user = format!("system:serviceaccount:{NAMESPACE}:{INSTALLER}");
+        (log.lines().filter(|line| line.contains(&user)))
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+            .map(|call| Ok(format!("{} {}", text(&call["verb"])?, text(&call["requestURI"])?)))
+            .collect()
+    }
+
     async fn are_gone(&self, paths: &[&str]) -> Result<()> {
         for path in paths {
             self.caller.get(path).await?.expect(404)?;
@@ -511,6 +521,32 @@ async fn uninstall_waits_until_a_pod_that_was_handed_over_is_told_of_the_cancell
     .await
 }
 
+/// In a large cluster, the Job's deadline may end a list of all pods, so the detached pod must come before it.
+async fn force_with_one_list_of_pods(cluster: &Installation<'_>, detached: &str) -> Result<()> {
+    let mirror = path_of(&cluster.create(pod("static").namespace("default")).await?);
+    let stopped = json!({nodeagent::STATIC_PODS_ANNOTATION: "default/static"});
+    cluster
+        .patch(NODE, json!({"metadata": {"annotations": stopped}}))
+        .await?;
+    let earlier = cluster.calls()?.len();
+    cluster.uninstall("--force", 0, "released Node worker").await?;
+    let calls = cluster.calls()?.split_off(earlier);
+    // The static pod is back, so one look is enough.
+    assert_eq!(calls.iter().filter(|call| call.contains(&mirror)).count(), 1);
+    let lists_all = |call: &String| call.starts_with("list /api/v1/pods?") && !call.contains("Selector=");
+    ensure!(
+        calls.iter().filter(|call| lists_all(call)).count() == 1,
+        "{calls:#?}"
+    );
+    let mut first =
+        (calls.iter()).take_while(|call| !lists_all(call) && !call.starts_with("patch /api/v1/nodes/"));
+    ensure!(
+        first.any(|call| call.starts_with(&format!("patch {detached}?"))),
+        "{calls:#?}"
+    );
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
     with_cluster(async |cluster| {
@@ -543,7 +579,7 @@ async fn a_reinstall_after_a_forced_uninstall_resumes_nothing() -> Result<()> {
         cluster
             .uninstall("--return-nodes", 1, "The server is unavailable")
             .await?;
-        cluster.uninstall("--force", 0, "released Node worker").await?;
+        force_with_one_list_of_pods(cluster, &detached).await?;
         cluster.is_uninstalled().await?;
         // It marks the store as not purged.
         assert_eq!(leases().await?, "drydock-controller");

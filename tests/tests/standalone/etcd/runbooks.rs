@@ -240,7 +240,7 @@ async fn a_migration_needs_only_the_documented_role_and_expires_old_versions_wit
         let servers = [on_etcd(&members).await?, on_etcd(&members).await?];
         let (first, token) = first_page(&endpoint(&servers[0])?).await?;
         endpoint(&servers[0])?.create("later").await?;
-        stop(&servers[1]).await?;
+        servers[1].kill();
         servers[1].start_again().await?;
         for server in &servers {
             let replica = endpoint(server)?;
@@ -250,7 +250,7 @@ async fn a_migration_needs_only_the_documented_role_and_expires_old_versions_wit
             let path = format!("{}?continue={token}", replica.maintenances());
             let rest = replica.caller.get(&path).await?.expect(200)?;
             ensure!(rest["items"].as_array().map(Vec::len) == Some(19), "{rest}");
-            stop(server).await?;
+            server.kill();
         }
         pages.push((first, token));
         shell(&block("failed-import")?).await?;
