@@ -369,7 +369,7 @@ impl Election {
             match leadership {
                 Ok(Leadership::Leading) => return true,
                 Ok(Leadership::Waiting) => {
-                    tracing::info!("the lease is new: waiting for any earlier leader to stop")
+                    tracing::info!("the lease is new: waiting for any earlier leader to stop");
                 }
                 Ok(Leadership::Following { leader }) => {
                     if known_leader.as_ref() != Some(&leader) {

@@ -7,13 +7,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::runtime::api::{CALL_DEADLINE, call};
+use crate::runtime::api::CALL_DEADLINE;
 use crate::runtime::sync::lock;
 
 /// How long a watch may fail before the process counts as not ready, and is no candidate for the Lease. A restart of a server is
@@ -334,7 +335,7 @@ pub fn observed_client(
             let path = request.uri().path().to_owned();
             lock(&health.0).is_opening = true;
             let response = match from {
-                Some(from) if is_behind(&client, &path, from).await => {
+                Some(from) if within(CALL_DEADLINE, is_behind(&client, &path, from).map(Ok)).await? => {
                     gone("the server has gone back to an earlier state")
                 }
                 Some(_) => match within(CALL_DEADLINE, client.send(request)).await? {
@@ -382,13 +383,10 @@ async fn is_behind(client: &Client, path: &str, version: u64) -> bool {
     let Ok(request) = Request::get(format!("{path}?limit=1")).body(Vec::new()) else {
         return false;
     };
-    let newest = call(client.request::<Value>(request))
-        .await
-        .ok()
-        .and_then(|list| {
-            let newest = list.pointer("/metadata/resourceVersion")?.as_str()?;
-            newest.parse::<u64>().ok()
-        });
+    let newest = client.request::<Value>(request).await.ok().and_then(|list| {
+        let newest = list.pointer("/metadata/resourceVersion")?.as_str()?;
+        newest.parse::<u64>().ok()
+    });
     let is_behind = newest.is_some_and(|newest| newest < version);
     if is_behind {
         tracing::warn!(
@@ -501,8 +499,8 @@ mod tests {
     async fn no_lost_request_delays_the_resumption_of_a_watch_for_longer_than_a_call() {
         let ((silent, calls), start) = (silent_api(), Instant::now());
         get(silent, RESUMED).await.unwrap_err();
-        assert_eq!(*lock(&calls), [start, start + CALL_DEADLINE]);
-        assert_eq!(start.elapsed(), 2 * CALL_DEADLINE);
+        assert_eq!(*lock(&calls), [start], "no watch begins unchecked");
+        assert_eq!(start.elapsed(), CALL_DEADLINE);
     }
 
     #[tokio::test(start_paused = true)]
