@@ -1,15 +1,20 @@
-//! The reads that a decision needs: the hook's own expressions, and those of earlier waits before an action starts.
+//! The reads that a decision needs: the hook's own expressions, and before an action starts, earlier waits and the PDB.
 
 use std::collections::HashSet;
 
 use drydock_drain::hooks::{acts, slots};
 use futures_util::future::join_all;
-use kube::ResourceExt;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
 
 use super::Pass;
+use crate::cache::pod::Pod;
+use crate::controllers::evictionrequest::observe::budget_of;
 use crate::interceptors::hooks::model::{Decision, Member};
 use crate::interceptors::hooks::observe::Observed;
 use crate::last_checks::WayOut;
+use crate::runtime::api::call;
 
 /// How many pods one reconcile evaluates, so that a large hook does not keep a worker from the others.
 const MAX_EVALUATIONS: usize = 16;
@@ -62,8 +67,8 @@ impl Pass<'_> {
             .collect()
     }
 
-    /// Checks the earlier waits of the pods with these UIDs, unless they are among the `checked`. Returns whether one has
-    /// begun again.
+    /// Checks the earlier waits and the PDBs of the pods with these UIDs, unless they are among the `checked`. Returns whether a
+    /// wait has begun again, or a PDB allows less.
     pub(super) async fn recheck(
         &self,
         observed: &Observed,
@@ -86,9 +91,29 @@ impl Pass<'_> {
                     .last_checks
                     .check(context, WayOut::HandOver, &request, pod);
                 member.request.unfinished = checked.await.err();
-                has_found |= member.request.unfinished.is_some();
+                has_found |=
+                    member.request.unfinished.is_some() || Box::pin(self.reread_budget(member, pod)).await;
             }
         }
         has_found
+    }
+
+    /// Returns whether the pod's PDB allows less than the cache says, as just after an eviction by another program. No eviction API
+    /// guards a hand-over. If the read fails, the cache decides.
+    async fn reread_budget(&self, member: &mut Member, pod: &Pod) -> bool {
+        let [cached] = member.budgets.as_mut_slice() else {
+            return false;
+        };
+        let host = self.of.actor.context.clients.host.clone();
+        let api: Api<PodDisruptionBudget> = Api::namespaced(host, pod.namespace());
+        // The controller has no permission to get one.
+        let named = ListParams::default().fields(&format!("metadata.name={}", cached.name));
+        let listed = call(api.list(&named)).await;
+        let mut current = listed.iter().flatten().map(|budget| budget_of(budget, pod));
+        let Some(lower) = current.find(|budget| budget.places() < cached.places()) else {
+            return false;
+        };
+        *cached = lower;
+        true
     }
 }

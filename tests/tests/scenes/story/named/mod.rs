@@ -38,6 +38,7 @@ pub(crate) const NAMED: &[Named] = named![
     outages::pods_are_listed_slowly,
     outages::replica_set_is_new_during_a_relist,
     outages::budgets_count_during_their_relist,
+    outages::eviction_is_seen_after_a_hook_would_start,
     outages::slow_calls_use_up_the_timeout_of_a_hook,
     outages::controller_is_gone,
     outages::controller_is_cut_off,

@@ -105,6 +105,31 @@ pub(super) fn budgets_count_during_their_relist() -> Story {
     story(Room::Plenty, vec![db, slow_app("web", 3)], acts)
 }
 
+/// By the caches, the PDB still allows the hand-over.
+pub(super) fn eviction_is_seen_after_a_hook_would_start() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        ..plain_hook("db0", Outcome::Succeeds)
+    };
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(2)),
+        ..member("db", &[0, 1, 1], hook)
+    };
+    let lag = |resource| {
+        Act::Fault(Fault::Lag {
+            resource,
+            seconds: 10,
+        })
+    };
+    let acts = vec![
+        (0, lag("pods")),
+        (0, lag("poddisruptionbudgets")),
+        (1, Act::Evict { app: "db", node: 1 }),
+        (2, drain(Drainer::Patient, 0, 60, Ending::Returns)),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
 /// The pod must still be called.
 pub(super) fn slow_calls_use_up_the_timeout_of_a_hook() -> Story {
     let hook = Hook {
