@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use drydock_drain::surge::{self, Deployment, MaxSurge, Mode, Template};
+use drydock_drain::surge::{self, Deployment, MaxSurge, Mode, Template, Topology};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
@@ -200,6 +200,13 @@ impl Cluster {
                 .is_some_and(|claim| surge::is_exclusive(&claim))
         };
         template.claims.iter().map(String::as_str).find(is_exclusive)
+    }
+
+    /// What the other pods mean for a replacement of this one, if the rules of its ReplicaSet are known.
+    pub(super) fn topology(&self, pod: &Arc<Pod>) -> Option<Topology> {
+        let set = self.replica_sets.of(pod)?;
+        let constraints = set.facts.constraints.as_deref()?;
+        Some(self.context.stores.topology(constraints, pod, [pod]))
     }
 
     /// The time, and the timeout of a workload or autoscaler.

@@ -258,7 +258,7 @@ fn method(
 /// Whether the interceptor would start a replacement for the pod now.
 pub(super) fn would_surge(cluster: &Cluster, pod: &Arc<Pod>) -> bool {
     Detachment::of(&pod.metadata).is_some()
-        || match method_now(cluster, pod) {
+        || match method_now(cluster, pod, cluster.topology(pod).unwrap_or_default()) {
             Some(Ok(Method::EvictFirst(Obstacle::SoftSpread))) => !allows_eviction(cluster, pod),
             method => method == Some(Ok(Method::Surge)),
         }
@@ -266,7 +266,7 @@ pub(super) fn would_surge(cluster: &Cluster, pod: &Arc<Pod>) -> bool {
 
 /// The pods of the pod's Deployment, if the interceptor would keep it as the last available one of them.
 pub(super) fn protected_replicas(cluster: &Cluster, pod: &Arc<Pod>) -> Option<Vec<Arc<Pod>>> {
-    let method = method_now(cluster, pod)?.ok()?;
+    let method = method_now(cluster, pod, Topology::default())?.ok()?;
     let key = key(cluster, pod)?;
     let Deployment {
         replicas,
@@ -281,7 +281,7 @@ pub(super) fn protected_replicas(cluster: &Cluster, pod: &Arc<Pod>) -> Option<Ve
 
 /// Why the interceptor would complete at once for this pod.
 pub(super) fn skip(cluster: &Cluster, pod: &Arc<Pod>) -> Option<End> {
-    let skip = method_now(cluster, pod)?.err()?;
+    let skip = method_now(cluster, pod, Topology::default())?.err()?;
     // Only a person ends these. Until then the PDB rejects the caller's eviction by itself, and each attempt is judged anew.
     let is_lasting = matches!(skip, Skip::ClosedBudget(_) | Skip::SecondWriter(..));
     let is_kept = skip.may_pass() && !is_lasting && hold(cluster, pod, false, Peers::default()).is_some();
@@ -289,14 +289,13 @@ pub(super) fn skip(cluster: &Cluster, pod: &Arc<Pod>) -> Option<End> {
 }
 
 /// What the interceptor would do if only this pod were requested; `None` if it is detached, or its owners are not known.
-fn method_now(cluster: &Cluster, pod: &Arc<Pod>) -> Option<Result<Method, Skip>> {
+/// `topology` only decides between `Surge` and `EvictFirst`, so a caller that treats both alike need not compute it.
+fn method_now(cluster: &Cluster, pod: &Arc<Pod>, topology: Topology) -> Option<Result<Method, Skip>> {
     let (deployment, set) = (deployment_of(cluster, pod)?, cluster.replica_sets.of(pod)?);
     let (stores, constraints) = (&cluster.context.stores, set.facts.constraints.as_deref());
     let surroundings = Surroundings {
         has_schedulable_node: constraints.is_none_or(|one| stores.has_schedulable_node(one, [pod])),
-        topology: constraints
-            .map(|one| stores.topology(one, pod, [pod]))
-            .unwrap_or_default(),
+        topology,
         has_soft_spread: false,
         detached: 0,
     };
