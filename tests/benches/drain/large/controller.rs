@@ -73,7 +73,12 @@ pub(super) async fn measure(
         plain,
         &beside,
     );
-    for (app, rule) in [(App::Apart, "anti-affinity"), (App::Spread, "a spread")] {
+    for (app, rule) in [
+        (App::Apart, "anti-affinity"),
+        (App::Spread, "a spread over zones"),
+        (App::Guarded, "a preferred spread"),
+        (App::Worker, "a spread over nodes"),
+    ] {
         let (cpu, beside) = bursts(&client, id, proxy, app).await?;
         row(
             &format!("reviews with {rule}, to plain ones"),
@@ -115,8 +120,7 @@ async fn await_rest(process: u32) -> Result<Duration> {
 /// The mean CPU seconds of a burst of reviews, without their TLS handshakes, and details for the report.
 async fn bursts(client: &RawClient, process: u32, proxy: &Proxy, app: App) -> Result<(f64, [String; 3])> {
     let pods = proxy.cluster.leaving.iter().filter(|(of, _)| *of == app);
-    let reviews: Vec<_> = pods.take(REVIEWS).map(|(_, pod)| review(pod)).collect();
-    ensure!(reviews.len() == REVIEWS, "too few pods are on cordoned nodes");
+    let reviews: Vec<_> = pods.cycle().take(REVIEWS).map(|(_, pod)| review(pod)).collect();
     let (mut total, mut most, mut in_time) = (Duration::ZERO, Duration::ZERO, Vec::new());
     for _ in 0..BURSTS {
         let mut connections = try_join_all(reviews.iter().map(|_| client.connect())).await?;
@@ -126,7 +130,10 @@ async fn bursts(client: &RawClient, process: u32, proxy: &Proxy, app: App) -> Re
         }
         let before = Usage::of(&[process])?;
         let calls = connections.iter_mut().zip(&reviews);
-        in_time.extend(try_join_all(calls.map(|(connection, review)| post(connection, review))).await?);
+        tokio::select! {
+            answers = try_join_all(calls.map(|(connection, review)| post(connection, review))) => in_time.extend(answers?),
+            failed = proxy.keep_changing_node() => failed?,
+        }
         let cpu = Usage::of(&[process])?.since(before);
         (total, most) = (total + cpu, most.max(cpu));
     }

@@ -1,9 +1,10 @@
-//! A proxy of kube-apiserver that adds a generated cluster to gets, lists and watches. Its objects never change.
+//! A proxy of kube-apiserver that adds a generated cluster to gets, lists and watches. Its objects cannot be written.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +40,8 @@ const FIELDS: [(&str, &str); 6] = [
     ("status.replicas", "0"),
 ];
 
+const NODE_CHANGE_INTERVAL: Duration = Duration::from_millis(20);
+
 type Chunks = BoxStream<'static, Result<Bytes>>;
 
 pub(super) struct Proxy {
@@ -45,6 +49,8 @@ pub(super) struct Proxy {
     pub(super) kubeconfig: PathBuf,
     /// Ends the open watches of generated kinds with 410.
     pub(super) expiry: CancellationToken,
+    /// The latest event for the watches of nodes.
+    node_event: watch::Sender<String>,
     sent: AtomicUsize,
     host: kube::Client,
 }
@@ -62,6 +68,7 @@ impl Proxy {
             cluster,
             kubeconfig: plane.folder().write("large.kubeconfig", kubeconfig.to_string())?,
             expiry: CancellationToken::new(),
+            node_event: watch::Sender::new(String::new()),
             sent: AtomicUsize::new(0),
             host: plane.client().await?,
         });
@@ -77,6 +84,32 @@ impl Proxy {
     /// How many generated objects it has sent.
     pub(super) fn sent(&self) -> usize {
         self.sent.load(Ordering::Relaxed)
+    }
+
+    /// Tells watches that one node is cordoned and uncordoned in turn, so that no result about all nodes stays valid.
+    pub(super) async fn keep_changing_node(&self) -> Result<()> {
+        let node = self.cluster.objects.get("nodes").and_then(|all| all.first());
+        let node: Value = serde_json::from_str(&node.context("a node")?.json(false))?;
+        loop {
+            for is_cordoned in [true, false] {
+                let object = merged(node.clone(), json!({"spec": {"unschedulable": is_cordoned}}));
+                self.node_event
+                    .send_replace(format!("{}\n", json!({"type": "MODIFIED", "object": object})));
+                tokio::time::sleep(NODE_CHANGE_INTERVAL).await;
+            }
+        }
+    }
+
+    fn with_node_events(&self, upstream: Chunks) -> Chunks {
+        let sources = (upstream, self.node_event.subscribe());
+        let events = stream::unfold(sources, |(mut upstream, mut own)| async move {
+            let chunk = tokio::select! {
+                chunk = upstream.next() => chunk?,
+                Ok(()) = own.changed() => Ok(Bytes::from(own.borrow().clone())),
+            };
+            Some((chunk, (upstream, own)))
+        });
+        events.boxed()
     }
 
     async fn serve(self: Arc<Self>, client: tokio::net::TcpStream) -> Result<()> {
@@ -125,11 +158,15 @@ impl Proxy {
             .filter(|one| !one.starts_with("limit=") && !one.starts_with("continue="))
             .collect();
         head.uri = format!("{}?{}", head.uri.path(), unpaged.join("&")).parse()?;
-        let response = self.forward(head, body).await?;
+        let is_of_nodes = head.uri.path() == "/api/v1/nodes";
+        let mut response = self.forward(head, body).await?;
         if read.is_get || !response.status().is_success() {
             return Ok(response);
         }
         if read.is_watch {
+            if is_of_nodes {
+                response = response.map(|upstream| self.with_node_events(upstream));
+            }
             let added = chunks(objects.map(|object| format!("{{\"type\":\"ADDED\",\"object\":{object}}}\n")));
             return Ok(response.map(|upstream| added.chain(self.until_expiry(upstream)).boxed()));
         }

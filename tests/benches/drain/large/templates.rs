@@ -21,8 +21,9 @@ pub(super) enum App {
     Apart,
     /// With a required spread over zones.
     Spread,
-    /// With a PDB that allows one disruption.
+    /// With a PDB that allows one disruption, and a preferred spread over zones.
     Guarded,
+    /// With a required spread over nodes.
     Worker,
 }
 
@@ -78,16 +79,21 @@ impl App {
             "restartPolicy": "Always", "terminationGracePeriodSeconds": 30, "dnsPolicy": "ClusterFirst",
             "schedulerName": "default-scheduler", "securityContext": {"runAsNonRoot": true},
         });
+        let spread = |key: &str, otherwise: &str| {
+            json!({"topologySpreadConstraints": [
+                {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": otherwise, "labelSelector": self.selector()},
+            ]})
+        };
         let rules = match self {
             Self::Apart => {
                 json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
                     {"topologyKey": HOST, "labelSelector": self.selector()},
                 ]}}})
             }
-            Self::Spread => json!({"topologySpreadConstraints": [
-                {"maxSkew": 1, "topologyKey": ZONE, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": self.selector()},
-            ]}),
-            _ => json!({}),
+            Self::Spread => spread(ZONE, "DoNotSchedule"),
+            Self::Guarded => spread(ZONE, "ScheduleAnyway"),
+            Self::Worker => spread(HOST, "DoNotSchedule"),
+            Self::Single | Self::Plain => json!({}),
         };
         let labels = json!({
             "app": self.name(), "app.kubernetes.io/name": "web", "app.kubernetes.io/instance": self.name(),
