@@ -58,11 +58,14 @@ impl Pin {
         let required = affinity.flat_map(|one| &one.required_during_scheduling_ignored_during_execution);
         filters.extend(required.map(filter));
         let labels = || template.node_selector.iter().flatten();
+        // Without a volume, cordons pin nothing: a drain of a whole pool would hold a pod of every workload that selects it.
+        let is_schedulable = |node: &Node| {
+            is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
+        };
         let fits = |node: &Node| {
             labels().all(|(key, value)| label(node, key) == Some(value))
                 && filters.iter().all(|one| one(node))
-                && is_node_ready(node)
-                && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
+                && (volumes.is_empty() || is_schedulable(node))
         };
         let is_limited = !filters.is_empty() || labels().next().is_some();
         (is_limited && !others.any(fits)).then_some(Self::Labels)
@@ -191,7 +194,8 @@ mod tests {
         let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
         let node =
             |zone, disk| json!({"metadata": {"labels": {"zone": zone, "disk": disk}}, "status": ready});
-        let others: Vec<Node> = from_value(json!([node("a", "hdd"), node("b", "ssd")])).unwrap();
+        let down = json!({"metadata": {"labels": {"zone": "down"}}});
+        let others: Vec<Node> = from_value(json!([node("a", "hdd"), node("b", "ssd"), down])).unwrap();
         let nodes = |key, value| json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]});
         let selector = |key: &str, value| json!({"nodeSelector": {key: value}});
         let affinity = |key, value| json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": nodes(key, value)}}});
@@ -211,6 +215,8 @@ mod tests {
             ),
             (json!({}), Some(nodes("zone", "c")), local),
             (json!({}), Some(nodes("zone", "a")), None),
+            (json!({}), Some(nodes("zone", "down")), Some(Pin::Labels)),
+            (selector("zone", "down"), None, None),
             (
                 selector("disk", "ssd"),
                 Some(nodes("zone", "a")),
