@@ -265,7 +265,7 @@ controller:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # Keep the memory limit equal to the server's.
+  # From 15,000 pods, raise the memory request by the table in docs/reference/limits.md. Keep the memory limit equal to the server's.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 6Gi}
