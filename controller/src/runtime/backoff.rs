@@ -2,6 +2,26 @@
 
 use std::time::Duration;
 
+/// The delay after a first failure.
+const FIRST_RETRY: Duration = Duration::from_millis(500);
+/// The longest delay after the first [`EARLY_FAILURES`], which take over ten minutes. A server can refuse writes while its
+/// watches stay open, and then nothing announces that it is back.
+const LONGEST_EARLY_RETRY: Duration = Duration::from_secs(25);
+const EARLY_FAILURES: u32 = 40;
+/// The longest delay after many failures.
+const LONGEST_RETRY: Duration = Duration::from_mins(2);
+
+/// The delay before work is tried again that has failed so often in a row. `jitter` is as for [`backoff`].
+#[must_use]
+pub fn retry_delay(failures: u32, jitter: f64) -> Duration {
+    let longest = if failures <= EARLY_FAILURES {
+        LONGEST_EARLY_RETRY
+    } else {
+        LONGEST_RETRY
+    };
+    backoff(failures, FIRST_RETRY, longest, jitter)
+}
+
 /// `base` doubled for every failure after the first, at most `longest`, minus up to a quarter. `jitter` is a random
 /// number from 0 (the full delay) to 1 (three quarters of it).
 #[must_use]

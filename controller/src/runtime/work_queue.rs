@@ -24,21 +24,13 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::runtime::backoff::backoff;
+use crate::runtime::backoff::retry_delay;
 use crate::runtime::deadline_queue::DeadlineQueue;
 use crate::runtime::metrics::QueueMetrics;
 use crate::runtime::sync::lock;
 
 /// The longest sleep of the timer. It bounds the delay after a jump of the clock.
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
-/// The delay after a first failure.
-const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest delay after the first [`EARLY_FAILURES`], which take over ten minutes. A server can refuse writes while its
-/// watches stay open, and then nothing announces that it is back.
-const LONGEST_EARLY_RETRY: Duration = Duration::from_secs(25);
-const EARLY_FAILURES: u32 = 40;
-/// The longest delay after many failures.
-const LONGEST_RETRY: Duration = Duration::from_mins(2);
 /// The longest delay of [`Outcome::Batch`].
 const LONGEST_DELAY: Duration = Duration::from_secs(15);
 /// Up to how many ready keys none is forgotten while no worker runs.
@@ -287,12 +279,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
                 };
                 state.keys.insert(key.clone(), failed);
                 self.metrics.retried();
-                let longest = if failures <= EARLY_FAILURES {
-                    LONGEST_EARLY_RETRY
-                } else {
-                    LONGEST_RETRY
-                };
-                let delay = backoff(failures, FIRST_RETRY, longest, fastrand::f64());
+                let delay = retry_delay(failures, fastrand::f64());
                 now.checked_add(delay).ok()
             }
         };

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::runtime::backoff::backoff;
+use crate::runtime::backoff::{backoff, retry_delay};
 
-/// The delay after a first failure, and after every write conflict: the next change of the object is on its way.
+/// The delay after a first repair, and after every write conflict: the next change of the object is on its way.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest delay after many failures.
-const LONGEST_RETRY: Duration = Duration::from_mins(2);
 /// The longest delay before what somebody undid again and again is written once more.
 const LONGEST_REPAIR: Duration = Duration::from_mins(1);
 /// For how long an item that is not tried again is remembered.
@@ -92,7 +90,7 @@ impl Pace {
         let delay = if is_conflict {
             FIRST_RETRY
         } else {
-            backoff(failures, FIRST_RETRY, LONGEST_RETRY, jitter)
+            retry_delay(failures, jitter)
         };
         let until = now.checked_add(delay).unwrap_or(now);
         self.waiting.insert(item, Waiting { failures, until });
@@ -149,6 +147,15 @@ mod tests {
         assert_eq!(pace.next(at(2000)), Some(at(4000)));
         pace.succeeded(&failing);
         assert_eq!(pace.next(at(2000)), None);
+    }
+
+    #[test]
+    fn a_write_follows_within_half_a_minute_of_an_outage() {
+        let (mut pace, item) = (Pace::default(), Item::Maintenance("a".to_owned()));
+        for _ in 0..20 {
+            pace.failed(item.clone(), false, at(0), 0.0);
+        }
+        assert!(pace.is_due(&item, at(30_000)));
     }
 
     #[test]
