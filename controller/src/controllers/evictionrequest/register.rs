@@ -1,7 +1,11 @@
 //! The flags, watches and workers of the evictionrequest controller.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use drydock_drain::hooks::slots;
+use kube::ResourceExt;
 
 use super::metrics::{RequestMetrics, counts};
 use super::{Controller, Options, add_handlers, unready};
@@ -88,6 +92,22 @@ impl Register for Flags {
             &gone_pods,
             &writes,
         );
+        // A pod's slot decides who evicts it, and can be seen later than its request and its readiness.
+        registry.informers.hooks.add_handler({
+            let queue = Arc::clone(&queue);
+            move |change| {
+                let Some(hook) = &change.new else { return };
+                let before = change.old.iter().flat_map(|old| slots(old));
+                let known: HashSet<_> = before
+                    .map(|slot| (&slot.request_uid, slot.attempt, slot.hand_over_time.is_some()))
+                    .collect();
+                for slot in slots(hook) {
+                    if !known.contains(&(&slot.request_uid, slot.attempt, slot.hand_over_time.is_some())) {
+                        queue.add((hook.namespace().unwrap_or_default(), slot.uid.clone()));
+                    }
+                }
+            }
+        });
         let delay = self.surge_unready_delay.0;
         let options = Options {
             unready: (!delay.is_zero()).then(|| unready::Settings {

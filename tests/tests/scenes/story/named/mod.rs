@@ -47,6 +47,7 @@ pub(crate) const NAMED: &[Named] = named![
     neighbors::probe_asks_a_pinned_pod,
     neighbors::old_replica_fails_before_the_uncordon,
     regressions::hook_times_out_on_the_only_member,
+    regressions::slot_is_seen_after_its_hook_timed_out,
     regressions::second_drain_after_an_abandoned_one,
     regressions::probe_fails_after_the_autoscaler_gave_up,
     regressions::controller_suffers_during_a_maintenance,

@@ -205,6 +205,17 @@ pub(super) fn probe_fails_behind_a_closed_pdb() -> Story {
     )
 }
 
+/// Until then nothing shows that the hook has made the pod unready.
+pub(super) fn slot_is_seen_after_its_hook_timed_out() -> Story {
+    let lag = Fault::Lag {
+        resource: "evictionhooks",
+        seconds: 10,
+    };
+    let mut story = hook_times_out_on_the_only_member();
+    story.acts.insert(0, (0, Act::Fault(lag)));
+    story
+}
+
 /// A whole drain passes while one watch is late without an error. The report must not say that nothing was down.
 fn drain_during_a_lag(resource: &'static str) -> Story {
     let db = App {
