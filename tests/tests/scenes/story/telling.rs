@@ -273,8 +273,10 @@ impl Narrator<'_> {
                     && let Some(arrival) = trial.history.first(pod, |one| drained.has_node_of(&one.object))
                     && arrival.seen > drained.period.since
                 {
-                    let asks = facts.asks.entry(uid(pod).to_owned());
-                    asks.or_insert_with(|| vec![arrival.seen]);
+                    let asks = facts.asks.entry(uid(pod).to_owned()).or_default();
+                    if asks.first().is_none_or(|first| arrival.seen < *first) {
+                        asks.insert(0, arrival.seen);
+                    }
                 }
                 facts.ask(pod);
             }
