@@ -253,7 +253,9 @@ fn a_node_is_drained_only_once_it_is_empty() {
     ] {
         let text = brief(&reading, &scope).replace('\n', " ");
         assert!(
-            text.contains(words) && text.contains("Not drained: node-7."),
+            text.contains(words)
+                && text.contains("Not drained: node-7.")
+                && !text.contains("Slowest: node-7"),
             "{text}"
         );
     }

@@ -251,7 +251,7 @@ impl Report {
         let slowest = self
             .drains
             .iter()
-            .filter(|drain| drain.seconds() > 0 && drain.pods > 0)
+            .filter(|drain| drain.is_drained && drain.seconds() > 0 && drain.pods > 0)
             .max_by_key(|drain| drain.seconds());
         let slowest = slowest.filter(|_| self.namespace.is_none()).map(|drain| {
             let length = times::seconds(drain.seconds());

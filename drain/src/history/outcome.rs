@@ -70,7 +70,7 @@ outcomes! {
     NotEligible: NOT_ELIGIBLE, "it is not eligible for a surge";
     Strategy: (NOT_SURGED, "strategy"), "its update strategy allows no extra pod";
     Volume: (NOT_SURGED, "volume"), "a replacement cannot share its volume";
-    Placement: (NOT_SURGED, "placement"), "no node suited a replacement that starts first";
+    Placement: (NOT_SURGED, "placement"), "a replacement that starts first had no suitable node, or could skew a spread";
     NotReady: (NOT_SURGED, "not_ready"), "it was not ready";
     Budget: (NOT_SURGED, "budget"), "a surge would have changed what its PDB allows";
     NotSurged: OTHER, "it was not replaced first";
