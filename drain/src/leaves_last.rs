@@ -194,7 +194,7 @@ mod tests {
         let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
         let node =
             |zone, disk| json!({"metadata": {"labels": {"zone": zone, "disk": disk}}, "status": ready});
-        let down = json!({"metadata": {"labels": {"zone": "down"}}});
+        let down = json!({"metadata": {"labels": {"zone": "down"}}, "spec": {"unschedulable": true}});
         let others: Vec<Node> = from_value(json!([node("a", "hdd"), node("b", "ssd"), down])).unwrap();
         let nodes = |key, value| json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]});
         let selector = |key: &str, value| json!({"nodeSelector": {key: value}});
