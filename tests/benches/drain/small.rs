@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::Bench;
 use super::calls::send;
 use super::drains::workload;
+use super::usage::{describe, served};
 use super::workload::node_name;
 
 const NAMESPACE: &str = "drain-small";
@@ -103,7 +104,13 @@ impl Bench<'_> {
             self.create_pods_on(workload, 1).await?;
             self.drydock.start_controller(Road::Direct).await?;
             self.controller_is_idle().await?;
+            let (host, own) = (served(&self.host).await?, served(&self.ours).await?);
             ours.push(self.drain(NAMESPACE, &term).await?);
+            report.note(format!(
+                "requests a pod at kube-apiserver: {}; at drydock-apiserver: {}",
+                describe(&host, &served(&self.host).await?, PODS),
+                describe(&own, &served(&self.ours).await?, PODS)
+            ));
             self.end_maintenance(NAMESPACE).await?;
         }
         compare(
