@@ -166,7 +166,8 @@ RUST_TEST_THREADS ?= $(shell expr $$(nproc) + 2)
 CARGO_TEST := $(CARGO) test --locked --workspace
 BUILD_TESTS := $(CARGO) build --locked --workspace --message-format=json-render-diagnostics
 # --tests leaves out the suites that need Kubernetes or Helm, and Cargo ignores --test beside it.
-BUILD_ALL_TESTS := { $(BUILD_TESTS) --bins --test cluster --test nodes --test simulator && $(BUILD_TESTS) --lib --bins --tests; }
+SUITES := cluster nodes simulator
+BUILD_ALL_TESTS = { $(BUILD_TESTS) --bins $(addprefix --test ,$(SUITES)) && $(BUILD_TESTS) --lib --bins --tests; }
 RUN_TESTS = DRYDOCK_BIN_DIR="$(CARGO_TARGET_DIR)/debug" DRYDOCK_KUBERNETES_VERSION=$(KUBERNETES_VERSION) RUST_TEST_THREADS=$(RUST_TEST_THREADS) \
 	tests/run.py
 
@@ -213,9 +214,13 @@ test-ci: tools cluster-binaries ## Runs all other tests that are not slow, and t
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --tier=rest
 
 .PHONY: test-integrations
-test-integrations: tools cluster-binaries neighbour-binaries ## Runs the slow tests, and those that need third-party programs or an earlier release
+test-integrations: SUITES := cluster simulator
+test-integrations: tools cluster-binaries neighbour-binaries ## Runs the slow tests, and those that need third-party programs, but none on real nodes
 	@tests/clients/gitops/build.sh >/dev/null
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --ignored
+
+.PHONY: test-packages
+test-packages: tools ## Installs the plugin with Cargo and krew, and builds the library crates as other programs would
 	@tests/plugin-install.sh
 	@# The workspace turns the features v0_2 and v0_3 on. Other programs may leave them off, or turn them on for the client alone.
 	@cargo check --locked -p drydock-machinery
@@ -239,8 +244,11 @@ test-next: tools cluster-binaries ## Runs the cluster suite on the next Kubernet
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored bridge::native
 
+TEST_ALL := test test-ci test-integrations test-nodes test-packages test-api test-oldest test-next
+
 .PHONY: test-all
-test-all: test test-ci test-integrations test-api test-oldest test-next ## Runs test, test-ci, test-integrations, test-api, test-oldest and test-next
+test-all: ## Runs test, test-ci, test-integrations, test-nodes, test-packages, test-api, test-oldest and test-next; continues after a failure
+	@.ci/phases.sh --keep-going $(TEST_ALL)
 
 .PHONY: crash
 crash: tools ## Runs 1000 rounds of kill -9 against the storage engine
@@ -303,13 +311,13 @@ refusals: export DRYDOCK_ANONYMOUS_CLIENTS ?= 450
 refusals: tools cluster-binaries ## Sends 100,000 rejected requests, and those of 450 anonymous clients, while another user works
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored abuse::refusals abuse::strangers --nocapture
 
-NIGHTLY := test-all crash histories moving faults drains simulate oracle refusals soak abuse fuzz
+NIGHTLY := $(TEST_ALL) crash histories moving faults drains simulate oracle refusals soak abuse fuzz
 
 .PHONY: nightly
 nightly: export DRYDOCK_SOAK_SECONDS ?= 600
 nightly: export DRYDOCK_SOAK_ABUSERS ?= 20
-nightly: ## Runs test-all, crash, histories, moving, faults, drains, simulate, oracle, refusals, 10 min of soak, abuse and fuzz; continues after a failure
-	@.ci/phases.sh --keep-going $(NIGHTLY)
+nightly: ## Runs test-all, crash, histories, moving, faults, drains, simulate, oracle, refusals, 10 min of soak, abuse and fuzz, or only PHASES; continues after a failure
+	@.ci/phases.sh --keep-going $(or $(PHASES),$(NIGHTLY))
 
 FUZZ_SECONDS ?= 60
 FUZZ_TARGETS := $(notdir $(wildcard tests/fuzz/corpus/*))

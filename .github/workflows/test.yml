@@ -3,7 +3,9 @@ on:
   push: {branches: [main]}
   pull_request:
   workflow_call:
-  schedule: [{cron: "17 2 * * *"}]
+    inputs:
+      phases: {type: string, description: "Phases of make nightly, to run instead of .ci/run"}
+      job: {type: string, description: A name for their cache and their logs}
 permissions: {contents: read}
 jobs:
   test:
@@ -31,21 +33,23 @@ jobs:
         path: |
           ~/.cache/drydock/cluster
           ~/.cache/drydock/tools
-        key: tools-${{ hashFiles('tests/cluster/**', '.ci/tool.sh', 'storage/rocksdb/cargo.sh') }}
-        restore-keys: tools-
+        key: tools-${{ inputs.job || 'ci' }}-${{ hashFiles('tests/cluster/**', '.ci/tool.sh', 'storage/rocksdb/cargo.sh') }}
+        restore-keys: tools-${{ inputs.job || 'ci' }}-
     # Rust's dependencies. The action expects them in the checkout.
     - run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
     - uses: Swatinem/rust-cache@v2
       with:
-        save-if: ${{ github.ref == 'refs/heads/main' }}
-    - if: github.event_name != 'schedule'
+        save-if: ${{ github.ref == 'refs/heads/main' && !inputs.phases }}
+    - if: ${{ !inputs.phases }}
       run: .ci/run
-    - if: github.event_name == 'schedule'
+    - if: inputs.phases
       run: .ci/nightly
+      env:
+        PHASES: ${{ inputs.phases }}
     - if: failure() || cancelled()
       uses: actions/upload-artifact@v4
       with:
-        name: test-logs-${{ github.run_attempt }}
+        name: test-logs-${{ inputs.job || 'ci' }}-${{ github.run_attempt }}
         path: ~/.cache/drydock/test-logs
         if-no-files-found: ignore
         retention-days: 14

@@ -1,4 +1,4 @@
-//! What a run of CI says and keeps when a test fails. Its only test is this one again, which is told how to end.
+//! What CI runs, and what it says and keeps when a test fails.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 use drydock_tests::cluster::Folder;
-use serde_json::json;
+use serde_json::{Value, json};
 
 const ENDING: &str = "DRYDOCK_TEST_ENDING";
 
@@ -25,7 +25,7 @@ fn end_with(ending: &str) -> Result<()> {
     }
 }
 
-/// Runs a phase for each ending, and returns what was printed.
+/// Runs a phase for each ending, and returns what was printed. Its only test is the calling one again, which is told how to end.
 fn run_ci(directory: &Path, endings: &[&str]) -> Result<String> {
     let built = json!({
         "reason": "compiler-artifact", "profile": {"test": true}, "target": {"name": "suite", "kind": ["test"]},
@@ -71,5 +71,30 @@ fn a_failure_shows_its_logs_the_phases_and_the_totals() -> Result<()> {
         kept.sort_unstable();
         assert_eq!(kept.join(" "), expected);
     }
+    Ok(())
+}
+
+#[test]
+fn each_nightly_phase_is_in_one_job() -> Result<()> {
+    let output = Command::new("make")
+        .args(["--dry-run", "--no-print-directory", "nightly", "PHASES="])
+        .current_dir(crate::root())
+        .env_remove("MAKEFLAGS")
+        .output()?;
+    let (_, phases) = str::from_utf8(&output.stdout)?
+        .split_once("--keep-going")
+        .with_context(|| format!("{output:?}"))?;
+    let mut phases: Vec<_> = phases.split_whitespace().collect();
+    let text = fs::read_to_string(crate::root().join(".github/workflows/nightly.yml"))?;
+    let workflow: Value = serde_saphyr::from_str(&text)?;
+    let jobs = workflow["jobs"]["nightly"]["strategy"]["matrix"]["include"].as_array();
+    let lists = jobs
+        .into_iter()
+        .flatten()
+        .filter_map(|job| job["phases"].as_str());
+    let mut in_jobs: Vec<_> = lists.flat_map(str::split_whitespace).collect();
+    phases.sort_unstable();
+    in_jobs.sort_unstable();
+    assert_eq!(in_jobs, phases);
     Ok(())
 }
