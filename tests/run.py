@@ -225,7 +225,8 @@ def main() -> None:
     remove_expired()
     started = time.monotonic()
     results = [
-        run(one, arguments, len(suites) == 1 or suite.name in CLUSTER_SUITES)
+        # A filter that is a whole name would select its test in every pass.
+        run(one, [argument for argument in arguments if argument not in names], len(suites) == 1 or suite.name in CLUSTER_SUITES)
         for suite, names in selected(suites, options.tier, arguments).items()
         for one in passes(suite, names)
     ]
