@@ -107,7 +107,7 @@ pub enum Held {
     ForSurge,
     /// A hook, another interceptor of its application, or its own work.
     ForMore,
-    /// Its interceptors cannot be read.
+    /// Its interceptors or its readiness cannot be read.
     Unknown,
 }
 
@@ -124,12 +124,15 @@ pub struct Neighbor {
     pub is_tied: bool,
 }
 
-/// Whether a last replica with this pin stays for the neighbor. Without a pin, it must be one that would otherwise leave at once.
+/// Whether a last replica with this pin stays for the neighbor. `is_held` says whether it may have a surge or a hook of its own.
+/// Without a pin, it must be one that would otherwise leave at once.
 #[must_use]
-pub fn stays_for(pin: Option<&Pin>, other: &Neighbor) -> bool {
+pub fn stays_for(pin: Option<&Pin>, is_held: bool, other: &Neighbor) -> bool {
     match pin {
         // The surge of a tied pod cannot end while the pinned one is there.
-        Some(pin) => pin.stays_for(other.pin.as_ref()) && !(other.held == Held::ForSurge && other.is_tied),
+        Some(_) if other.held == Held::ForSurge && other.is_tied => false,
+        // Nobody stays for a pod that is not held, so only held pods need an order.
+        Some(pin) => !is_held || pin.stays_for(other.pin.as_ref()),
         // A hook can take hours, and a pinned pod waits for hooks.
         None => {
             other.has_independent_surge
@@ -320,7 +323,10 @@ mod tests {
             has_independent_surge: true,
             is_tied: false,
         });
-        assert_eq!(surges.map(|other| stays_for(None, &other)), [true, true, false]);
+        assert_eq!(
+            surges.map(|other| stays_for(None, false, &other)),
+            [true, true, false]
+        );
     }
 
     #[test]

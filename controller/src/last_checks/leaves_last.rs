@@ -25,17 +25,25 @@ use self::interceptors::{Unknown, has_surge, would_hold};
 use self::progress::Progress;
 use super::LastChecks;
 use super::hand_over::HandOver;
+use super::held::STAY_UNASKED;
 use super::last_replica::Scope;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
+use crate::runtime::informer::Watch as _;
 
 /// How long the controller may read for one decision.
 const READ_TIME: Duration = Duration::from_secs(5);
 
+/// Whether the pod may be ready by now, and so get a surge, although the cache shows it unready.
+fn may_have_recovered(stores: &Stores, lookup: &dyn InterceptorLookup, other: &Pod) -> bool {
+    !other.is_ready() && !stores.pods.state().is_current() && !lookup.workload_interceptors(other).is_empty()
+}
+
 /// Whether a pod without a pin could have to stay for this one. It makes no call.
 fn is_independent_surge(stores: &Stores, lookup: &dyn InterceptorLookup, other: &Arc<Pod>) -> bool {
-    has_surge(lookup, other, stores.open_request_of(other).as_deref())
+    (has_surge(lookup, other, stores.open_request_of(other).as_deref())
+        || may_have_recovered(stores, lookup, other))
         && !other.spec.placement().as_ref().is_some_and(has_required_affinity)
 }
 
@@ -158,8 +166,10 @@ impl LastChecks {
             context.clock.now(),
             pod.spec.node_name.as_deref()?,
         );
-        let stays_for_surges = may_stay_for_surges(context, lookup, pod, request)
-            && would_hold(lookup, pod, request, until).await != Some(Held::ForMore);
+        let own = would_hold(lookup, pod, request, until).await;
+        let stays_for_surges =
+            own != Some(Held::ForMore) && may_stay_for_surges(context, lookup, pod, request);
+        let is_early = now.duration_since(drain.since) < STAY_UNASKED;
         let mut pin = self.pins.known(stores, pod, node);
         let mut others = neighbors(stores, pod);
         others.retain(|other| drain.reaches(other, pod));
@@ -181,6 +191,7 @@ impl LastChecks {
             let held = match progress {
                 _ if !progress.is_worth_waiting(drain.since, now) => None,
                 Progress::Busy => Some(Held::ForMore),
+                _ if is_early && may_have_recovered(stores, lookup, &other) => Some(Held::Unknown),
                 _ => would_hold(lookup, &other, theirs.as_deref(), until).await,
             };
             let Some(held) = held else { continue };
@@ -198,7 +209,7 @@ impl LastChecks {
                     && held == Held::ForSurge
                     && self.pins.is_tied(context, &other, |_, _| true, until).await,
             };
-            if stays_for(pin.as_ref(), &neighbor) {
+            if stays_for(pin.as_ref(), own.is_some(), &neighbor) {
                 let after = (other.namespace() == pod.namespace()).then(|| other.name().to_owned());
                 return Some(LeavesLast { pin, after });
             }

@@ -149,7 +149,7 @@ pub(super) fn staying(
         others
             .filter(|other| reaches(other, step) && serving_workload(other.pod) != serving_workload(step.pod))
             .filter_map(|other| neighbor(other))
-            .any(|other| stays_for(pin.as_ref(), &other))
+            .any(|other| stays_for(pin.as_ref(), step.held().is_some(), &other))
             .then(|| (id(step), pin.clone()))
     });
     staying.collect()

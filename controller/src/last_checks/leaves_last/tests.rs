@@ -330,11 +330,6 @@ async fn it_never_stays_for_a_pod_that_waits_for_it() {
     let by_label = json!({"pods": {"db-0": {"spec": {"volumes": [], "nodeSelector": {"disk": "nvme"}}}}});
     let operator = |is_done| json!({"status": turn("operator.example.com", is_done)});
     expect(&[
-        (web(json!({"spec": {"nodeSelector": {HOST: "one"}}})), 0),
-        (
-            web(json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]}})),
-            0,
-        ),
         (web(json!({"spec": {"priority": 2_000_000_000}})), 0),
         (web(replica("DaemonSet", "web", "one")), 0),
         (web(json!({"metadata": {"labels": {PART_OF.0: PART_OF.1}}})), 0),
@@ -351,6 +346,27 @@ async fn it_never_stays_for_a_pod_that_waits_for_it() {
             json!({"requests": {"db-0": operator(true), "web": operator(false)}}),
             0,
         ),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn of_two_pinned_pods_the_one_that_would_leave_at_once_stays() {
+    let flush = |is_done| turn(&interceptor_name("flush"), is_done);
+    let pair = |db, web| {
+        json!({
+            "pods": {"web": {"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]}}},
+            "requests": {"db-0": {"status": db}, "web": {"status": web}},
+        })
+    };
+    let plain = || turn(IMPERATIVE_EVICTION, true);
+    expect(&[
+        (pair(plain(), flush(false)), NEVER),
+        (pair(skipped_surge(), flush(false)), NEVER),
+        (pair(plain(), plain()), 0),
+        (pair(flush(true), plain()), 0),
+        (pair(flush(true), flush(false)), 0),
+        (pair(flush(true), turn(DEPLOYMENT_INTERCEPTOR, false)), 0),
     ])
     .await;
 }
