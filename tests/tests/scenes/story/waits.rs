@@ -354,13 +354,18 @@ impl<'a> Watcher<'a> {
             if look.budget_blocks() {
                 self.blocked.borrow_mut().insert(uid(pod).to_owned(), now);
             }
-            let found = [is_asked.then(|| look.wait()).flatten(), look.hand_over()];
+            // Each hook has its own time.
+            let waiter = match trial.active_hook(look.request) {
+                Some(hook) => format!("{} in {}", name(pod), hook.name),
+                None => name(pod).to_owned(),
+            };
             bounds.extend(
-                found
-                    .into_iter()
+                is_asked
+                    .then(|| look.wait())
                     .flatten()
-                    .map(|bound| (name(pod).to_owned(), bound)),
+                    .map(|bound| (waiter, bound)),
             );
+            bounds.extend(look.hand_over().map(|bound| (name(pod).to_owned(), bound)));
         }
         bounds.extend(wrong_conditions(&state));
         bounds

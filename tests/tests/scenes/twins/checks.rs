@@ -416,10 +416,25 @@ impl Judge<'_> {
             && app.pace.start * 10 < LIMIT
             && matches!(plot.change, Change::Nothing | Change::SlowServer);
         if plot.can_surge(app) && (plot.drainer.has_time() || fits_limit) {
-            let holds = dips.iter().all(|dip| dip.by_drain() == 0);
+            let holds = dips
+                .iter()
+                .all(|dip| dip.by_drain() == 0 || self.lost_replacement_in_hand_over(app, dip));
             let otherwise = format!("{} lacked a replica", app.name);
             self.verdict.expect(Check::SurgeKeepsReplicas, holds, &otherwise);
         }
+    }
+
+    /// A hand-over cannot be undone, so its pod leaves even if the change has taken the replacement since.
+    fn lost_replacement_in_hand_over(&self, app: &App, dip: &Dip) -> bool {
+        let (facts, hand_overs) = (self.ours.facts.borrow(), self.ours.trial.hand_overs());
+        let loss = facts
+            .loss
+            .as_ref()
+            .filter(|_| self.ours.is_subject(app) && dip.lacks == 1);
+        loss.is_some_and(|loss| {
+            let mut own = hand_overs.iter().filter(|one| one.pod == dip.pod);
+            own.any(|one| (one.at.time..=dip.seen).contains(&loss.since.time))
+        })
     }
 
     fn pauses(&mut self, app: &App, dips: &[Dip]) {

@@ -1,8 +1,8 @@
 //! Limits that the manual names. Each story needs one of the rules' excuses.
 
-use super::{app, drain, slow_app, story};
+use super::{MAINTENANCE, app, drain, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
-use crate::scenes::scene::{Action, App, Hook, Outcome, Room};
+use crate::scenes::scene::{Action, App, Hook, Outcome, Place, Room};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 
 /// By the cache, each replica has another on a node in service. Both leave at once, as they would without Drydock.
@@ -83,4 +83,33 @@ pub(super) fn crash_after_a_deploy_under_a_cordon() -> Story {
         ),
     ];
     story(Room::Plenty, vec![app("web", &[0])], acts)
+}
+
+/// By the cache, the database is still down, so it does not stay for the surge.
+pub(super) fn last_replica_recovers_as_it_is_evicted() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Unready {
+                app: "db",
+                node: 0,
+                seconds: 5,
+            },
+        ),
+        (
+            4,
+            Act::Fault(Fault::Lag {
+                resource: "pods",
+                seconds: 4,
+            }),
+        ),
+        (6, drain(MAINTENANCE, 0, 60, Ending::Returns)),
+        (50, Act::Has { node: 0, pods: 0 }),
+        (50, Act::StayedUp("web")),
+    ];
+    story(
+        Room::Plenty,
+        vec![slow_app("web", 20), App::database(Place::Anywhere)],
+        acts,
+    )
 }

@@ -3,7 +3,7 @@
 use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, plain_hook};
 use crate::scenes::scene::{Amount, App, Budget, Kind, Outcome, Place, Room, Strategy, Tie};
-use crate::scenes::story::{Act, Ending, Story};
+use crate::scenes::story::{Act, Ending, Fault, Story};
 
 /// If the pinned pod left first, the surge could not end until its node returns.
 fn beside_a_pinned_pod(by: Drainer, web: App) -> Story {
@@ -77,6 +77,43 @@ pub(super) fn other_node_of_the_zone_is_tainted() -> Story {
 pub(super) fn quota_spares_one_pod() -> Story {
     let clients = ["api", "cart", "shop", "web"].map(|name| client(name, 3));
     beside_a_database(Drainer::Patient, Place::Anywhere, clients.into(), 60).with(0, Act::QuotaSparesOne)
+}
+
+/// The selector of the pool pins both pods to its only node, and the surge waits a minute for another.
+pub(super) fn both_are_pinned_to_the_last_node() -> Story {
+    let by = Drainer::Autoscaler { tries_again: false };
+    let mut story = beside_a_database(by, Place::Anywhere, vec![app("web", &[0])], 90);
+    story.scene.nodes = 1;
+    story
+}
+
+/// The first evictions arrive before the watch of pods has caught up.
+pub(super) fn client_recovers_while_kube_apiserver_is_away() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Unready {
+                app: "web",
+                node: 0,
+                seconds: 20,
+            },
+        ),
+        (4, Act::Fault(Fault::Away { seconds: 60 })),
+        (5, drain(Drainer::Patient, 0, 150, Ending::Returns)),
+        (80, Act::StayedUp("db")),
+        (
+            120,
+            Act::WasDown {
+                app: "db",
+                at_most: 12,
+            },
+        ),
+    ];
+    story(
+        Room::Plenty,
+        vec![client("web", 20), App::database(Place::LargeNode)],
+        acts,
+    )
 }
 
 /// A maintenance waits for room until the surge times out.

@@ -25,20 +25,35 @@ impl Judge<'_> {
             return;
         }
         let is_asked = |other: &Value, at| self.facts.is_asked(trial, other, at, Duration::ZERO);
+        let last_change = |one: &Value, at| {
+            let mut changes = self.pods.iter();
+            changes.rfind(|change| change.seen <= at && uid(&change.object) == uid(one))
+        };
         let before = trial.history.at("Pod", revision(pod));
         let mut neighbors = trial.surged_neighbors(&before, pod);
         neighbors.retain(|other| {
-            let mut changes = self.pods.iter().filter(|change| change.seen <= at + LEAVING);
-            let later = changes.rfind(|change| uid(&change.object) == uid(other));
+            let later = last_change(other, at + LEAVING);
             serves(other)
                 && is_asked(other, at)
                 && is_asked(other, at + LEAVING)
                 && later.is_some_and(|later| !later.is_deletion() && is_detached(&later.object))
         });
         let has_budget = |other: &&Value| trial.app_of(other).is_some_and(|its| its.budget != Budget::None);
+        // The original pods were ready before their first change was seen.
+        let seemed_unready = |one: &Value| {
+            let known = last_change(one, self.instant_before(at));
+            known.map_or_else(
+                || trial.originals().get(uid(one)).is_none(),
+                |change| !serves(&change.object),
+            )
+        };
         let excuse = || {
             first_of([
                 (self.facts.is_doomed(pod, at), "spot notice"),
+                (
+                    seemed_unready(pod) || neighbors.iter().copied().all(seemed_unready),
+                    "ready at that instant",
+                ),
                 (
                     neighbors.iter().all(has_budget) && self.has_waited(pod, at, STUCK),
                     "PDB",

@@ -26,6 +26,8 @@ use crate::scenes::twins::twin::is_detached;
 
 /// Nobody can know what has happened within this time.
 pub(super) const BLIND: Duration = Duration::from_secs(3);
+/// A watch that works shows a change within this time.
+const INSTANT: Duration = Duration::from_millis(250);
 /// The unready mark comes so long before the eviction.
 const MARK_DELAY: Duration = Duration::from_secs(2);
 
@@ -123,6 +125,11 @@ impl Judge<'_> {
     fn blind_since(&self, at: Instant) -> Instant {
         let faults = self.facts.faults.iter().filter(|fault| fault.reaches(at, BLIND));
         faults.map(|fault| fault.since).fold(at, Instant::min) - BLIND
+    }
+
+    /// The same without a margin: only a fault or the delay of a watch hides what came later.
+    fn instant_before(&self, at: Instant) -> Instant {
+        self.blind_since(at) + BLIND - INSTANT
     }
 
     /// How many other pods served after a loss and how many were wanted, as far as the controller could know.

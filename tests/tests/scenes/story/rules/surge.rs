@@ -20,8 +20,6 @@ pub(crate) const SURGE_TIMEOUT: Duration = Duration::from_mins(10);
 const ABORT: Duration = Duration::from_secs(30);
 /// How long a last replica waits for room if its drainer may give up.
 const WAIT_FOR_ROOM: Duration = Duration::from_mins(1);
-/// A watch that works shows a change within this time.
-const INSTANT: Duration = Duration::from_millis(250);
 
 /// The time from when a pod was asked for until it stopped serving.
 struct Surge<'a> {
@@ -124,7 +122,7 @@ impl<'a> Surge<'a> {
 
     /// Whether its eviction passed at the instant at which the node of another serving replica was marked.
     fn relied_on_other_node(&self) -> bool {
-        let (judge, before) = (self.judge, self.judge.blind_since(self.at) + BLIND - INSTANT);
+        let (judge, before) = (self.judge, self.judge.instant_before(self.at));
         let seemed_to_stay = |other: &Value| {
             let was_marked = |at| {
                 judge
