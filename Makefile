@@ -206,16 +206,20 @@ test: tools ## Runs the tests in tests/quick.txt: unit tests, drains, and one te
 	@tests/cluster/build.sh $(KUBERNETES_VERSION) >/dev/null
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --tier=quick
 
+# Without these, tests of the cluster suite are skipped.
+.PHONY: test-tools
+test-tools: tools
+	@.ci/tools.sh iproute2 jq
+
 .PHONY: test-ci
-test-ci: tools cluster-binaries ## Runs all other tests that are not slow, and the whole cluster suite on the newest Kubernetes; real nodes need root
-	@.ci/tools.sh iproute2
+test-ci: test-tools cluster-binaries ## Runs all other tests that are not slow, and the whole cluster suite on the newest Kubernetes; real nodes need root
 	@CGO_ENABLED=0 go -C clients/go test -trimpath ./interceptor
 	@$(CARGO_TEST) --doc --quiet
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --tier=rest
 
 .PHONY: test-integrations
 test-integrations: SUITES := cluster simulator
-test-integrations: tools cluster-binaries neighbour-binaries ## Runs the slow tests, and those that need third-party programs, but none on real nodes
+test-integrations: test-tools cluster-binaries neighbour-binaries ## Runs the slow tests, and those that need third-party programs, but none on real nodes
 	@tests/clients/gitops/build.sh >/dev/null
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --ignored
 
@@ -234,20 +238,20 @@ test-api: tools ## Compares the Rust API of the library crates with that of the 
 
 .PHONY: test-oldest
 test-oldest: KUBERNETES_VERSION := $(shell sed -n 's/^kubeVersion: ">=\(1\.[0-9]*\).*/\1/p' deploy/chart/Chart.yaml)
-test-oldest: tools cluster-binaries ## Runs the cluster suite on the oldest Kubernetes that the chart allows, and its slow tests of scheduling and outages
+test-oldest: test-tools cluster-binaries ## Runs the cluster suite on the oldest Kubernetes that the chart allows, and its slow tests of scheduling and outages
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored scheduling:: install::stand_in
 
 .PHONY: test-next
 test-next: KUBERNETES_VERSION := 1.38.0-rc.0
-test-next: tools cluster-binaries ## Runs the cluster suite on the next Kubernetes, and the bridge against its eviction controller
+test-next: test-tools cluster-binaries ## Runs the cluster suite on the next Kubernetes, and the bridge against its eviction controller
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored bridge::native
 
 TEST_ALL := test test-ci test-integrations test-nodes test-packages test-api test-oldest test-next
 
 .PHONY: test-all
-test-all: ## Runs test, test-ci, test-integrations, test-nodes, test-packages, test-api, test-oldest and test-next; continues after a failure
+test-all: ## Runs test, test-ci, test-integrations, test-nodes, test-packages, test-api, test-oldest and test-next; continues after a failure; needs root
 	@.ci/phases.sh --keep-going $(TEST_ALL)
 
 .PHONY: crash

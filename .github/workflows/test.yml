@@ -34,7 +34,9 @@ jobs:
           ~/.cache/drydock/cluster
           ~/.cache/drydock/tools
         key: tools-${{ inputs.job || 'ci' }}-${{ hashFiles('tests/cluster/**', '.ci/tool.sh', 'storage/rocksdb/cargo.sh') }}
-        restore-keys: tools-${{ inputs.job || 'ci' }}-
+        restore-keys: |
+          tools-${{ inputs.job || 'ci' }}-
+          tools-ci-
     # Rust's dependencies. The action expects them in the checkout.
     - run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
     - uses: Swatinem/rust-cache@v2
