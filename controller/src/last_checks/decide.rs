@@ -51,6 +51,8 @@ pub struct Facts {
     pub is_dry_run: bool,
     /// Whether some cached kind may still be as it was before a restore.
     pub is_catching_up: bool,
+    /// Whether its request is about to be withdrawn, since its maintenance was completed or deleted.
+    pub is_maintenance_over: bool,
     /// Whether its deadline has passed, or it is terminating.
     pub is_out_of_time: bool,
     /// Whether its request bypasses PDBs by now.
@@ -84,6 +86,7 @@ impl Facts {
             now: self.now,
             is_dry_run: self.is_dry_run,
             is_catching_up: false,
+            is_maintenance_over: self.is_maintenance_over,
             is_out_of_time: true,
             ignores_budgets: self.ignores_budgets,
             is_doomed: self.is_doomed,
@@ -134,6 +137,8 @@ pub(super) struct Holder {
 pub enum Cause {
     /// What has let it go may have been undone by a restore.
     CatchingUp,
+    /// The maintenance that has requested it has ended.
+    MaintenanceOver,
     /// A Job of its hook could start in the room that the eviction frees, when the pod's name and address may be another's.
     UnstartedJob,
     /// It is at work again.
@@ -161,10 +166,13 @@ pub struct Claim {
 }
 
 impl Cause {
-    /// Whether it lasts seconds, so that it is checked often, and is not worth a write.
+    /// Whether it lasts seconds, so that it is not worth a write.
     #[must_use]
     pub const fn is_brief(&self) -> bool {
-        matches!(self, Self::CatchingUp | Self::UnstartedJob)
+        matches!(
+            self,
+            Self::CatchingUp | Self::MaintenanceOver | Self::UnstartedJob
+        )
     }
 
     /// With a reason, the request is `Blocked`.
@@ -182,6 +190,9 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CatchingUp => f.write_str("Drydock is listing its objects again, as after a restore."),
+            Self::MaintenanceOver => {
+                f.write_str("The maintenance has ended, and is withdrawing this request.")
+            }
             Self::UnstartedJob => {
                 f.write_str("Waiting for the deletion of a hook's Job that has not started.")
             }
@@ -225,15 +236,30 @@ pub fn decide(way: WayOut, facts: &Facts) -> Result<(), Stay> {
     let cause = facts
         .is_catching_up
         .then_some(Cause::CatchingUp)
+        .or_else(|| maintenance_over(way, facts))
         .or_else(|| unstarted_job(way, facts))
         .or_else(|| new_work(facts))
         .or_else(|| unconfirmed_failure(way, facts))
         .or_else(|| leaves_last(way, facts))
         .or_else(|| claim(way, facts));
     let Some(cause) = cause else { return Ok(()) };
-    let pause = if cause.is_brief() { BRIEF_POLL } else { POLL };
+    // A withdrawal announces itself, and thousands of requests may be waiting for theirs.
+    let pause = if cause.is_brief() && cause != Cause::MaintenanceOver {
+        BRIEF_POLL
+    } else {
+        POLL
+    };
     let next = facts.now.checked_add(pause).unwrap_or(facts.now);
     Err(Stay { cause, next })
+}
+
+fn maintenance_over(way: WayOut, facts: &Facts) -> Option<Cause> {
+    let is_exempt = match way {
+        WayOut::Controller | WayOut::DaemonSet | WayOut::HandOver => false,
+        // Its caller wants the pod gone.
+        WayOut::Bridge => true,
+    };
+    (facts.is_maintenance_over && !is_exempt).then_some(Cause::MaintenanceOver)
 }
 
 fn unstarted_job(way: WayOut, facts: &Facts) -> Option<Cause> {

@@ -1,15 +1,17 @@
-//! What the maintenances that drain a node mean for the other pods there.
+//! What the maintenances that drain a node mean for the pods there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
-use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_drain::history::is_replica;
+use drydock_drain::nodes::selectable_label;
 use drydock_drain::plan::{self, Rules, Treatment};
 use drydock_drain::pods::{self, Profile};
 use drydock_drain::times::timestamp;
+use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use kube::ResourceExt;
 
@@ -26,6 +28,45 @@ pub(super) fn is_for_maintenance(request: &EvictionRequest) -> bool {
     requesters.any(|one| one.name == NODE_MAINTENANCE_REQUESTER)
 }
 
+fn is_draining(maintenance: &NodeMaintenance) -> bool {
+    maintenance.spec.stage == Stage::Drain && maintenance.metadata.deletion_timestamp.is_none()
+}
+
+/// Whether it was completed or deleted. Its finalizer stays until its requests are withdrawn.
+fn is_ending(maintenance: &NodeMaintenance) -> bool {
+    (maintenance.spec.stage == Stage::Complete || maintenance.metadata.deletion_timestamp.is_some())
+        && maintenance
+            .finalizers()
+            .iter()
+            .any(|one| one == COMPLETION_FINALIZER)
+}
+
+/// Whether only a maintenance that has ended wants the pod gone. After an outage of the controller, whatever held the pod may be
+/// over, and it would be evicted before the request is withdrawn.
+pub(super) fn is_for_ended_maintenance(
+    stores: &Stores,
+    request: &EvictionRequest,
+    pod: &Pod,
+    now: Timestamp,
+) -> bool {
+    let can_be_withdrawn = request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden();
+    if !(can_be_withdrawn && is_for_maintenance(request) && drains(stores, pod, now).is_empty()) {
+        return false;
+    }
+    let all = stores.maintenances.all();
+    let mut ending = all.iter().filter(|one| is_ending(one));
+    // A member of a pod group also leaves for the drain of another node.
+    if pod.group_name().is_some() {
+        return ending.next().is_some() && !all.iter().any(|one| is_draining(one));
+    }
+    // The node loses its record before the requests are withdrawn, so only the selector shows whose they are.
+    stores.node_of(pod).is_some_and(|node| {
+        ending
+            .filter_map(|one| NodeMatcher::try_from(one.spec.node_selector.as_ref()?).ok())
+            .any(|one| one.matches(&node.name_any(), |key| selectable_label(&node, key)))
+    })
+}
+
 /// The maintenances that drain the pod's node, each with its start.
 fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenance>, Timestamp)> {
     let node = stores.node_of(pod);
@@ -34,7 +75,7 @@ fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenanc
         .drainers()
         .filter_map(|one| stores.maintenances.get("", &one.name));
     found
-        .filter(|one| one.spec.stage == Stage::Drain && one.metadata.deletion_timestamp.is_none())
+        .filter(|one| is_draining(one))
         .map(|one| {
             let mut stages = one.status.iter().flat_map(|status| &status.stage_statuses);
             let drain = stages.find(|stage| stage.name == Stage::Drain);

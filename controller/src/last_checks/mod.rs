@@ -43,6 +43,7 @@ pub use self::budget_claims::may_bind;
 pub use self::decide::{Cause, Claim, Facts, ResumedWait, SharedBudget, Stay, WayOut, decide};
 use self::hand_over::{half_time, unstarted_job_until};
 pub use self::leaves_last::{CurrentDrain, EvictionOrder, InterceptorLookup};
+use self::maintenances::is_for_ended_maintenance;
 pub use self::maintenances::{Plans, prolongs_outage};
 use self::pins::Pins;
 pub use self::resumed::Rechecks;
@@ -115,6 +116,7 @@ impl LastChecks {
             now,
             is_dry_run: occasion.is_dry_run,
             is_catching_up: request.is_some() && stores.servers.drydock.catching_up().is_some(),
+            is_maintenance_over: request.is_some_and(|one| is_for_ended_maintenance(stores, one, pod, now)),
             is_out_of_time: pod.is_terminating()
                 || request.and_then(terms::deadline).is_some_and(|at| at <= now),
             ignores_budgets: request

@@ -2,7 +2,7 @@ use drydock_client::evictionhook::interceptor_name;
 use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER, PREEMPTION_REQUESTER,
 };
-use drydock_client::nodemaintenance::STATUS_ANNOTATION;
+use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, STATUS_ANNOTATION};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_client::reason::Reason;
 use drydock_drain::busy::DO_NOT_DISRUPT;
@@ -367,6 +367,37 @@ async fn of_two_pinned_pods_the_one_that_would_leave_at_once_stays() {
         (pair(flush(true), plain()), 0),
         (pair(flush(true), flush(false)), 0),
         (pair(flush(true), turn(DEPLOYMENT_INTERCEPTOR, false)), 0),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn it_does_not_leave_after_the_others_if_its_maintenance_has_ended_meanwhile() {
+    let selecting = |node| json!({"nodeSelector": on(&[node])["spec"]["nodeAffinity"]["required"]});
+    let active = json!({"metadata": {"finalizers": [COMPLETION_FINALIZER]}, "spec": selecting("one")});
+    let complete = with(active.clone(), &json!({"spec": {"stage": "Complete"}}));
+    let deleted = with(active.clone(), &json!({"metadata": {"deletionTimestamp": at(0)}}));
+    let alone = |maintenances| json!({"pods": {"web": null}, "maintenances": maintenances});
+    let ended = |patch| with(alone(json!({"m": complete})), &patch);
+    let request = |patch| ended(json!({"requests": {"db-0": patch}}));
+    let requesters = json!([{"name": NODE_MAINTENANCE_REQUESTER}, {"name": PREEMPTION_REQUESTER}]);
+    let mut released = ended(json!({}));
+    released["nodes"] = json!({"one": {"metadata": {"annotations": null}}});
+    expect(&[
+        (alone(json!({"m": active})), 0),
+        (alone(json!({"m": deleted})), NEVER),
+        (alone(json!({"m": complete})), NEVER),
+        (released, NEVER),
+        (alone(json!({"m": active, "earlier": complete})), 0),
+        (
+            ended(json!({"maintenances": {"m": {"spec": selecting("two")}}})),
+            0,
+        ),
+        (request(json!({"spec": {"requesters": requesters}})), 0),
+        (
+            request(json!({"status": {"evictionRequestCancellationPolicy": "Forbid"}})),
+            0,
+        ),
     ])
     .await;
 }

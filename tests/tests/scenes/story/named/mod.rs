@@ -49,6 +49,7 @@ pub(crate) const NAMED: &[Named] = named![
     outages::slow_calls_use_up_the_timeout_of_a_hook,
     outages::controller_is_gone,
     outages::controller_is_cut_off,
+    outages::maintenance_is_deleted_while_the_controller_is_gone,
     outages::nobody_leads,
     outages::node_after_that_of_the_server,
     outages::server_never_returns,

@@ -1,8 +1,8 @@
 //! The bridge holds while the control plane does not, and lets go when Drydock itself is gone or broken.
 
-use super::{drain, member, slow_app, story};
+use super::{MAINTENANCE, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, plain_hook};
-use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Outcome, Room};
+use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Outcome, Place, Room};
 use crate::scenes::story::{Act, Calls, Ending, Fault, Story};
 
 /// Pods whose hook blocks for ever. They are several, so that each replica gets reviews.
@@ -225,4 +225,19 @@ pub(super) fn server_never_returns() -> Story {
 /// Replicas that cannot reach a ready server have left the Service, and delay nothing.
 pub(super) fn ready_server_is_out_of_reach() -> Story {
     drain_after_three_minutes(Calls::Server, 10).with(185, Act::Has { node: 0, pods: 0 })
+}
+
+/// The next leader finds a request that nothing holds any more, and a maintenance that was deleted.
+pub(super) fn maintenance_is_deleted_while_the_controller_is_gone() -> Story {
+    let acts = vec![
+        (0, drain(MAINTENANCE, 0, 10, Ending::Returns)),
+        (5, Act::Fault(Fault::Gone { seconds: 40 })),
+        (25, Act::Evict { app: "web", node: 0 }),
+        (80, Act::StayedUp("db")),
+    ];
+    story(
+        Room::Plenty,
+        vec![slow_app("web", 15), App::database(Place::Anywhere)],
+        acts,
+    )
 }
