@@ -220,6 +220,23 @@ fn a_last_replica_that_cannot_move_leaves_after_the_surges_of_its_entry() {
             .any(|one| one.message.contains("It leaves after the surges and hooks"));
         assert_eq!(stays, expected, "{path}: {prediction:#?}");
     }
+    let spec = json!({"podSelector": {"matchLabels": {"app": "web"}}, "wait": {}, "timeoutSeconds": 60});
+    let both_pinned = local
+        .with("pods.0.spec.nodeSelector", json!({"kubernetes.io/hostname": "a"}))
+        .with("pods.1.spec.nodeSelector", json!({"kubernetes.io/hostname": "a"}))
+        .with(
+            "hooks",
+            json!([{"metadata": {"name": "h", "namespace": "shop"}, "spec": spec}]),
+        );
+    let findings = both_pinned.predict().findings;
+    let staying = findings
+        .iter()
+        .filter(|one| one.message.contains("It leaves after"));
+    assert_eq!(
+        Vec::from_iter(staying.flat_map(|one| &one.pods)),
+        ["shop/web-0"],
+        "{findings:#?}"
+    );
 }
 
 #[test]
