@@ -27,10 +27,14 @@ impl Bridge {
         reads: &Reads,
     ) -> Option<LeavesLast> {
         let can_wait = drain.of_node.notice.is_none() && drain.unprotected_by.is_none();
-        let since = drain.first_attempt.filter(|_| can_wait)?;
+        let first_attempt = drain.first_attempt.filter(|_| can_wait)?;
+        let stored = eviction.request.and_then(Terms::of).unwrap_or_default();
+        // In an outage the others are rejected without a request, so their time to get one counts from its end. Another replica
+        // may have seen that. The limits of an outage end the waits of all pods at once.
+        let later = self.server.last_outage().max(stored.leaves_last_since);
+        let since = later.map_or(first_attempt, |later| later.max(first_attempt));
         let current = CurrentDrain {
-            // The others are rejected without a request then. The limits of an outage end that for all pods at once.
-            since: self.server.outage().map_or(since, |_| self.context.clock.now()),
+            since,
             order: EvictionOrder::Drainer(drain.of_node.drainer.order),
         };
         let stay = self
@@ -44,7 +48,6 @@ impl Bridge {
                 reads.until,
             )
             .await;
-        let stored = eviction.request.and_then(Terms::of).unwrap_or_default();
         drain.terms.stays_because = stay.as_ref().map(LeavesLast::cause);
         drain.terms.is_unpinned = stay.as_ref().map_or(stored.is_unpinned, |stay| {
             !stay.pin.as_ref().is_some_and(Pin::is_known)

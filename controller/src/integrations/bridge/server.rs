@@ -52,6 +52,8 @@ pub(super) struct Server {
     away: Mutex<Option<(Timestamp, String)>>,
     /// The first review during this failure.
     first_review: Mutex<Option<Timestamp>>,
+    /// When a probe last began during an outage.
+    last_outage: Mutex<Option<Timestamp>>,
     /// Whether an eviction has waited since the last probe.
     is_awaited: AtomicBool,
     /// The pods whose requests could not be written, by UID.
@@ -72,6 +74,7 @@ impl Server {
             failures: Failures::default(),
             throttled: Failures::default(),
             first_review: Mutex::default(),
+            last_outage: Mutex::default(),
             own_user: OnceLock::new(),
         }
     }
@@ -102,6 +105,12 @@ impl Server {
         let waited = lock(&self.first_review).map(|at| self.context.clock.now().duration_since(at));
         outage.lasting = outage.lasting.min(waited.unwrap_or_default());
         Some(outage)
+    }
+
+    /// The last time of an outage, which is now while one lasts.
+    pub(super) fn last_outage(&self) -> Option<Timestamp> {
+        let current = self.outage().map(|_| self.context.clock.now());
+        current.or_else(|| *lock(&self.last_outage))
     }
 
     /// The absence of the server, for a drainer that waits without asking whenever kube-apiserver runs.
@@ -209,6 +218,9 @@ impl Server {
     pub(super) async fn probe(&self) {
         if self.own_user.get().is_none() {
             Box::pin(self.ask_own_user()).await;
+        }
+        if self.outage().is_some() {
+            *lock(&self.last_outage) = Some(self.context.clock.now());
         }
         let watch = self.context.stores.requests.failure();
         if !self.is_failing() {

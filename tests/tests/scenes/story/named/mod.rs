@@ -61,6 +61,7 @@ pub(crate) const NAMED: &[Named] = named![
     neighbors::quota_spares_one_pod,
     neighbors::both_are_pinned_to_the_last_node,
     neighbors::client_recovers_while_kube_apiserver_is_away,
+    neighbors::drain_begins_while_the_server_is_away,
     neighbors::maintenance_of_a_full_cluster,
     neighbors::recreated_replicas_leave_at_once,
     neighbors::old_replica_fails_before_the_uncordon,

@@ -3,7 +3,7 @@
 use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, plain_hook};
 use crate::scenes::scene::{Amount, App, Budget, Kind, Outcome, Place, Room, Strategy, Tie};
-use crate::scenes::story::{Act, Ending, Fault, Story};
+use crate::scenes::story::{Act, Calls, Ending, Fault, Story};
 
 /// If the pinned pod left first, the surge could not end until its node returns.
 fn beside_a_pinned_pod(by: Drainer, web: App) -> Story {
@@ -112,6 +112,33 @@ pub(super) fn client_recovers_while_kube_apiserver_is_away() -> Story {
     story(
         Room::Plenty,
         vec![client("web", 20), App::database(Place::LargeNode)],
+        acts,
+    )
+}
+
+/// When the server returns, the drain is over 30 s old, and no pod has a request yet.
+pub(super) fn drain_begins_while_the_server_is_away() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Fault(Fault::Broken {
+                calls: Calls::PendingServer,
+                seconds: 41,
+            }),
+        ),
+        (5, drain(Drainer::Patient, 0, 150, Ending::Returns)),
+        (60, Act::StayedUp("db")),
+        (
+            100,
+            Act::WasDown {
+                app: "db",
+                at_most: 12,
+            },
+        ),
+    ];
+    story(
+        Room::Plenty,
+        vec![App::database(Place::LargeNode), client("web", 20)],
         acts,
     )
 }
