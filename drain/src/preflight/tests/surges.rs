@@ -233,7 +233,7 @@ fn a_last_replica_that_cannot_move_leaves_after_the_surges_of_its_entry() {
         .iter()
         .filter(|one| one.message.contains("It leaves after"));
     assert_eq!(
-        Vec::from_iter(staying.flat_map(|one| &one.pods)),
+        staying.flat_map(|one| &one.pods).collect::<Vec<_>>(),
         ["shop/web-0"],
         "{findings:#?}"
     );
