@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, ensure};
+use serde_json::Value;
 
 use super::drain::Drain;
 use super::supervisor::Supervisor;
@@ -19,9 +20,10 @@ async fn no_pod_is_evicted_after_a_large_drain_is_called_off() -> Result<()> {
     drain.add_pods(pods, |number| number % 2 == 0).await?;
     drain.start().await?;
     let requests = drain.scope.path("EvictionRequest", "");
-    cluster
-        .until(&requests, |list| list["items"][pods / 10].is_object())
-        .await?;
+    // Polling the whole list would take the time that an unoptimized server needs for the drain.
+    let has_a_tenth =
+        |page: &Value| page["metadata"]["remainingItemCount"].as_u64() >= Some(pods as u64 / 10);
+    cluster.until(&format!("{requests}?limit=1"), has_a_tenth).await?;
     drain.ends_exactly().await?;
 
     // From its end on, no pod is requested, and those that were not evicted stay.
