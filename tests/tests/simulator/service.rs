@@ -40,8 +40,10 @@ struct Breakage {
     /// Whether the replicas can see that the server is to blame, and so stay in the Service.
     stays_ready: bool,
     first_review: Option<Instant>,
-    /// By replica.
-    first_rejections: BTreeMap<u64, Instant>,
+    /// Whether pods and nodes cannot be read either. The manual gives each pod its own minute then.
+    is_by_pod: bool,
+    /// By replica, and perhaps by pod.
+    first_rejections: BTreeMap<(u64, Option<String>), Instant>,
 }
 
 #[derive(Default)]
@@ -67,6 +69,7 @@ impl Service {
             patience,
             stays_ready: calls == Calls::PendingServer,
             first_review: None,
+            is_by_pod: calls == Calls::All,
             first_rejections: BTreeMap::new(),
         });
     }
@@ -75,7 +78,7 @@ impl Service {
     pub(crate) fn remove(&mut self, replica: u64) {
         self.endpoints.remove(&replica);
         if let Some(breakage) = &mut self.breakage {
-            breakage.first_rejections.remove(&replica);
+            breakage.first_rejections.retain(|(one, _), _| *one != replica);
         }
     }
 
@@ -92,7 +95,8 @@ impl Service {
             must_open = now < one.until
                 && match replica {
                     Some(replica) if is_rejected && one.since + DETECTION <= now => {
-                        one.first_rejections.entry(replica).or_insert(now).elapsed() > one.patience + ANSWER
+                        let key = (replica, one.is_by_pod.then(|| pod.to_owned()));
+                        one.first_rejections.entry(key).or_insert(now).elapsed() > one.patience + ANSWER
                     }
                     _ => is_over && !is_rejected,
                 };

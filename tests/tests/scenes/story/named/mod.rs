@@ -50,6 +50,7 @@ pub(crate) const NAMED: &[Named] = named![
     outages::controller_is_gone,
     outages::controller_is_cut_off,
     outages::maintenance_is_deleted_while_the_controller_is_gone,
+    outages::second_drain_while_the_controller_is_cut_off,
     outages::nobody_leads,
     outages::node_after_that_of_the_server,
     outages::server_never_returns,

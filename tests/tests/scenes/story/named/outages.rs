@@ -1,6 +1,6 @@
 //! The bridge holds while the control plane does not, and lets go when Drydock itself is gone or broken.
 
-use super::{MAINTENANCE, drain, member, slow_app, story};
+use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, plain_hook};
 use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Outcome, Place, Room};
 use crate::scenes::story::{Act, Calls, Ending, Fault, Story};
@@ -240,4 +240,22 @@ pub(super) fn maintenance_is_deleted_while_the_controller_is_gone() -> Story {
         vec![slow_app("web", 15), App::database(Place::Anywhere)],
         acts,
     )
+}
+
+/// The first drain has used up the minute. The second node's cordon cannot be read, so its pods wait once more.
+pub(super) fn second_drain_while_the_controller_is_cut_off() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Fault(Fault::Broken {
+                calls: Calls::All,
+                seconds: 180,
+            }),
+        ),
+        (1, drain(Drainer::Patient, 0, 90, Ending::Returns)),
+        (95, drain(Drainer::Patient, 1, 75, Ending::Returns)),
+        (105, Act::StayedUp("web")),
+        (170, Act::Has { node: 1, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![held(), app("web", &[1])], acts)
 }
