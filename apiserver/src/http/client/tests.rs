@@ -291,7 +291,11 @@ async fn credentials_are_shown_to_the_server() {
         "remote error: tls: certificate required"
     );
     let with_certificate = |issuer: &Authority| {
-        let own = issuer.issue(&Subject::client("drydock"));
+        // This server verifies by the real clock.
+        let own = issuer.issue(&Subject {
+            until: (4000, 1, 1),
+            ..Subject::client("drydock")
+        });
         let certificate = ClientCertificate::from_pem(own.certificate_pem.as_bytes(), own.key_pem.as_bytes());
         Target {
             trust: Arc::new(Trust::new(authority.pem().as_bytes(), Some(&certificate.unwrap())).unwrap()),
