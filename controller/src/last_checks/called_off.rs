@@ -15,6 +15,11 @@ use super::last_replica::has_lost_replacement;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
+/// Whether one withdrawal cancels the request.
+pub(crate) fn ends_with_its_requester(request: &EvictionRequest) -> bool {
+    request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden()
+}
+
 /// Whether the pod is to stay, since its drainer has returned the node to service. Cluster Autoscaler does that after two minutes,
 /// so a slow starter would never leave: there, a surge or hand-over that has begun goes on unless it fails, or loses its replacement.
 #[must_use]

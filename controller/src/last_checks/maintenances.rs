@@ -7,14 +7,14 @@ use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTE
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_drain::history::is_replica;
-use drydock_drain::nodes::selectable_label;
 use drydock_drain::plan::{self, Rules, Treatment};
 use drydock_drain::pods::{self, Profile};
+use drydock_drain::rollout::Selection;
 use drydock_drain::times::timestamp;
-use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use kube::ResourceExt;
 
+use super::called_off::ends_with_its_requester;
 use super::last_replica::Scope;
 use crate::cache::node_state;
 use crate::cache::pod::{Pod, Volume};
@@ -49,8 +49,10 @@ pub(super) fn is_for_ended_maintenance(
     pod: &Pod,
     now: Timestamp,
 ) -> bool {
-    let can_be_withdrawn = request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden();
-    if !(can_be_withdrawn && is_for_maintenance(request) && drains(stores, pod, now).is_empty()) {
+    if !(ends_with_its_requester(request)
+        && is_for_maintenance(request)
+        && drains(stores, pod, now).is_empty())
+    {
         return false;
     }
     let all = stores.maintenances.all();
@@ -60,11 +62,9 @@ pub(super) fn is_for_ended_maintenance(
         return ending.next().is_some() && !all.iter().any(|one| is_draining(one));
     }
     // The node loses its record before the requests are withdrawn, so only the selector shows whose they are.
-    stores.node_of(pod).is_some_and(|node| {
-        ending
-            .filter_map(|one| NodeMatcher::try_from(one.spec.node_selector.as_ref()?).ok())
-            .any(|one| one.matches(&node.name_any(), |key| selectable_label(&node, key)))
-    })
+    stores
+        .node_of(pod)
+        .is_some_and(|node| ending.any(|one| Selection::of(one.spec.node_selector.as_ref()).contains(&node)))
 }
 
 /// The maintenances that drain the pod's node, each with its start.

@@ -14,7 +14,7 @@ use super::snapshot::Suspension;
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::last_checks::called_off::is_called_off;
+use crate::last_checks::called_off::{ends_with_its_requester, is_called_off};
 
 /// Why the request must not proceed now.
 pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Suspension> {
@@ -36,10 +36,7 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
         .any(|all| all.contains_key(RESTORED_ANNOTATION))
     {
         Suspension::Restored
-    } else if (is_released || is_over)
-        && request.spec.requesters.len() == 1
-        && !request.is_cancellation_forbidden()
-    {
+    } else if (is_released || is_over) && ends_with_its_requester(request) {
         Suspension::Released
     } else {
         return None;
