@@ -169,16 +169,17 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The unavailable pods that are no replacements: those that have failed since the detachment, or were unavailable before.
-    /// Any other older one is still starting in place of a pod that has gone.
+    /// The unavailable pods that are no replacements: those that have failed since the detachment, have handed over, or were
+    /// unavailable before. Any other older one is still starting in place of a pod that has gone.
     pub(super) fn bystanders(&self, detachment: &Detachment) -> Vec<&'a Member> {
+        let was_ready = |pod: &Member| pod.was_ready || pod.is_handed_over;
         let has_failed =
-            |pod: &&Member| pod.is_unready_on_node() && (pod.was_ready || !self.is_starting(pod));
-        let pending = older(self.members, detachment)
+            |pod: &&Member| pod.is_unready_on_node() && (was_ready(pod) || !self.is_starting(pod));
+        let unavailable = older(self.members, detachment)
             .into_iter()
-            .filter(|pod| self.is_pending(pod));
-        let (mut failed, others): (Vec<_>, Vec<_>) = pending.partition(has_failed);
-        let never_ready = failed.iter().filter(|pod| !pod.was_ready).count();
+            .filter(|pod| !self.is_available(pod));
+        let (mut failed, others): (Vec<_>, Vec<_>) = unavailable.partition(has_failed);
+        let never_ready = failed.iter().filter(|pod| !was_ready(pod)).count();
         failed.extend(
             others
                 .into_iter()
@@ -187,7 +188,7 @@ impl<'a> View<'a> {
         failed
     }
 
-    /// Splits the [pending](Self::pending) pods into the replacements and the [bystanders](Self::bystanders).
+    /// The replacements among the [pending](Self::pending) pods, and the [bystanders](Self::bystanders).
     pub(super) fn split(&self, pending: &[&'a Member]) -> (Vec<&'a Member>, Vec<&'a Member>) {
         let detachments = self
             .members
@@ -196,9 +197,10 @@ impl<'a> View<'a> {
         let first = detachments
             .filter(|one| one.replica_set_uid == self.source.uid)
             .min_by_key(|one| one.time);
-        let bystanders = first.into_iter().flat_map(|first| self.bystanders(first));
-        let bystanders: HashSet<_> = bystanders.map(|pod| &pod.uid).collect();
-        pending.iter().partition(|pod| !bystanders.contains(&pod.uid))
+        let bystanders = first.map(|first| self.bystanders(first)).unwrap_or_default();
+        let uids: HashSet<_> = bystanders.iter().map(|pod| &pod.uid).collect();
+        let replacements = pending.iter().filter(|pod| !uids.contains(&pod.uid));
+        (replacements.copied().collect(), bystanders)
     }
 
     /// `pending` is the result of [`Self::pending`], and `replacements` are among them.

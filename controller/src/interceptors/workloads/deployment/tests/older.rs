@@ -46,6 +46,22 @@ fn the_original_leaves_detached_whatever_the_age_of_the_replica_and_the_pdb() {
 }
 
 #[test]
+fn one_that_its_hook_has_made_unready_is_awaited_no_longer() {
+    for stage in [Stage::Later, Stage::Active(at(1000))] {
+        let mut world = failing(1000, true);
+        let older = &mut world.pods[2];
+        (older.stage, older.is_handed_over, older.was_ready) = (stage, true, false);
+        let [early, late] = [1029, 1030].map(|now| {
+            world.now = now;
+            let view = world.view(&world.deployment, "rs-0", &world.pods);
+            decide(&view, |_| Ok(Method::Surge)).verdicts["web-1"].clone()
+        });
+        assert!(format!("{early:?}").contains("older replica web-3"), "{early:?}");
+        assert!(matches!(late, Verdict::Complete(End::Surged, _)), "{late:?}");
+    }
+}
+
+#[test]
 fn it_is_not_taken_for_the_replacement() {
     let mut world = failing(10, false);
     let verdicts = format!("{:?}", world.reconcile(|| true));
