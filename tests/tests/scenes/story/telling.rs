@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use anyhow::Result;
+use drydock_drain::surge::DEPLOYMENT_INTERCEPTOR;
 use drydock_tests::clients::eventually;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ use crate::scenes::history::{Deed, State, uid};
 use crate::scenes::moves;
 use crate::scenes::play::{play, remove};
 use crate::scenes::plot::Drainer;
-use crate::scenes::rest::nothing_is_left;
+use crate::scenes::rest::{nothing_is_left, reason_of};
 use crate::scenes::scene::{App, Kind, Place};
 use crate::scenes::setup::capacity;
 use crate::scenes::trial::{Trial, is_finished, node_of, serves};
@@ -432,6 +433,23 @@ impl<'a> Narrator<'a> {
         }
     }
 
+    async fn clean_up(&self) -> Result<()> {
+        let trial = self.trial;
+        let stranded = |state: &State| {
+            let mut requests = state.all("EvictionRequest").into_iter();
+            requests.find(|one| is_stranded(one)).map(path_of)
+        };
+        let is_clean = |state: &State| nothing_is_left(trial, state).is_ok();
+        self.until(CLEAN_UP, |state| is_clean(state) || stranded(state).is_some())
+            .await;
+        let path = stranded(&trial.history.present());
+        if let Some(path) = path {
+            trial.scope.delete(&path).await?;
+            self.until(CLEAN_UP, is_clean).await;
+        }
+        Ok(())
+    }
+
     async fn end(&self) -> Result<()> {
         let trial = self.trial;
         let last_fault = self
@@ -443,7 +461,10 @@ impl<'a> Narrator<'a> {
             .max();
         sleep_until(last_fault.map_or_else(Instant::now, |end| end + REACTION)).await;
         self.until(EPILOGUE, |state| {
-            state.all("EvictionRequest").into_iter().all(is_finished)
+            state
+                .all("EvictionRequest")
+                .into_iter()
+                .all(|one| is_finished(one) || is_stranded(one))
         })
         .await;
         trial.history.add_deed(Deed::Releases, trial.now().await?);
@@ -457,8 +478,7 @@ impl<'a> Narrator<'a> {
         for app in &trial.scene.apps {
             self.scale(app.name, app.replicas()).await?;
         }
-        self.until(CLEAN_UP, |state| nothing_is_left(trial, state).is_ok())
-            .await;
+        self.clean_up().await?;
         let left = nothing_is_left(trial, &trial.history.present());
         let report = eventually("the report", TIMEOUT, async || {
             let report = trial.stage.report(&trial.scope.name).await?;
@@ -478,4 +498,10 @@ impl<'a> Narrator<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a failed hook blocks the request for a pod that has stayed detached. It does not expire, so the manual says to delete it.
+fn is_stranded(request: &Value) -> bool {
+    request["spec"]["requesters"] == json!([{"name": DEPLOYMENT_INTERCEPTOR}])
+        && reason_of(request) == "HookFailed"
 }

@@ -113,3 +113,27 @@ pub(super) fn last_replica_recovers_as_it_is_evicted() -> Story {
         acts,
     )
 }
+
+/// The first replica is unready at its hook, so the second is not reattached after its drain. It gets a request of its own,
+/// since it is in the way of the next surge.
+pub(super) fn hook_blocks_a_pod_that_stayed_detached() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        is_patient: false,
+        ..plain_hook("web0", Outcome::Hangs)
+    };
+    let web = App {
+        hooks: vec![hook],
+        ..app("web", &[0, 1])
+    };
+    let acts = vec![
+        (0, Act::Cordon(vec![1])),
+        (2, drain(MAINTENANCE, 0, 110, Ending::Returns)),
+        (10, Act::AddNode(2)),
+        (15, drain(Drainer::Patient, 1, 35, Ending::Returns)),
+        (55, drain(Drainer::Patient, 2, 40, Ending::Returns)),
+        (110, Act::Has { node: 1, pods: 1 }),
+        (110, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![web], acts)
+}

@@ -70,6 +70,7 @@ pub(crate) const NAMED: &[Named] = named![
     limits::starting_pod_waits_after_its_call,
     limits::last_replica_recovers_as_it_is_evicted,
     limits::crash_after_a_deploy_under_a_cordon,
+    limits::hook_blocks_a_pod_that_stayed_detached,
     regressions::hook_times_out_on_the_only_member,
     regressions::slot_is_seen_after_its_hook_timed_out,
     regressions::second_drain_after_an_abandoned_one,
