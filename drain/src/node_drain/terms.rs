@@ -44,7 +44,8 @@ pub struct Terms {
     /// The value of [`GAVE_UP_ANNOTATION`] when the caller last asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked_after: Option<String>,
-    /// When the drain began, if the pod has had to [leave last](crate::leaves_last) in it.
+    /// When the drain began or the last outage of the server ended, whichever is later, if the pod has had to
+    /// [leave last](crate::leaves_last) in it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaves_last_since: Option<Timestamp>,
     /// Whether it has had to without a [pin](crate::leaves_last::Pin). In release 0.6, every such pod had one.
