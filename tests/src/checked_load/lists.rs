@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use http::StatusCode;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::client::Client;
-use super::state::{Class, Load, count};
+use super::state::{Class, Load, count, read};
 use crate::ledger::run::Phase;
 use crate::ledger::wire::page;
 use crate::ledger::{Digest, Rule, Violation};
@@ -21,8 +22,12 @@ const PAGE: u32 = 500;
 const OF_EVERYTHING: usize = 10;
 
 /// Lists a selection page by page, checks it, and returns its revision. Unless the list is `at` a past revision, it may not be
-/// older than any response before it.
-pub(crate) async fn list(client: &mut Client, (class, selection): Class, at: Option<u64>) -> Result<u64> {
+/// older than any response before it. `None` if it has expired after more changes than a server has to undo.
+pub(crate) async fn list(
+    client: &mut Client,
+    (class, selection): Class,
+    at: Option<u64>,
+) -> Result<Option<u64>> {
     let (load, began) = (Arc::clone(&client.load), Instant::now());
     let path = load.profile.place.path(selection);
     let mut next = at
@@ -33,6 +38,13 @@ pub(crate) async fn list(client: &mut Client, (class, selection): Class, at: Opt
         let response = client
             .ask(&Call::get(format!("{path}&limit={PAGE}{parameters}")))
             .await?;
+        if response.status == StatusCode::GONE
+            && let Some(revision) = at.or(first.map(|(revision, _)| revision))
+            && read(&load.newest) > revision + load.profile.listable_changes()
+        {
+            count(&load.counters.expired_lists);
+            return Ok(None);
+        }
         let page = page(&response.succeeded()?.start, &mut items)?;
         let (revision, _) = *first.get_or_insert((page.revision, client.newest_before));
         if revision != page.revision {
@@ -52,7 +64,7 @@ pub(crate) async fn list(client: &mut Client, (class, selection): Class, at: Opt
     load.run.ledger().check_list(class, revision, items)?;
     count(&load.counters.lists);
     load.counters.listed.fetch_add(items.objects, Ordering::Relaxed);
-    Ok(revision)
+    Ok(Some(revision))
 }
 
 /// Lists one selection after the other until the load ends.

@@ -45,6 +45,15 @@ pub(crate) struct Profile {
     pub(crate) seed: u64,
 }
 
+impl Profile {
+    /// For how many changes a revision can be listed at least. The manual promises 128 MiB of old and new values.
+    pub(crate) fn listable_changes(&self) -> u64 {
+        // The server adds metadata and managed fields.
+        let stored_bytes = self.place.object_bytes as u64 + 1024;
+        (128 << 20) / (2 * stored_bytes)
+    }
+}
+
 /// Counts since the start.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -54,6 +63,7 @@ pub(crate) struct Counters {
     pub(super) doubts: AtomicU64,
     pub(super) gets: AtomicU64,
     pub(crate) lists: AtomicU64,
+    pub(super) expired_lists: AtomicU64,
     pub(super) listed: AtomicU64,
     pub(crate) events: AtomicU64,
     pub(super) bookmarks: AtomicU64,
@@ -87,6 +97,7 @@ impl fmt::Display for Counters {
             (&self.doubts, "writes in doubt"),
             (&self.gets, "gets"),
             (&self.lists, "lists"),
+            (&self.expired_lists, "expired lists"),
             (&self.listed, "listed objects"),
             (&self.events, "events"),
             (&self.bookmarks, "bookmarks"),

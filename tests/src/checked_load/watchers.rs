@@ -193,7 +193,7 @@ impl Watcher {
         let after = match start {
             Start::InitialEvents => None,
             Start::After(revision) => Some(revision),
-            Start::List => Some(list(&mut self.client, self.class, None).await?),
+            Start::List => list(&mut self.client, self.class, None).await?,
         };
         let (checker, from) = match after {
             Some(revision) => (

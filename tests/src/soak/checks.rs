@@ -76,8 +76,12 @@ async fn replay(client: &mut Client, class: Class, revision: u64) -> Result<()> 
     timeout(load.profile.patience, replayed)
         .await
         .context("the replay timed out")??;
-    list(client, class, Some(revision)).await?;
-    count(&load.counters.past);
+    // Lists do not reach as far back as watches, and the writers go on meanwhile.
+    let known = load.run.ledger().known_to();
+    let listable = known.saturating_sub(load.profile.listable_changes() / 2);
+    if list(client, class, Some(revision.max(listable))).await?.is_some() {
+        count(&load.counters.past);
+    }
     Ok(())
 }
 

@@ -124,10 +124,11 @@ pub async fn run(server: &Standalone, settings: &Settings, say: impl Fn(&str)) -
         started.elapsed()
     ));
     let watchers = Watching::start(&load, settings, &client, chosen).await?;
-    let (checking, mut requests) = (Pool::open(&client, 3).await?, JoinSet::new());
-    requests.spawn(lists(single(&checking, 0)?, settings.lists_every));
-    requests.spawn(checks::past(single(&checking, 1)?, settings.clone()));
-    requests.spawn(checks::backups(single(&checking, 2)?, settings.backups_every));
+    let mut requests = JoinSet::new();
+    // These share the writers' connections, because the server closes one that is idle for two minutes.
+    requests.spawn(lists(single(&writing, 0)?, settings.lists_every));
+    requests.spawn(checks::past(single(&writing, 1)?, settings.clone()));
+    requests.spawn(checks::backups(single(&writing, 2)?, settings.backups_every));
     writers.start(&mut requests);
     let memory = supervise(&load, settings, process, &watchers.reconnects, &say).await;
 
@@ -224,13 +225,17 @@ async fn supervise(
     let mut beats = interval(Duration::from_secs(1));
     let mut phases = load.run.phases();
     let mut next = reconnects.iter().cycle();
-    let mut due = 0;
+    let (mut due, mut said) = (0, 0);
     loop {
         let over = started + settings.time;
         tokio::select! {
             _ = beats.tick() => {}
             () = tokio::time::sleep_until(over) => return memory,
             _ = phases.wait_for(|phase| *phase > Phase::Load) => return memory,
+        }
+        for fault in load.run.faults().iter().skip(said) {
+            say(&format!("FAULT {fault}"));
+            said += 1;
         }
         load.mark(2 * settings.memory() + 2 * settings.window);
         if let Some(revision) = load.revision_before(settings.memory()) {
