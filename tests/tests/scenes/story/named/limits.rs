@@ -2,7 +2,7 @@
 
 use super::{MAINTENANCE, app, drain, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
-use crate::scenes::scene::{Action, App, Hook, Outcome, Place, Room};
+use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Outcome, Place, Room};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 
 /// By the cache, each replica has another on a node in service. Both leave at once, as they would without Drydock.
@@ -136,4 +136,21 @@ pub(super) fn hook_blocks_a_pod_that_stayed_detached() -> Story {
         (110, Act::StayedUp("web")),
     ];
     story(Room::Plenty, vec![web], acts)
+}
+
+/// With every node cordoned there is no surge to stay for. The PDB keeps one pod until there is one.
+pub(super) fn surge_gets_a_node_after_the_last_replica_left() -> Story {
+    let web = App {
+        budget: Budget::MinAvailable(Amount::Pods(2)),
+        placement: vec![0, 0, 1],
+        ..slow_app("web", 20)
+    };
+    let acts = vec![
+        (0, Act::Cordon(vec![0, 1])),
+        (5, drain(MAINTENANCE, 0, 60, Ending::Returns)),
+        (6, Act::Uncordon(vec![1])),
+        (50, Act::Has { node: 0, pods: 0 }),
+        (50, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![web, App::database(Place::Anywhere)], acts)
 }

@@ -69,6 +69,7 @@ pub(crate) const NAMED: &[Named] = named![
     limits::nodes_of_both_replicas_get_a_notice,
     limits::starting_pod_waits_after_its_call,
     limits::last_replica_recovers_as_it_is_evicted,
+    limits::surge_gets_a_node_after_the_last_replica_left,
     limits::crash_after_a_deploy_under_a_cordon,
     limits::hook_blocks_a_pod_that_stayed_detached,
     regressions::hook_times_out_on_the_only_member,

@@ -51,6 +51,10 @@ impl Judge<'_> {
             first_of([
                 (self.facts.is_doomed(pod, at), "spot notice"),
                 (
+                    self.had_no_node(self.instant_before(at), pod),
+                    "no schedulable node",
+                ),
+                (
                     seemed_unready(pod) || neighbors.iter().copied().all(seemed_unready),
                     "ready at that instant",
                 ),

@@ -132,6 +132,14 @@ impl Judge<'_> {
         self.blind_since(at) + BLIND - INSTANT
     }
 
+    /// Whether no node was schedulable at some time between then and this change of a pod.
+    fn had_no_node(&self, since: Instant, pod: &Value) -> bool {
+        let states = self.trial.history.states("Node", since, revision(pod));
+        states
+            .iter()
+            .any(|(state, _)| state.all("Node").into_iter().all(is_marked))
+    }
+
     /// How many other pods served after a loss and how many were wanted, as far as the controller could know.
     fn availability(&self, loss: &Loss<'_>) -> (usize, usize) {
         let (app, pod, at) = (loss.app, &*loss.change.object, loss.change.seen);

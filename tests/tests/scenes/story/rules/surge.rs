@@ -100,7 +100,10 @@ impl<'a> Surge<'a> {
             (is_spared && self.was_replaced(), "another replica failed"),
             (is_spared && is_spot, "spot notice"),
             (is_spot && self.relied_on_other_node(), "two notices at once"),
-            (self.had_no_node(), "no schedulable node"),
+            (
+                judge.had_no_node(judge.blind_since(self.asked), pod),
+                "no schedulable node",
+            ),
             (is_spared && self.was_stuck(ABORT, cannot_start), "abort"),
             (
                 may_give_up && self.was_stuck(WAIT_FOR_ROOM, is_unschedulable),
@@ -183,14 +186,6 @@ impl<'a> Surge<'a> {
         later
             .filter_map(|(state, _)| state.get(uid(self.pod)))
             .any(|pod| !serves(pod))
-    }
-
-    fn had_no_node(&self) -> bool {
-        let since = self.judge.blind_since(self.asked);
-        let states = self.judge.trial.history.states("Node", since, revision(self.pod));
-        states
-            .iter()
-            .any(|(state, _)| state.all("Node").into_iter().all(is_marked))
     }
 
     /// Whether a quota, or what this test finds in a new pod, kept a replacement from starting when that time had passed.
