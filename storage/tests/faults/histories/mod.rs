@@ -114,6 +114,15 @@ async fn run_clients<S: Store>(
 }
 
 /// The revision of a signal.
+/// Reads beside clients that run so many operations, and ends before they do: it has half the share of one, and reads are quickest.
+async fn until_midway<S: Store>(store: &S, recorder: &Recorder, operations: u64) {
+    for number in 0..operations / CLIENTS / 2 {
+        // The store may still be reconnecting after the last kill.
+        let read = async { while recorder.get(store, &key(number % KEYS)).await.is_err() {} };
+        tokio::time::timeout(PATIENCE, read).await.unwrap();
+    }
+}
+
 fn revision_of_signal(signal: &Signal) -> Revision {
     match signal {
         Signal::Change(event) => event.revision,
@@ -355,14 +364,10 @@ async fn etcd_is_strictly_serializable_across_kills() {
     let each = (operations() / 4).max(CLIENTS * 8);
     for life in 20..24 {
         let store = if life % 2 == 0 { &store } else { &other };
-        let before = recorder.operations().len() as u64;
         let work = async {
             let clients = run_clients(store, &recorder, life, each);
             let kill = async {
-                // Amid the work, not after a time.
-                while (recorder.operations().len() as u64) < before + each / 4 {
-                    tokio::task::yield_now().await;
-                }
+                until_midway(store, &recorder, each).await;
                 etcd.restart().await;
             };
             tokio::join!(clients, kill).0
@@ -400,13 +405,10 @@ async fn etcd_is_strictly_serializable_across_the_loss_of_any_member() {
     let mut watches = Watches::new();
     let each = (operations() / 6).max(CLIENTS * 8);
     for (life, member) in (30..).zip(&members) {
-        let before = recorder.operations().len() as u64;
         let [one, two] = &stores;
         let work = async {
             let kill = async {
-                while (recorder.operations().len() as u64) < before + each / 4 {
-                    tokio::task::yield_now().await;
-                }
+                until_midway(one, &recorder, each).await;
                 member.kill();
             };
             let of_one = run_clients(one, &recorder, life, each);
