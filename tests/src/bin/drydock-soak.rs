@@ -29,6 +29,7 @@ use drydock_tests::objects::requests_of;
 use drydock_tests::soak::{Settings, run, server};
 use drydock_tests::standalone::Standalone;
 use futures_util::future::try_join_all;
+use tokio::sync::Notify;
 
 /// Of each abuser, again and again.
 const VOLUME: Volume = Volume {
@@ -38,11 +39,13 @@ const VOLUME: Volume = Volume {
     drops: 5,
     targets: 5,
     selectors: 20,
-    heavy: 1,
+    // One of these creates an object, which the ledger would not know. `make abuse` sends them.
+    heavy: 0,
 };
 
-/// Abuses the server until it fails.
-async fn abuse(server: &Standalone, abusers: usize) -> Result<()> {
+/// Abuses the server from the start of the load until it fails.
+async fn abuse(server: &Standalone, abusers: usize, filled: &Notify) -> Result<()> {
+    filled.notified().await;
     let all = (0..abusers).map(async |_| {
         let client = server.raw_client(Protocol::Http2)?;
         let abuser = Abuser::new(client, requests_of("abuse"));
@@ -62,10 +65,15 @@ async fn main() -> Result<ExitCode> {
     let settings = Settings::from_environment()?;
     let server = server(&settings).await?;
     let abusers = number("DRYDOCK_SOAK_ABUSERS", 0)?;
-    let soak = run(&server, &settings, |line| println!("soak: {line}"));
+    let filled = Notify::new();
+    let soak = run(&server, &settings, |line| {
+        println!("soak: {line}");
+        // The first line comes when the objects exist.
+        filled.notify_one();
+    });
     let summary = tokio::select! {
         summary = soak => summary?,
-        result = abuse(&server, abusers) => bail!("the server failed its abusers: {result:?}"),
+        result = abuse(&server, abusers, &filled) => bail!("the server failed its abusers: {result:?}"),
     };
     println!("soak: {summary}");
     Ok(if summary.passed() {

@@ -148,7 +148,7 @@ pub(crate) struct Load {
     pub(crate) faults: AtomicU64,
     /// The highest revision that any response showed. None that is requested later may show a lower one.
     pub(super) newest: AtomicU64,
-    pub(super) opening: Semaphore,
+    pub(crate) opening: Semaphore,
     /// The known revision at each call of [`Self::mark`].
     marks: Mutex<VecDeque<(Instant, u64)>>,
     /// The longest wait for a success, by the server that the client prefers.

@@ -242,7 +242,9 @@ async fn supervise(
             load.run.ledger().forget_before(revision);
         }
         due += settings.watchers * settings.reconnects_per_thousand;
-        for watcher in next.by_ref().take(due / 1000) {
+        // On a slow machine, more would queue up with their watches closed, until their revisions had left the history window.
+        let count = (due / 1000).min(load.opening.available_permits());
+        for watcher in next.by_ref().take(count) {
             watcher.notify_one();
         }
         due %= 1000;
