@@ -113,7 +113,6 @@ async fn run_clients<S: Store>(
     ends
 }
 
-/// The revision of a signal.
 /// Reads beside clients that run so many operations, and ends before they do: it has half the share of one, and reads are quickest.
 async fn until_midway<S: Store>(store: &S, recorder: &Recorder, operations: u64) {
     for number in 0..operations / CLIENTS / 2 {
@@ -123,6 +122,7 @@ async fn until_midway<S: Store>(store: &S, recorder: &Recorder, operations: u64)
     }
 }
 
+/// The revision of a signal.
 fn revision_of_signal(signal: &Signal) -> Revision {
     match signal {
         Signal::Change(event) => event.revision,
