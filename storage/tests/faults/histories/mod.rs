@@ -117,7 +117,11 @@ async fn run_clients<S: Store>(
 async fn until_midway<S: Store>(store: &S, recorder: &Recorder, operations: u64) {
     for number in 0..operations / CLIENTS / 2 {
         // The store may still be reconnecting after the last kill.
-        let read = async { while recorder.get(store, &key(number % KEYS)).await.is_err() {} };
+        let read = async {
+            while recorder.get(store, &key(number % KEYS)).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
         tokio::time::timeout(PATIENCE, read).await.unwrap();
     }
 }
