@@ -31,6 +31,8 @@ fn filled(count: usize, one: impl Fn(usize) -> Value) -> Value {
 }
 
 /// Each call with the status that it must get, for a namespace whose only request is named `existing`.
+///
+/// None creates an object: the ledger of a soak would not know it.
 #[must_use]
 pub fn calls(namespace: &str, existing: &str) -> Vec<(Call, u16)> {
     let collection = format!("{ROOT}/namespaces/{namespace}/evictionrequests");
@@ -81,7 +83,10 @@ pub fn calls(namespace: &str, existing: &str) -> Vec<(Call, u16)> {
         (patch(format!("{collection}/{existing}"), JSON_PATCH, moves), 413),
         // Another pod's name, and a foreign finalizer.
         (post(request(namespace, "name", other_name)), 422),
-        (post(request(namespace, "finalizers", foreign)), 201),
+        (
+            dry_run(&collection, request(namespace, "finalizers", foreign)),
+            201,
+        ),
         // A status that declares what nobody may, and one that grows.
         (
             patch(format!("{collection}/{existing}/status"), MERGE_PATCH, growing),

@@ -39,8 +39,7 @@ const VOLUME: Volume = Volume {
     drops: 5,
     targets: 5,
     selectors: 20,
-    // One of these creates an object, which the ledger would not know. `make abuse` sends them.
-    heavy: 0,
+    heavy: 1,
 };
 
 /// Abuses the server from the start of the load until it fails.

@@ -18,7 +18,7 @@ use crate::load::Call;
 /// The server compacts once a minute; after this time it certainly has.
 const COMPACTION: Duration = Duration::from_mins(3);
 
-/// Reads the past: revisions within the window must be served, much older ones must be expired.
+/// Reads the past: watches from within the window must be served, and those from much earlier must be expired.
 pub(super) async fn past(mut client: Client, settings: Settings) {
     let load = Arc::clone(&client.load);
     let mut beats = Beats::new(&load, settings.probes_every);

@@ -5,7 +5,7 @@
 //! at the same time. A ledger checks every event, bookmark and list in bounded memory. The first faults are kept
 //! with their evidence; the soak ends after twenty.
 //!
-//! It also checks that a watch ends only at its timeout, that revisions within the history window can be read and
+//! It also checks that a watch ends only at its timeout, that revisions within the history window can be watched and
 //! much older ones cannot, and that the server's memory does not grow after a warm-up.
 //!
 //! Start at [`run`].
