@@ -145,8 +145,10 @@ impl Injection {
             .into_values()
             .max()
             .unwrap_or_default();
-        if matches!(fault, Fault::Leader | Fault::LeaderCutOff) {
-            self.judge(&what, longest, settings.leader_bound);
+        match fault {
+            Fault::Leader => self.judge(&what, longest, settings.leader_bound),
+            Fault::LeaderCutOff => self.judge(&what, longest, settings.cut_off_bound),
+            _ => {}
         }
         Ok(format!(
             "{what}: the longest wait of a client {longest:.2?}, over after {:.1?}",

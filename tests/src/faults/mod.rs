@@ -60,6 +60,8 @@ pub struct Settings {
     pub server_bound: Duration,
     /// For how long clients may wait when the leader of etcd ends.
     pub leader_bound: Duration,
+    /// For how long they may wait when it is cut off from the other members.
+    pub cut_off_bound: Duration,
 }
 
 /// The outcome of a run.

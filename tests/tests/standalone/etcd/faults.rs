@@ -22,8 +22,9 @@ async fn clients_see_no_fault_of_servers_or_etcd() -> Result<()> {
         rounds: number("DRYDOCK_FAULT_ROUNDS", 5)?,
         seed: number("DRYDOCK_FAULT_SEED", 1)?,
         server_bound: bound(1, 30),
+        leader_bound: bound(10, 50),
         // A write to a member that is cut off times out after 10 s. Its client then reads the object, and writes again.
-        leader_bound: bound(12, 50),
+        cut_off_bound: bound(12, 50),
     };
     let say = |line: &str| writeln!(std::io::stderr(), "{line}").unwrap_or_default();
     say(&format!("{settings:?}"));
