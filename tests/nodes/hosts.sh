@@ -62,6 +62,9 @@ IP
   start kube-scheduler kube-scheduler --kubeconfig=admin.conf --leader-elect=false --secure-port=0
 }
 
+# has_ended PID: a process keeps its ports until the last of its threads has ended, which need not be the main one.
+has_ended() { ! grep -qs '^State:.[^ZX]' "/proc/$1"/task/*/status; }
+
 # restart PROGRAM [FLAG...]: kills a program of the control plane, and starts it with these further flags, after DOWN_SECONDS.
 restart() {
   local pid command
@@ -69,7 +72,7 @@ restart() {
   pid=$(cat "$1.pid")
   mapfile -d '' command <"/proc/$pid/cmdline"
   kill -KILL "$pid"
-  eventually 30 test ! -e "/proc/$pid/exe"
+  eventually 30 has_ended "$pid"
   sleep "${DOWN_SECONDS:-0}"
   start "$1" "${command[@]}" "${@:2}"
 }
