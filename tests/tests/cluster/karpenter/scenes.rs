@@ -17,20 +17,25 @@ async fn small_pools_come_to_rest_without_a_needless_node() -> Result<()> {
     let Some((cluster, _karpenter)) = Box::pin(start()).await? else {
         return skip(NO_NAMESPACES);
     };
-    let scenes = [
+    let drifts = vec![
         ("full node", a_full_node_drifts(&cluster).boxed_local()),
         ("PDB", a_replica_drifts_under_its_pdb(&cluster).boxed_local()),
+    ];
+    let others = vec![
         ("deadline", a_grace_period_ends_a_surge(&cluster).boxed_local()),
         ("long drain", a_long_drain_is_left_alone(&cluster).boxed_local()),
         ("cancellation", a_drain_is_canceled(&cluster).boxed_local()),
         ("abort", a_refusal_aborts_a_surge(&cluster).boxed_local()),
         ("rollout", a_rollout_deletes_nodes(&cluster).boxed_local()),
     ];
-    let failures =
-        join_all(scenes.map(|(title, scene)| async move {
+    let mut failures = Vec::new();
+    // For a drift, Karpenter also launches nodes for the pods of other pools that need one, even while its provisioner does the same.
+    for scenes in [drifts, others] {
+        let results = scenes.into_iter().map(|(title, scene)| async move {
             scene.await.err().map(|error| format!("{title}: {error:#}"))
-        }));
-    let failures: Vec<_> = failures.await.into_iter().flatten().collect();
+        });
+        failures.extend(join_all(results).await.into_iter().flatten());
+    }
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
     Ok(())
 }
