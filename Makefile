@@ -176,7 +176,7 @@ unit: tools ## Runs the unit tests, or those whose name contains T
 	@$(CARGO_TEST) --lib --no-run --message-format=json-render-diagnostics | $(RUN_TESTS) $(T)
 
 .PHONY: test-cluster
-test-cluster: tools cluster-binaries ## Runs the cluster suite with its slow tests, or the tests whose name contains T
+test-cluster: test-tools cluster-binaries ## Runs the cluster suite with its slow tests, or the tests whose name contains T
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --include-ignored $(T)
 
 .PHONY: test-nodes
@@ -206,7 +206,7 @@ test: tools ## Runs the tests in tests/quick.txt: unit tests, drains, and one te
 	@tests/cluster/build.sh $(KUBERNETES_VERSION) >/dev/null
 	@$(BUILD_ALL_TESTS) | $(RUN_TESTS) --tier=quick
 
-# Without these, tests of the cluster suite are skipped.
+# Without these, tests of the cluster suite are skipped, and make faults cuts off no member of etcd.
 .PHONY: test-tools
 test-tools: tools
 	@.ci/tools.sh iproute2 jq
@@ -272,7 +272,7 @@ histories: tools ## Runs a million concurrent operations with engine failures an
 faults: export DRYDOCK_FAULT_ROUNDS ?= 100
 faults: export DRYDOCK_FAULT_SEED ?= $(shell date +%s)
 faults: export DRYDOCK_FAULT_STRICT ?= 1
-faults: build ## Runs 100 rounds of faults of three servers and three members of etcd under a load that is judged
+faults: test-tools build ## Runs 100 rounds of faults of three servers and three members of etcd under a load that is judged
 	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO_TEST) --release --test standalone -- \
 		--include-ignored etcd::faults --nocapture
 
@@ -320,7 +320,8 @@ NIGHTLY := $(TEST_ALL) crash histories moving faults drains simulate oracle refu
 .PHONY: nightly
 nightly: export DRYDOCK_SOAK_SECONDS ?= 600
 nightly: export DRYDOCK_SOAK_ABUSERS ?= 20
-nightly: ## Runs test-all, crash, histories, moving, faults, drains, simulate, oracle, refusals, 10 min of soak, abuse and fuzz, or only PHASES; continues after a failure
+nightly: ## Runs test-all, crash, histories, moving, faults, drains, simulate, oracle, refusals, soak (10 min), abuse and fuzz, or only PHASES; continues after a failure; needs root
+	$(foreach phase,$(filter-out $(NIGHTLY) test-all,$(PHASES)),$(error unknown phase $(phase): choose from $(NIGHTLY)))
 	@.ci/phases.sh --keep-going $(or $(PHASES),$(NIGHTLY))
 
 FUZZ_SECONDS ?= 60
@@ -332,11 +333,11 @@ fuzz: export CARGO_TARGET_DIR := $(CACHE)/fuzz
 fuzz: export RUSTFLAGS := -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table
 fuzz: tools ## Fuzzes every parser of untrusted input for FUZZ_SECONDS each
 	@$(CARGO) build --locked --manifest-path tests/fuzz/Cargo.toml --features server --target $(HOST) --bins
-	@for target in $(FUZZ_TARGETS); do \
-		mkdir -p "$(CACHE)/fuzz/corpus/$$target"; \
+	@failed=; for target in $(FUZZ_TARGETS); do \
+		mkdir -p "$(CACHE)/fuzz/corpus/$$target" "$(CACHE)/test-logs/fuzz"; \
 		"$(CACHE)/fuzz/$(HOST)/debug/$$target" -max_total_time=$(FUZZ_SECONDS) -max_len=4096 \
-			-artifact_prefix=tests/fuzz/ "$(CACHE)/fuzz/corpus/$$target" "tests/fuzz/corpus/$$target"; \
-	done
+			-artifact_prefix="$(CACHE)/test-logs/fuzz/$$target-" "$(CACHE)/fuzz/corpus/$$target" "tests/fuzz/corpus/$$target" || failed+=" $$target"; \
+	done; [ -z "$$failed" ] || { echo "fuzz: failed:$$failed; the inputs are in $(CACHE)/test-logs/fuzz" >&2; exit 1; }
 
 BENCH := DRYDOCK_BIN_DIR="$(CURDIR)/bin" $(CARGO) bench --locked --workspace --profile $(PROFILE)
 
