@@ -16,6 +16,6 @@ done
 git ls-files '*go.sum' | while read -r lock; do
   missing=$(go mod edit -json "${lock%.sum}.mod" | jq -r --rawfile sums "$lock" '
     INDEX(.Replace[]?; .Old.Path) as $replaced | .Require[]? | $replaced[.Path].New // . | select(.Version)
-    | "\(.Path) \(.Version)" | select(. + "/go.mod " | inside($sums) | not)')
+    | "\(.Path) \(.Version)" | select([. + ("/go.mod ", " ") | inside($sums)] | all | not)')
   [ -z "$missing" ] || fail "$lock lacks $missing: run go mod tidy there"
 done
