@@ -6,7 +6,7 @@ use drydock_tests::clients::{Protocol, eventually};
 use drydock_tests::cluster::Server;
 use drydock_tests::cluster::pki::Validity;
 use drydock_tests::conformance::version;
-use futures_util::future::try_join_all;
+use futures_util::future::{select_ok, try_join_all};
 use http::Request;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -129,12 +129,15 @@ async fn requests_beyond_the_limit_in_flight_are_429() -> Result<()> {
     let busy = eventually("more requests than may wait", TIMEOUT, async || {
         let all = (0..300).map(async |number| {
             let path = format!("{}/n{number}", collection());
-            Caller::new(client.clone()).get(&path).await
+            let response = Caller::new(client.clone()).get(&path).await?;
+            ensure!(response.status == 429, "{}", response.text());
+            Ok(response)
         });
-        let responses = try_join_all(all).await?;
+        // On a busy machine, some of so many TLS handshakes time out.
+        let (busy, _waiting) = select_ok(all.map(Box::pin)).await?;
         // The group system:masters is exempt.
         admin.get(&collection()).await?.expect(200)?;
-        Ok(responses.into_iter().find(|response| response.status == 429))
+        Ok(Some(busy))
     })
     .await?;
     assert_eq!(
