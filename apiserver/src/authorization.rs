@@ -118,6 +118,15 @@ fn matches_rule(rule: &str, path: &str) -> bool {
     }
 }
 
+/// The response to a review that has failed: 429 if too many are waiting, so that the client retries, and else `otherwise`.
+pub(crate) fn unreviewed(otherwise: ApiError, error: Arc<HostError>) -> ApiError {
+    match *error {
+        HostError::Overloaded => ApiError::overloaded(),
+        _ => otherwise,
+    }
+    .because(error)
+}
+
 /// The 403 for a review that was not allowed.
 #[must_use]
 pub fn denial(review: &AccessReview, reason: &str) -> ApiError {

@@ -18,7 +18,7 @@ use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::schedule::Schedule;
-use crate::authorization::{Authorizer, Decision, denial};
+use crate::authorization::{Authorizer, Decision, denial, unreviewed};
 use crate::backend::Backend;
 use crate::config::StorageConfig;
 use crate::error::ApiError;
@@ -86,7 +86,10 @@ impl<S: Backend> Backups<S> {
             },
         };
         let decision = self.authorizer.decide(&review).await.map_err(|error| {
-            ApiError::internal("the permission to remove backups could not be reviewed").because(error)
+            unreviewed(
+                ApiError::internal("the permission to remove backups could not be reviewed"),
+                error,
+            )
         })?;
         match (decision, named) {
             (Decision::Allow, named) => Ok(Some(named.unwrap_or(default))),

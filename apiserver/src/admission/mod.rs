@@ -69,7 +69,7 @@ pub use self::namespace_records::{NamespaceGuard, NamespaceRecords, restored_rec
 pub use self::pod_interceptors::InterceptorRules;
 use self::rule::{Access, Rule};
 pub use self::stored_rules::StoredRules;
-use crate::authorization::{Authorizer, Decision, denial};
+use crate::authorization::{Authorizer, Decision, denial, unreviewed};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, Host, Namespace, ResourceAttributes};
 use crate::registry::admission::{Admission, WriteAttributes};
@@ -197,10 +197,12 @@ impl Chain {
             Ok(Decision::Forbid(reason)) => Err(forbid(format!(
                 "not permitted to do \"{UNSAFE_DELETE_VERB}\", reason: {reason}"
             ))),
-            Err(error) => Err(forbid(format!(
-                "error while checking permission for \"{UNSAFE_DELETE_VERB}\""
-            ))
-            .because(error)),
+            Err(error) => Err(unreviewed(
+                forbid(format!(
+                    "error while checking permission for \"{UNSAFE_DELETE_VERB}\""
+                )),
+                error,
+            )),
         }
     }
 }
@@ -287,9 +289,10 @@ impl Admission for Chain {
             match self.authorizer.decide(&review).await {
                 Ok(Decision::Allow) => Ok(()),
                 Ok(Decision::Forbid(reason)) => Err(denial(&review, &reason)),
-                Err(error) => {
-                    Err(ApiError::internal("the permission to create could not be reviewed").because(error))
-                }
+                Err(error) => Err(unreviewed(
+                    ApiError::internal("the permission to create could not be reviewed"),
+                    error,
+                )),
             }
         }
         .boxed()

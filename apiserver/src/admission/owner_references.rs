@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::rule::Rule;
 use super::{Chain, review};
-use crate::authorization::{Authorizer, Decision};
+use crate::authorization::{Authorizer, Decision, unreviewed};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, Host, HostResource, ResourceAttributes};
 use crate::registry::admission::{Operation, WriteAttributes};
@@ -141,10 +141,12 @@ impl OwnerReferences {
     }
 
     async fn decide(&self, review: &AccessReview) -> Result<Decision, ApiError> {
-        self.authorizer
-            .decide(review)
-            .await
-            .map_err(|error| ApiError::internal("permissions on owners could not be reviewed").because(error))
+        self.authorizer.decide(review).await.map_err(|error| {
+            unreviewed(
+                ApiError::internal("permissions on owners could not be reviewed"),
+                error,
+            )
+        })
     }
 
     async fn require(

@@ -7,7 +7,7 @@ use drydock_proto::kinds::{GROUP, Kind};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
-use crate::authorization::{Authorizer, Decision};
+use crate::authorization::{Authorizer, Decision, unreviewed};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, ResourceAttributes};
 use crate::registry::admission::WriteAttributes;
@@ -116,7 +116,7 @@ impl Access {
     /// Whether the user who writes has the right.
     ///
     /// # Errors
-    /// 500 if the host cannot be asked.
+    /// 500 if the host cannot be asked, 429 if too many reviews are waiting.
     pub(super) async fn decide(
         &self,
         write: &WriteAttributes<'_>,
@@ -137,11 +137,11 @@ impl Access {
             }),
         };
         self.authorizer.decide(&review).await.map_err(|error| {
-            ApiError::internal(format_args!(
+            let failure = ApiError::internal(format_args!(
                 "the permission to {} {} could not be reviewed",
                 right.verb, right.resource
-            ))
-            .because(error)
+            ));
+            unreviewed(failure, error)
         })
     }
 }

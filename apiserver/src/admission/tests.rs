@@ -23,6 +23,7 @@ use crate::request::{AuditLevel, AuditRecord, UserInfo, Warnings};
 struct Cluster {
     allowed: Vec<&'static str>,
     is_down: bool,
+    is_overloaded: bool,
     nodes: Vec<(&'static str, Vec<&'static str>)>,
     reviewed: Mutex<Vec<String>>,
 }
@@ -64,6 +65,9 @@ impl Host for Cluster {
             self.reviewed.lock().unwrap().push(reviewed.clone());
             if self.is_down {
                 return Err(HostError::Timeout);
+            }
+            if self.is_overloaded {
+                return Err(HostError::Overloaded);
             }
             let all = reviewed.strip_suffix(&resource.name).unwrap();
             Ok(
@@ -310,6 +314,11 @@ async fn writing_a_request_requires_permission_to_delete_the_pod() {
             })
             .await;
         assert_eq!(outcome.unwrap_err().0, 500, "{operation:?}");
+        let busy = Cluster {
+            is_overloaded: true,
+            ..may(&["pods/shop/"])
+        };
+        assert_eq!(write.outcome(busy).await.0.unwrap_err().0, 429, "{operation:?}");
     }
 }
 

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::state::RequestState;
 use crate::{
-    authorization::{Authorizer, Decision, attributes, denial},
+    authorization::{Authorizer, Decision, attributes, denial, unreviewed},
     error::ApiError,
     health::is_health_path,
-    host::{AccessReview, HostError},
+    host::AccessReview,
     metrics::Metrics,
     request::{UserInfo, audit},
 };
@@ -63,11 +63,8 @@ pub(super) async fn filter(
         }
         Err(error) => {
             state.audit().annotate(audit::REASON, "internal error");
-            if matches!(*error, HostError::Overloaded) {
-                return Err(ApiError::overloaded().because(error));
-            }
             let target = uri.path_and_query().map_or("/", |target| target.as_str());
-            Err(ApiError::dependency_failed(target, &error).because(error))
+            Err(unreviewed(ApiError::dependency_failed(target, &error), error))
         }
     }
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use http::{HeaderMap, HeaderName};
 
 use crate::{
-    authorization::{Authorizer, Decision, denial},
+    authorization::{Authorizer, Decision, denial, unreviewed},
     error::ApiError,
     host::{AccessReview, Attributes, ResourceAttributes, request_header::extra_key},
     request::{
@@ -94,7 +94,7 @@ async fn impersonated(
         match authorizer.decide(&review).await {
             Ok(Decision::Allow) => {}
             Ok(Decision::Forbid(reason)) => return Err(denial(&review, &reason)),
-            Err(error) => return Err(denial(&review, "").because(error)),
+            Err(error) => return Err(unreviewed(denial(&review, ""), error)),
         }
     }
     Ok(Some(Arc::new(become_user(requested))))

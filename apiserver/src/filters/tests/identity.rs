@@ -301,6 +301,16 @@ async fn decisions_are_cached_for_ten_seconds_and_errors_are_not() {
 }
 
 #[tokio::test]
+async fn a_full_queue_of_reviews_is_a_429_with_impersonation_too() {
+    let cluster = Cluster::new();
+    cluster.server.host.decide_by(|_| Err(HostError::Overloaded));
+    let open = connection(Some(&cluster.clients.issue(&Subject::client("carol"))));
+    for headers in [&[][..], &[("impersonate-user", "dave")]] {
+        assert_eq!(cluster.server.send(&open, get(PATH, headers)).await.code, 429);
+    }
+}
+
+#[tokio::test]
 async fn masters_and_health_paths_need_no_review() {
     let cluster = Cluster::new();
     cluster.server.host.decide_by(|_| Err(HostError::Timeout));
