@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::kubelet::Kubelet;
 use super::scene::{Rollout, Rule, Scene, ZONES};
-use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, is_true, name, node, object, path_of};
+use crate::fixture::{
+    Build as _, Cluster, Scope, TIMEOUT, is_cordoned, is_true, name, node, object, path_of,
+};
 
 /// After a drain, the scheduler has placed what it can when no pod has changed for this long. It retries within 10 s.
 const SETTLED: Duration = Duration::from_secs(12);
@@ -90,6 +92,10 @@ impl<'a> Twin<'a> {
         };
         let scope = &twin.scope;
         let nodes = try_join_all((0..scene.nodes).map(|index| scope.add_node(twin.node(index)))).await?;
+        let uncordon = json!({}).spec(json!({"unschedulable": false}));
+        for node in &nodes {
+            scope.patch(&path_of(node), uncordon.clone()).await?;
+        }
         scope.create(scene.workload()).await?;
         if let Some(service) = scene.service() {
             scope.create(service).await?;
@@ -108,6 +114,7 @@ impl<'a> Twin<'a> {
         format!("{}-{index}", self.scope.name)
     }
 
+    /// It is cordoned: a schedulable node that is not ready yet would make the surges of all other scenes wait for it.
     fn node(&self, index: usize) -> Value {
         let pods = self.scene.placement.iter().filter(|node| **node == index).count();
         let cpu = json!({"cpu": (pods + self.scene.spare_cpu).to_string()});
@@ -119,7 +126,7 @@ impl<'a> Twin<'a> {
         node(&self.node_name(index))
             .label("zone", &format!("zone-{}", index % ZONES))
             .label("drain", drain)
-            .spec(json!({"taints": [{"key": "setup", "effect": "NoSchedule"}]}))
+            .spec(json!({"unschedulable": true, "taints": [{"key": "setup", "effect": "NoSchedule"}]}))
             .with(json!({"status": {"capacity": cpu, "allocatable": cpu}}))
     }
 
@@ -222,20 +229,18 @@ impl<'a> Twin<'a> {
         let protected = self.protected().await?;
         let (mut last_progress, mut history, mut cut_offs) = (Duration::ZERO, Vec::new(), 0);
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let (began, mut is_running, mut has_begun) = (Instant::now(), true, false);
+        self.await_cordon().await?;
+        let (began, mut is_running) = (Instant::now(), true);
         let mut changed = began;
         loop {
             let now = self.outcome(&pods);
             let is_whole = now.ready >= self.scene.serving()
                 && now.placed >= self.scene.placement.len()
                 && now.ready_on_drained == 0;
-            let wait = match (is_running, has_begun) {
-                (false, _) if is_whole => break,
-                (false, _) => SETTLED,
-                (true, true) => quiet,
-                // On a busy machine a program takes a while to start.
-                (true, false) => quiet.max(super::DRYDOCK_QUIET),
-            };
+            if is_whole && !is_running {
+                break;
+            }
+            let wait = if is_running { quiet } else { SETTLED };
             tokio::select! {
                 biased;
                 event = events.try_next() => match event? {
@@ -256,7 +261,7 @@ impl<'a> Twin<'a> {
                 }
                 () = sleep_until(changed + wait + self.scene.app.start()) => break,
             }
-            (has_begun, changed) = (true, Instant::now());
+            changed = Instant::now();
             let ready = self.outcome(&pods).ready;
             if is_running && ready > now.ready {
                 last_progress = began.elapsed();
@@ -286,6 +291,14 @@ impl<'a> Twin<'a> {
             was_aborted: events.iter().any(|event| event["reason"] == "SurgeAborted"),
             ..after
         })
+    }
+
+    /// A drain is timed from its cordon: on a busy machine a program takes a while to start.
+    async fn await_cordon(&self) -> Result<()> {
+        eventually("a cordon", TIMEOUT, async || {
+            Ok(self.scope.nodes().await?.iter().any(is_cordoned).then_some(()))
+        })
+        .await
     }
 
     /// How many pods the PDBs keep.
