@@ -6,7 +6,8 @@ use drydock_tests::clients::{Protocol, eventually};
 use drydock_tests::cluster::Server;
 use drydock_tests::cluster::pki::Validity;
 use drydock_tests::conformance::version;
-use futures_util::future::{select_ok, try_join_all};
+use drydock_tests::load::{Call, Pool};
+use futures_util::future::try_join_all;
 use http::Request;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -125,30 +126,29 @@ async fn requests_beyond_the_limit_in_flight_are_429() -> Result<()> {
     let visitor = pki.cluster.client("visitor", None, Validity::Current)?;
     let client = server.raw_client(Some(&visitor), Protocol::Http2)?;
     let admin = Caller::new(server.raw_client(Some(&pki.admin), Protocol::Http2)?);
+    let pool = Pool::open(&client, 4).await?;
     // Each path needs an access review of its own, which takes time. Two hundred requests of a user may wait.
-    let busy = eventually("more requests than may wait", TIMEOUT, async || {
+    let (head, body) = eventually("more requests than may wait", TIMEOUT, async || {
         let all = (0..300).map(async |number| {
-            let path = format!("{}/n{number}", collection());
-            let response = Caller::new(client.clone()).get(&path).await?;
-            ensure!(response.status == 429, "{}", response.text());
-            Ok(response)
+            let call = Call::get(format!("{}/n{number}", collection()));
+            let (head, body) = pool.sender(number)?.stream(call).await?.into_parts();
+            Ok((head, body.collect().await?.to_bytes()))
         });
-        // On a busy machine, some of so many TLS handshakes time out.
-        let (busy, _waiting) = select_ok(all.map(Box::pin)).await?;
         // The group system:masters is exempt.
-        admin.get(&collection()).await?.expect(200)?;
-        Ok(Some(busy))
+        let exempt = async { admin.get(&collection()).await?.expect(200) };
+        let (responses, _) = tokio::try_join!(try_join_all(all), exempt)?;
+        Ok(responses.into_iter().find(|(head, _)| head.status == 429))
     })
     .await?;
     assert_eq!(
-        busy.text().trim_end(),
+        String::from_utf8_lossy(&body).trim_end(),
         "Too many requests, please try again later."
     );
-    assert_eq!(busy.header("retry-after"), "1");
+    assert_eq!(head.headers["retry-after"], "1");
     ensure!(
-        busy.header("content-type").starts_with("text/plain"),
+        head.headers["content-type"].to_str()?.starts_with("text/plain"),
         "{:?}",
-        busy.headers
+        head.headers
     );
     Ok(())
 }
