@@ -15,8 +15,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::runtime::transport::SERVED_BY_DRYDOCK;
+
 /// The deadline of one call. Watches have none.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(15);
+
+/// The deadline of a write to kube-apiserver, which by default gives up first: after 15 s in its queue and 34 s of work.
+const HOST_WRITE_DEADLINE: Duration = Duration::from_mins(1);
 
 /// How many objects a page of a list has.
 const PAGE: u32 = 500;
@@ -111,12 +116,38 @@ impl Error {
 /// # Errors
 ///
 /// [`Error`].
-pub async fn call<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
-    match tokio::time::timeout(CALL_DEADLINE, call).await {
+pub fn call<T>(call: impl Future<Output = kube::Result<T>>) -> impl Future<Output = Result<T, Error>> {
+    within(CALL_DEADLINE, call)
+}
+
+/// As [`call`], for a write through `api`. Like kubectl, it lets kube-apiserver finish. A write that is canceled earlier never
+/// passes a slow admission webhook, and a canceled eviction can use up a PDB for two minutes without deleting the pod.
+///
+/// # Errors
+///
+/// [`Error`].
+pub fn write<K: kube::Resource, T>(
+    api: &Api<K>,
+    call: impl Future<Output = kube::Result<T>>,
+) -> impl Future<Output = Result<T, Error>> {
+    // Behind the aggregator, only the short deadline ends a call to a server that has lost power.
+    let is_drydock = api.resource_url().starts_with(SERVED_BY_DRYDOCK);
+    within(
+        if is_drydock {
+            CALL_DEADLINE
+        } else {
+            HOST_WRITE_DEADLINE
+        },
+        call,
+    )
+}
+
+async fn within<T>(deadline: Duration, call: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
+    match tokio::time::timeout(deadline, call).await {
         Ok(Ok(response)) => Ok(response),
         Ok(Err(kube::Error::Api(status))) => Err(Error::Status(status)),
         Ok(Err(error)) => Err(Error::Client(Box::new(error))),
-        Err(_) => Err(Error::Timeout(CALL_DEADLINE)),
+        Err(_) => Err(Error::Timeout(deadline)),
     }
 }
 
@@ -163,9 +194,13 @@ where
 /// [`Error`].
 pub async fn merge_patch<K>(api: &Api<K>, name: &str, patch: &Value) -> Result<K, Error>
 where
-    K: Clone + DeserializeOwned + Debug,
+    K: kube::Resource + Clone + DeserializeOwned + Debug,
 {
-    call(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await
+    write(
+        api,
+        api.patch(name, &PatchParams::default(), &Patch::Merge(patch)),
+    )
+    .await
 }
 
 /// Sends a server-side apply of an object, which takes over no field of others.
@@ -176,9 +211,13 @@ where
 /// configuration.
 pub async fn apply<K>(api: &Api<K>, name: &str, manager: &str, config: &Value) -> Result<K, Error>
 where
-    K: Clone + DeserializeOwned + Debug,
+    K: kube::Resource + Clone + DeserializeOwned + Debug,
 {
-    call(api.patch(name, &PatchParams::apply(manager), &Patch::Apply(config))).await
+    write(
+        api,
+        api.patch(name, &PatchParams::apply(manager), &Patch::Apply(config)),
+    )
+    .await
 }
 
 /// Sends a merge patch of an object's status.
@@ -188,9 +227,13 @@ where
 /// [`Error`].
 pub async fn merge_patch_status<K>(api: &Api<K>, name: &str, patch: &StatusPatch) -> Result<K, Error>
 where
-    K: Clone + DeserializeOwned + Debug,
+    K: kube::Resource + Clone + DeserializeOwned + Debug,
 {
-    call(api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch))).await
+    write(
+        api,
+        api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)),
+    )
+    .await
 }
 
 /// Creates a subresource of an object, such as an eviction. Where the API names a delay in the header `Retry-After`
@@ -205,7 +248,7 @@ pub async fn create_subresource<K: kube::Resource + Clone>(
     name: &str,
     body: &impl Serialize,
 ) -> Result<(), Error> {
-    call(async {
+    write(api, async {
         let body = serde_json::to_vec(body).map_err(kube::Error::SerdeError)?;
         let request = kube::core::Request::new(api.resource_url())
             .create_subresource(subresource, name, &PostParams::default(), body)
@@ -255,9 +298,13 @@ pub(crate) fn error_status(code: u16, body: &[u8], retry_after: Option<u32>) -> 
 /// [`Error`]; a conflict when a precondition does not hold.
 pub async fn delete<K>(api: &Api<K>, name: &str, preconditions: Preconditions) -> Result<(), Error>
 where
-    K: Clone + DeserializeOwned + Debug,
+    K: kube::Resource + Clone + DeserializeOwned + Debug,
 {
-    call(api.delete(name, &DeleteParams::default().preconditions(preconditions))).await?;
+    write(
+        api,
+        api.delete(name, &DeleteParams::default().preconditions(preconditions)),
+    )
+    .await?;
     Ok(())
 }
 
@@ -351,6 +398,41 @@ mod tests {
             text(Duration::from_millis(870)),
             "no response from the API within 0.9 s"
         );
+    }
+
+    /// Which kinds of calls succeed if each response takes this long: the read first, then the writes.
+    async fn succeed_after<K>(seconds: u64) -> [bool; 6]
+    where
+        K: kube::Resource<DynamicType = ()> + Clone + Default + Serialize + DeserializeOwned + Debug,
+    {
+        let service = tower::service_fn(move |_: http::Request<Body>| async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            http::Response::builder().body(Body::from(json_of(&K::default()).into_bytes()))
+        });
+        let (api, body) = (Api::<K>::all(Client::new(service, "default")), json!({}));
+        let status = StatusPatch::of_member(None, "a", &1);
+        [
+            find(&api, "a").await.is_ok(),
+            merge_patch(&api, "a", &body).await.is_ok(),
+            merge_patch_status(&api, "a", &status).await.is_ok(),
+            apply(&api, "a", "manager", &body).await.is_ok(),
+            create_subresource(&api, "eviction", "a", &body).await.is_ok(),
+            delete(&api, "a", Preconditions::default()).await.is_ok(),
+        ]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_to_kube_apiserver_outlast_its_own_timeouts() {
+        use drydock_client::nodemaintenance::NodeMaintenance;
+        use k8s_openapi::api::core::v1::Pod;
+
+        assert_eq!(
+            succeed_after::<Pod>(15 + 34).await,
+            [false, true, true, true, true, true]
+        );
+        assert_eq!(succeed_after::<Pod>(61).await, [false; 6]);
+        assert_eq!(succeed_after::<NodeMaintenance>(14).await, [true; 6]);
+        assert_eq!(succeed_after::<NodeMaintenance>(16).await, [false; 6]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::runtime::metrics::Metrics;
 use crate::runtime::server_time::ServerClock;
 
 /// The paths that drydock-apiserver serves, also behind the aggregator.
-const SERVED_BY_DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha";
+pub(super) const SERVED_BY_DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha";
 
 /// Why a call was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -306,7 +306,9 @@ impl RequestWriter {
             ..DeleteParams::default()
         };
         let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
-        call(pods.delete(pod.name(), &params)).await.map(drop)
+        api::write(&pods, pods.delete(pod.name(), &params))
+            .await
+            .map(drop)
     }
 
     async fn post_eviction(

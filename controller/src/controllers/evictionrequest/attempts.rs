@@ -54,7 +54,7 @@ pub fn delay_after(refusal: &Refusal, snapshot: &Snapshot<'_>) -> Duration {
 #[must_use]
 pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
     let (request, now) = (snapshot.request, snapshot.now);
-    let Some(last) = request.last_attempt_at else {
+    let Some(last) = snapshot.last_attempt_at() else {
         return NextAttempt::Now;
     };
     // The backoff of evictions does not delay the first deletion.

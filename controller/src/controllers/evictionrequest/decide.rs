@@ -495,7 +495,7 @@ fn decide_eviction(snapshot: &Snapshot<'_>, pod: &TargetPod, imperative: &Interc
         return Supervision::step(Step::RecordRefusal { refusal, delay });
     }
     // An attempt without a stored result: it was accepted, or this process has just started.
-    let hold = match (request.last_attempt_at, request.next_attempt_at) {
+    let hold = match (snapshot.last_attempt_at(), request.next_attempt_at) {
         (Some(last), None) => blocked::by_missing_deletion(last, request.blocked.as_ref(), now).0,
         _ => Hold::AsStored,
     };

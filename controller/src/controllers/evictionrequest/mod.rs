@@ -329,6 +329,7 @@ impl Controller {
             budgets: target.budgets.clone(),
             unwritten: None,
             ignored_budgets,
+            ended_at: self.context.clock.now(),
         };
         match outcome {
             EvictionOutcome::Accepted => settle(Settlement::Used),

@@ -28,6 +28,18 @@ pub struct Snapshot<'a> {
     pub jitter: f64,
 }
 
+impl Snapshot<'_> {
+    /// The second in which the last attempt ended, or else began. A slow eviction is not overdue as soon as it is accepted.
+    #[must_use]
+    pub fn last_attempt_at(&self) -> Option<Timestamp> {
+        let began = self.request.last_attempt_at?;
+        let ended = self
+            .attempt
+            .and_then(|attempt| Timestamp::from_second(attempt.ended_at.as_second()).ok());
+        ended.max(Some(began))
+    }
+}
+
 /// The stored request.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Request {
@@ -235,4 +247,6 @@ pub struct Attempt {
     pub unwritten: Option<Refusal>,
     /// Whether it was a deletion instead of an eviction.
     pub ignored_budgets: bool,
+    /// When the API responded.
+    pub ended_at: Timestamp,
 }

@@ -229,6 +229,7 @@ impl Marker {
             }]},
         });
         let patch = Patch::Strategic(patch);
+        // This write is optional and delays the eviction, so it has the short deadline.
         if let Err(error) = call(pods.patch_status(pod.name(), &PatchParams::default(), &patch)).await {
             // A plain eviction is no worse than kubectl drain, and a missing permission must not stop the drain.
             tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot mark the pod unready; evicting it at once");

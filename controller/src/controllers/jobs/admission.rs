@@ -7,11 +7,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PostParams;
 use kube::client::Body;
 use kube::core::Request;
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::{Api, Resource, ResourceExt};
 
 use super::{Unusable, pod_security};
 use crate::cache::context::Context;
-use crate::runtime::api::{Error, call, error_status};
+use crate::runtime::api::{self, Error, error_status};
 
 const DRY_RUN: PostParams = PostParams {
     dry_run: true,
@@ -28,10 +28,11 @@ pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
         &context.clients.host,
         job.metadata.namespace.as_deref().unwrap_or_default(),
     );
-    let admitted = Box::pin(call(admit(host, namespace, job))).await;
+    let jobs: Api<Job> = Api::namespaced(host.clone(), namespace);
+    let admitted = Box::pin(api::write(&jobs, admit(&jobs, job))).await;
     let (pod, warnings) = admitted.map_err(Unusable::Rejected)?;
     let pods: Api<Pod> = Api::namespaced(host.clone(), namespace);
-    let Err(error) = Box::pin(call(pods.create(&DRY_RUN, &pod))).await else {
+    let Err(error) = Box::pin(api::write(&pods, pods.create(&DRY_RUN, &pod))).await else {
         return Ok(());
     };
     // The error names only the first obstacle, or a permission that the controller lacks.
@@ -54,11 +55,11 @@ fn conclusion(error: Error) -> Result<(), Unusable> {
 }
 
 /// The pod of the Job as it would be stored, and the warnings about the Job, which `kube::Api` does not show.
-async fn admit(host: &Client, namespace: &str, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
+async fn admit(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
     let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
-    let request = Request::new(Job::url_path(&(), Some(namespace))).create(&DRY_RUN, body);
+    let request = Request::new(jobs.resource_url()).create(&DRY_RUN, body);
     let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
-    let (parts, body) = host.send(request).await?.into_parts();
+    let (parts, body) = jobs.clone().into_client().send(request).await?.into_parts();
     let body = body.collect_bytes().await?;
     if !parts.status.is_success() {
         let status = error_status(parts.status.as_u16(), &body, None);

@@ -17,7 +17,7 @@ use kube::{Api, Client};
 
 pub use self::admission::dry_run;
 use crate::cache::request_labels::{self, NO_BACKUP, RequestLabels};
-use crate::runtime::api::{Error, call};
+use crate::runtime::api::{self, Error, call};
 
 /// The name of a Job is the value of a label on its pods.
 const MAX_NAME_LENGTH: usize = 63;
@@ -177,5 +177,7 @@ pub async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<
 pub async fn delete(host: &Client, namespace: &str, name: &str) -> Result<(), Error> {
     let jobs: Api<Job> = Api::namespaced(host.clone(), namespace);
     let params = DeleteParams::background();
-    Box::pin(call(jobs.delete(name, &params))).await.map(drop)
+    Box::pin(api::write(&jobs, jobs.delete(name, &params)))
+        .await
+        .map(drop)
 }

@@ -17,7 +17,7 @@ use super::nodes::is_unchanged;
 use crate::cache::context::Context;
 use crate::cache::node_state;
 use crate::registry::Registry;
-use crate::runtime::api::call;
+use crate::runtime::api;
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::events::{EventContent, node_reference};
 use crate::runtime::informer::Change;
@@ -67,11 +67,10 @@ async fn reconcile(context: &Context, name: &str) -> Outcome {
                 json!({"resourceVersion": node.metadata.resource_version}),
             );
         }
-        match Box::pin(call(nodes.patch_status(
-            name,
-            &PatchParams::default(),
-            &Patch::Strategic(patch),
-        )))
+        match Box::pin(api::write(
+            &nodes,
+            nodes.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)),
+        ))
         .await
         {
             Err(error) if error.is_conflict() => tokio::time::sleep(CONFLICT_DELAY).await,

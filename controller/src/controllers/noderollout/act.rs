@@ -17,7 +17,7 @@ use super::metrics::RolloutMetrics;
 use super::model::{Plan, RolloutPlan, Write};
 use crate::cache::context::Context;
 use crate::controllers::jobs;
-use crate::runtime::api::{self, Error, call, merge_patch, merge_patch_status, status_patch};
+use crate::runtime::api::{self, Error, merge_patch, merge_patch_status, status_patch};
 use crate::runtime::events::object_reference;
 
 /// How many writes are sent at a time.
@@ -82,7 +82,7 @@ pub(super) async fn execute(
 
 async fn patch_node(nodes: &Api<Node>, node: &Node, patch: &Value) -> Result<(), Error> {
     let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
-    call(nodes.patch_metadata(name_of(node), &params, &patch))
+    api::write(&nodes, nodes.patch_metadata(name_of(node), &params, &patch))
         .await
         .map(drop)
 }
@@ -144,9 +144,11 @@ async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Resul
             let patch = json!({"metadata": {"resourceVersion": version, "finalizers": finalizers}});
             merge_patch(&rollouts, name_of(rollout), &patch).await.map(drop)
         }
-        Write::CreateMaintenance(child) => call(maintenances.create(&PostParams::default(), child))
-            .await
-            .map(drop),
+        Write::CreateMaintenance(child) => {
+            api::write(&maintenances, maintenances.create(&PostParams::default(), child))
+                .await
+                .map(drop)
+        }
         Write::DeleteMaintenance { name, uid } => {
             let same = Preconditions {
                 uid: Some(uid.clone()),
@@ -158,7 +160,9 @@ async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Resul
         Write::CreateJob(job) => {
             let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
             let jobs: Api<Job> = Api::namespaced(clients.host.clone(), namespace);
-            call(jobs.create(&PostParams::default(), job)).await.map(drop)
+            api::write(&jobs, jobs.create(&PostParams::default(), job))
+                .await
+                .map(drop)
         }
         Write::DeleteJob { namespace, name } => jobs::delete(&clients.host, namespace, name).await,
     }

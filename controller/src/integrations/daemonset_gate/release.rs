@@ -13,7 +13,7 @@ use super::metrics::GateMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::own_pods::rescue::Rescued;
-use crate::runtime::api::{self, call};
+use crate::runtime::api;
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::work_queue::Outcome;
@@ -60,7 +60,9 @@ impl Releaser {
                 let (params, patch) = (PatchParams::default(), Patch::Strategic(removal()));
                 (
                     "released",
-                    call(pods.patch(pod.name(), &params, &patch)).await.map(drop),
+                    api::write(&pods, pods.patch(pod.name(), &params, &patch))
+                        .await
+                        .map(drop),
                 )
             }
             Fate::Delete => {

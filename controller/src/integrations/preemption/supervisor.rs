@@ -15,7 +15,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::{DISRUPTION_TARGET, PREEMPTION_REASON};
 use crate::integrations::temporary_requests::Target;
-use crate::runtime::api::{Error, call, find};
+use crate::runtime::api::{self, Error, find};
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::work_queue::Outcome;
@@ -119,7 +119,12 @@ impl Supervisor {
             }]},
         }));
         let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), victim.namespace());
-        if let Err(error) = call(pods.patch_status(victim.name(), &PatchParams::default(), &patch)).await {
+        if let Err(error) = api::write(
+            &pods,
+            pods.patch_status(victim.name(), &PatchParams::default(), &patch),
+        )
+        .await
+        {
             tracing::warn!(pod = victim.name(), preemptor = preemption.name, %error, "cannot renew {DISRUPTION_TARGET}");
         }
     }

@@ -22,7 +22,7 @@ use crate::cache::pod::complete_pods;
 use crate::cache::request::requester_names;
 use crate::controllers::evictionrequest::status::{begin_hook_job, end_hook_job};
 use crate::controllers::jobs::{self, Unusable};
-use crate::runtime::api::{Error, call, find, merge_patch_status, status_patch};
+use crate::runtime::api::{self, Error, find, merge_patch_status, status_patch};
 use crate::runtime::dialer::Dialer;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
@@ -157,7 +157,7 @@ impl Actor {
         let address = target::address(&pod).unwrap_or_default();
         let job = Box::new(job::of(hook, (slot, address), &template, labels, nodes));
         let api: Api<Job> = Api::namespaced(clients.host.clone(), namespace);
-        match Box::pin(call(api.create(&PostParams::default(), &job))).await {
+        match Box::pin(api::write(&api, api.create(&PostParams::default(), &job))).await {
             Err(error) if !error.is_conflict() => explain(Unusable::Rejected(error), hook).map(Some),
             _ => Ok(None),
         }

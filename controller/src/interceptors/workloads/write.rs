@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::objects::{Autoscaler, ReplicaSet, Slim};
 use crate::cache::pod::Pod;
-use crate::runtime::api::{Error, call, find, merge_patch};
+use crate::runtime::api::{self, Error, find, merge_patch};
 
 #[derive(Debug)]
 pub(super) enum Change {
@@ -72,13 +72,13 @@ impl Write {
         };
         let pods = Api::<Pod>::namespaced(host.clone(), namespace);
         let params = PatchParams::default();
-        let mut sent = call(pods.patch(name, &params, &Patch::Strategic(&patch))).await;
+        let mut sent = api::write(&pods, pods.patch(name, &params, &Patch::Strategic(&patch))).await;
         // Some clusters have a policy against this annotation. That must neither stop a surge nor its undo.
         if sent.as_ref().is_err_and(is_permanent)
             && let Some(Value::Object(annotations)) = patch.pointer_mut("/metadata/annotations")
             && annotations.remove(DO_NOT_DISRUPT).is_some()
         {
-            sent = call(pods.patch(name, &params, &Patch::Strategic(&patch))).await;
+            sent = api::write(&pods, pods.patch(name, &params, &Patch::Strategic(&patch))).await;
         }
         Ok(sent?.metadata)
     }

@@ -8,8 +8,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::fixture::{
-    Answer, Cluster, TIMEOUT, Webhook, condition, eviction_request, is_true, path_of, requests_of, signal,
-    text,
+    Answer, Cluster, TIMEOUT, Webhook, condition, eviction_request, is_cordoned, is_true, node, path_of, pod,
+    request_of, requests_of, signal, text,
 };
 
 /// Creates a pod that stays pending and a request for it. Returns the path of the request.
@@ -103,6 +103,32 @@ async fn a_webhook_that_takes_twelve_seconds_is_told_and_counted() -> Result<()>
     webhook.answer(Answer::Allow);
     assert_eq!(refusals(&denied), 1);
     cluster.becomes(&path, "Evicted").await?;
+    webhook.remove(&cluster).await
+}
+
+/// Two unreachable webhooks with the default timeout delay each write as long. `kubectl drain` passes them.
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_drain_passes_a_webhook_that_fails_open_after_twenty_seconds() -> Result<()> {
+    const NAME: &str = "fails-open";
+    let cluster = Cluster::shared().await?;
+    let scope = cluster.scope(NAME).await?;
+    let node = scope.add_node(node(NAME)).await?;
+    let pod = scope.run(pod(NAME)).await?;
+    let webhook = Webhook::start_with(&cluster, NAME, Answer::Allow, 20).await?;
+    webhook.fail_open_for(&cluster, NAME).await?;
+    eventually("a review of the node", TIMEOUT, async || {
+        cluster.patch(&path_of(&node), json!({})).await?;
+        Ok((webhook.calls() > 0).then_some(()))
+    })
+    .await?;
+    webhook.answer(Answer::Hang);
+
+    let drain = scope.drain(json!({})).await?;
+    scope.slow().until(&path_of(&node), is_cordoned).await?;
+    let evicted = scope.slow().becomes(&request_of(&pod), "Evicted").await?;
+    assert_eq!(refusals(&evicted), 0, "{evicted}");
+    scope.slow().becomes(&drain, "Drained").await?;
     webhook.remove(&cluster).await
 }
 

@@ -86,6 +86,21 @@ async fn crash_between_intent_and_result_repeats_the_attempt_after_half_a_minute
     assert_eq!(evictions(&scenario), 1);
 }
 
+#[tokio::test]
+async fn slow_eviction_is_overdue_half_a_minute_after_its_response() {
+    let scenario = Scenario::with(&evicting(), vec![pod()], Vec::new(), |clock| {
+        clock.advance(Duration::from_secs(32));
+        accepted()
+    });
+    for (seconds, posted, is_overdue) in [(0, 1, false), (29, 1, false), (1, 2, true)] {
+        scenario.clock.advance(Duration::from_secs(seconds));
+        scenario.reconcile().await;
+        assert_eq!(evictions(&scenario), posted);
+        let conditions = scenario.stored()["status"]["conditions"].to_string();
+        assert_eq!(conditions.contains("NotDeleting"), is_overdue, "{conditions}");
+    }
+}
+
 /// The server has accepted the intent and rejects the result.
 #[tokio::test]
 async fn refusal_that_cannot_be_written_is_written_later_without_another_attempt() {

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use crate::runtime::api::{Error, call, merge_patch};
+use crate::runtime::api::{self, Error, merge_patch};
 
 /// Sends the merge patch. After a conflict it is sent again, conditional only on the fields that it was decided from.
 pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<Node, Error> {
@@ -19,7 +19,10 @@ pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<N
     let request = http::Request::patch(format!("{}/{name}", nodes.resource_url()))
         .header(http::header::CONTENT_TYPE, "application/json-patch+json")
         .body(json_patch(node, patch).to_string().into_bytes());
-    let written = call(async { host.request(request.map_err(kube::Error::HttpError)?).await }).await;
+    let written = api::write(&nodes, async {
+        host.request(request.map_err(kube::Error::HttpError)?).await
+    })
+    .await;
     // A failed test is reported as 422.
     written.map_err(|error| if error.is_invalid() { conflict } else { error })
 }

@@ -139,9 +139,9 @@ fn refused_attempt_is_repeated_when_it_is_due() {
 fn attempt_that_a_budget_refused_is_repeated_when_the_budget_opens() {
     let by_budget = |next| refused(20, Reason::Budget, next);
     let seen = |budgets: Vec<Budget>| Attempt {
-        ignored_budgets: false,
         budgets,
         unwritten: None,
+        ..Attempt::default()
     };
     let closed_then = seen(vec![budget(0)]);
     for (budgets, attempt, step, next) in [
@@ -184,9 +184,9 @@ fn budget_that_lets_unhealthy_pods_go_does_not_hold_them() {
         ..budget(0)
     };
     let attempt = Attempt {
-        ignored_budgets: false,
         budgets: vec![budget(0)],
         unwritten: None,
+        ..Attempt::default()
     };
     let request = refused(5, Reason::Budget, 100);
     let decision = decided(&request, &under(vec![unhealthy]), Some(&attempt));
@@ -215,9 +215,9 @@ fn unwritten_refusal_is_written_before_anything_else() {
             ..refusal.clone()
         };
         let attempt = Attempt {
-            ignored_budgets: false,
             budgets: vec![],
             unwritten: Some(refusal.clone()),
+            ..Attempt::default()
         };
         let mut request = active();
         request.failed_evictions = failures;

@@ -71,12 +71,12 @@ impl Simulation {
             if decision.step.evicts() {
                 self.evictions += 1;
                 self.attempt = Some(Attempt {
-                    ignored_budgets: false,
                     budgets: match &world.target {
                         Target::Present(pod) => pod.budgets.clone(),
                         _ => Vec::new(),
                     },
                     unwritten: world.refusal.clone(),
+                    ..Attempt::default()
                 });
             } else if matches!(decision.step, Step::RecordRefusal { .. }) {
                 self.attempt.as_mut().unwrap().unwritten = None;
