@@ -39,6 +39,7 @@ use drydock_drain::node_drain::terms;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use self::admitted::Admitted;
+pub use self::admitted::InFlight;
 pub use self::budget_claims::may_bind;
 pub use self::decide::{Cause, Claim, Facts, ResumedWait, SharedBudget, Stay, WayOut, decide};
 use self::hand_over::{half_time, unstarted_job_until};
@@ -155,8 +156,14 @@ impl LastChecks {
         decide(way, &facts)?;
         // An eviction that no claim binds is recorded too, since it takes a disruption from those that are bound.
         if facts.budget.is_some() && !facts.is_dry_run {
-            admitted.insert(pod.uid().to_owned(), now);
+            let at = admitted.entry(pod.uid().to_owned()).or_insert(now);
+            *at = now.max(*at);
         }
         Ok(())
+    }
+
+    /// Keeps counting an admitted pod as gone, however long its eviction takes.
+    pub fn in_flight<'a>(&'a self, context: &'a Context, pod: &'a Pod) -> InFlight<'a> {
+        self.admitted.in_flight(pod.uid(), &*context.clock)
     }
 }

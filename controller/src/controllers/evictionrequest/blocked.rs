@@ -173,7 +173,7 @@ pub fn by_missing_deletion(attempt: Timestamp, stored: Option<&StoredBlock>, now
             let blocked = Blocked {
                 reason: Reason::NotDeleting,
                 message: before.map_or_else(
-                    || format!("The eviction was posted at {attempt}, and the pod is not being deleted."),
+                    || format!("The eviction was attempted at {attempt}, and the pod is not being deleted."),
                     |before| before.message.clone(),
                 ),
                 since: before.map_or(attempt, |before| before.since),

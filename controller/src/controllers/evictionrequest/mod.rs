@@ -281,6 +281,7 @@ impl Controller {
         if let Err(stay) = checked.await {
             return self.postpone(key, request, pod, step, stay).await;
         }
+        let _in_flight = self.last_checks.in_flight(&self.context, pod);
         if let Step::Evict { budget: Some(name) } = step
             && !self.marker.has_marked(key)
         {

@@ -18,6 +18,7 @@ const MAX_BACKOFF: Duration = Duration::from_mins(15);
 pub(super) struct Attempt {
     /// The number of calls so far.
     pub(super) count: u32,
+    /// When the API responded.
     pub(super) at: Timestamp,
     /// The PDBs of the pod before the call.
     pub(super) budgets: Vec<Budget>,

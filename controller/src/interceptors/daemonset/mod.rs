@@ -117,6 +117,7 @@ impl Interceptor {
             *lock(&active.last) = None;
             return postpone(turn, &stay);
         }
+        let _in_flight = self.last_checks.in_flight(&self.context, &pod);
         match &last {
             Some(Attempt { rejection: None, .. }) => {
                 turn.blocked(
@@ -159,7 +160,7 @@ impl Interceptor {
         };
         let attempt = Attempt {
             count: last.map_or(1, |last| last.count.saturating_add(1)),
-            at,
+            at: turn.now(),
             budgets: budgets.clone(),
             was_escalated: fenced
                 .spec

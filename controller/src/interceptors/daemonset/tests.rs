@@ -27,6 +27,13 @@ struct Scene {
 
 impl Scene {
     fn new(pod_patch: &Value) -> Self {
+        Self::with_latency(pod_patch, Duration::ZERO)
+    }
+
+    /// Each eviction takes this long.
+    fn with_latency(pod_patch: &Value, latency: Duration) -> Self {
+        let clock = clock_at(1000);
+        let api_clock = Arc::clone(&clock);
         let request = Arc::new(Mutex::new(json!({
             "metadata": {"name": "uid-1", "namespace": "shop", "generation": 0},
             "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": "nodemaintenance.k8s.io"}]},
@@ -40,7 +47,10 @@ impl Scene {
         let (clients, received) = api_double(move |call| {
             let mut current = lock(&current);
             match call.method.as_str() {
-                "POST" => return lock(&response).clone(),
+                "POST" => {
+                    api_clock.advance(latency);
+                    return lock(&response).clone();
+                }
                 "GET"
                     if call.last_segment() == "web" && !current["status"]["targetInterceptors"].is_null() =>
                 {
@@ -57,7 +67,7 @@ impl Scene {
             }
             (200, current.clone())
         });
-        let ((mut informers, stores), clock) = (Informers::new(), clock_at(1000));
+        let (mut informers, stores) = Informers::new();
         let context = context(stores, clients, &clock);
         let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("daemonsets"));
         let turns = Turns::watch(&mut informers.requests, DAEMON_SET_INTERCEPTOR);
@@ -197,6 +207,16 @@ async fn targeted_pod_is_evicted_after_one_write() {
     scene.clock.advance(Duration::from_secs(30));
     assert_eq!(scene.calls().await, FENCED_EVICTION);
     assert_eq!(scene.reason(), "NotDeleting");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_eviction_is_repeated_half_a_minute_after_its_response() {
+    let mut scene = Scene::with_latency(&json!({}), Duration::from_secs(32));
+    scene.reach(2000, &json!({}));
+    for (seconds, evicts) in [(0, true), (29, false), (1, true)] {
+        scene.clock.advance(Duration::from_secs(seconds));
+        assert_eq!(scene.evicts().await, evicts, "{seconds}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

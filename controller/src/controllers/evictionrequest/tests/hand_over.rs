@@ -1,5 +1,9 @@
 //! A pod that its own hook has made unready is judged as if it were still ready, and keeps its disruption until then.
 
+use std::sync::OnceLock;
+
+use futures_util::FutureExt as _;
+
 use super::*;
 use crate::fixtures::obstacles::Obstacle;
 
@@ -120,6 +124,40 @@ async fn a_pod_without_a_hook_leaves_the_disruption_to_a_hand_over_that_moves_on
         scenario.reconcile().await;
         assert!(is_evicted());
     }
+}
+
+/// The PDB allows one disruption beside that of the hand-over.
+#[tokio::test]
+async fn slow_eviction_keeps_its_disruption_from_other_pods() {
+    let mut third = pod();
+    third.metadata.name = Some("third".to_owned());
+    third.metadata.uid = Some("uid-3".to_owned());
+    let replica = Arc::new(OnceLock::<(Arc<LastChecks>, Arc<Context>)>::new());
+    let may_go = {
+        let (replica, third) = (Arc::clone(&replica), Arc::new(third.clone()));
+        move || {
+            let ((checks, context), request) = (replica.get().unwrap(), EvictionRequest::default());
+            let checked = checks.check(context, WayOut::Controller, &request, &third);
+            checked.now_or_never().unwrap().is_ok()
+        }
+    };
+    let (probe, (sender, meanwhile)) = (may_go.clone(), std::sync::mpsc::channel());
+    let scenario = Scenario::with(&evicting(), vec![pod(), third], Vec::new(), move |clock| {
+        clock.advance(Duration::from_secs(20));
+        sender.send(probe()).unwrap();
+        blocked_by_budget()
+    });
+    let Controller {
+        last_checks, context, ..
+    } = &scenario.controller;
+    replica.get_or_init(|| (Arc::clone(last_checks), Arc::clone(context)));
+    Obstacle::Claim.arrange(&context.stores, IMPERATIVE_EVICTION, scenario.clock.now());
+
+    scenario.reconcile().await;
+    assert_eq!(meanwhile.try_recv(), Ok(false));
+    assert!(!may_go(), "the cache may lag behind the response");
+    scenario.clock.advance(Duration::from_secs(4));
+    assert!(may_go());
 }
 
 #[tokio::test]
