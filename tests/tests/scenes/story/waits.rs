@@ -82,14 +82,30 @@ impl<'a> Look<'a> {
             .is_asked(self.trial, pod, Instant::now(), CALLER_IS_GONE)
     }
 
-    /// A sibling that hands over has a disruption for itself, and a pod that its hook has made unready is judged as ready.
     fn budget_blocks(&self) -> bool {
-        let is_healthy = |other: &&&Value| serves(other) && self.trial.holders(other).is_empty();
+        self.budget_blocks_without(|_| false)
+    }
+
+    /// A sibling that hands over has a disruption for itself, and a pod that its hook has made unready is judged as ready.
+    fn budget_blocks_without(&self, is_gone: impl Fn(&Value) -> bool) -> bool {
+        let is_healthy =
+            |other: &&&Value| serves(other) && !is_gone(other) && self.trial.holders(other).is_empty();
         let healthy = self.siblings.iter().filter(is_healthy).count();
         let is_unready = !is_true(self.pod, "ContainersReady") && !self.trial.is_out_of_service(self.pod);
         // Kubernetes lets an unready pod go only while the PDB has a healthy one.
         let is_stuck = is_unready && healthy == 0 && self.app.budget != Budget::None;
         is_stuck || !self.app.budget_allows_of(self.replicas, healthy)
+    }
+
+    /// A sibling with a slot of a `wait` hook keeps its disruption from other hooks, although not from evictions.
+    fn budget_blocks_hook(&self) -> bool {
+        let has_slot = |request| {
+            let (hook, reason) = (self.trial.active_hook(request), reason_of(request));
+            hook.is_some_and(|hook| hook.action == Action::Wait && hook.group.is_some())
+                && reason != "HookSlot"
+                && !BUDGET_REASONS.contains(&reason)
+        };
+        self.budget_blocks_without(|other| self.state.request(other).is_some_and(has_slot))
     }
 
     /// How many other pods serve, and are not on their way out.
@@ -224,6 +240,8 @@ impl<'a> Look<'a> {
             || (is_detached(self.pod) && serves(self.pod) && !self.budget_blocks());
         match self.trial.active_hook(self.request) {
             _ if active_interceptor(self.request) == DEPLOYMENT_INTERCEPTOR => self.in_surge(),
+            Some(hook) if reason == "HookSlot" => self.in_hook(hook),
+            Some(_) if BUDGET_REASONS.contains(&reason) && self.budget_blocks_hook() => None,
             _ if BUDGET_REASONS.contains(&reason) => {
                 (!self.budget_blocks()).then_some(idle("its PDB allows it"))
             }

@@ -23,6 +23,8 @@ macro_rules! named {
 }
 
 pub(crate) const NAMED: &[Named] = named![
+    // The longest is first, so that in real time the others fill its wait.
+    regressions::last_replica_waits_for_a_slot_after_its_surge,
     promises::slow_replica_stays_up,
     promises::slow_replica_outlasts_a_killed_controller,
     promises::replica_without_an_image_waits_for_the_timeout,
@@ -86,6 +88,7 @@ pub(crate) const NAMED: &[Named] = named![
     regressions::pods_are_seen_after_the_uncordon,
     regressions::cordon_is_seen_after_the_drain,
     regressions::replacement_is_removed_during_an_outage,
+    regressions::wait_with_a_slot_keeps_the_only_disruption,
 ];
 
 /// A Deployment that is surged, with a replica on each of these nodes.

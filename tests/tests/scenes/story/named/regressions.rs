@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{app, drain, slow_app, story};
+use super::{app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
-use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Kind, Outcome, Room};
+use crate::scenes::scene::{Action, Amount, App, Budget, Group, Hook, Kind, Outcome, Room};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 
 /// The PDB rejects the eviction of a pod that is not ready, so only the controller can evict it.
@@ -285,4 +285,43 @@ pub(super) fn replacement_is_removed_during_an_outage() -> Story {
         (12, Act::Has { node: 1, pods: 0 }),
     ];
     story(Room::Plenty, vec![web], acts)
+}
+
+/// The surge ends since every node is cordoned. The slot that the last replica then waits for has no timeout.
+pub(super) fn last_replica_waits_for_a_slot_after_its_surge() -> Story {
+    let web = App {
+        hooks: vec![plain_hook("web0", Outcome::Succeeds)],
+        placement: vec![0, 1],
+        ..slow_app("web", 8)
+    };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 700, Ending::Returns)),
+        (1, drain(Drainer::Patient, 1, 700, Ending::Returns)),
+        (690, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![web], acts)
+}
+
+/// The group has a second slot, but the PDB has no second disruption.
+pub(super) fn wait_with_a_slot_keeps_the_only_disruption() -> Story {
+    let group = Group {
+        max_unavailable: Amount::Pods(2),
+        leader_is_last: false,
+        is_by_zone: false,
+    };
+    let hook = Hook {
+        action: Action::Wait,
+        group: Some(group),
+        is_patient: false,
+        ..plain_hook("db0", Outcome::Hangs)
+    };
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        ..member("db", &[0, 0], hook)
+    };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 60, Ending::Returns)),
+        (50, Act::Has { node: 0, pods: 2 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
 }
