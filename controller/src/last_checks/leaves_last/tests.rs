@@ -383,7 +383,12 @@ async fn it_does_not_leave_after_the_others_if_its_maintenance_has_ended_meanwhi
     let requesters = json!([{"name": NODE_MAINTENANCE_REQUESTER}, {"name": PREEMPTION_REQUESTER}]);
     let mut released = ended(json!({}));
     released["nodes"] = json!({"one": {"metadata": {"annotations": null}}});
+    let member = json!({"pods": {"db-0": {"spec": {"schedulingGroup": {"podGroupName": "gang"}}}}});
+    let of_group = with(released.clone(), &member);
+    let of_group = |maintenances| with(of_group.clone(), &json!({ "maintenances": maintenances }));
     expect(&[
+        (of_group(json!({"m": {"spec": selecting("two")}})), NEVER),
+        (of_group(json!({"other": {"spec": {"stage": "Drain"}}})), 0),
         (alone(json!({"m": active})), 0),
         (alone(json!({"m": deleted})), NEVER),
         (alone(json!({"m": complete})), NEVER),

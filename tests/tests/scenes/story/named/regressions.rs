@@ -296,7 +296,8 @@ pub(super) fn last_replica_waits_for_a_slot_after_its_surge() -> Story {
     };
     let acts = vec![
         (0, drain(Drainer::Patient, 0, 700, Ending::Returns)),
-        (1, drain(Drainer::Patient, 1, 700, Ending::Returns)),
+        (1, drain(Drainer::Patient, 1, 700, Ending::Abandons)),
+        (690, Act::Has { node: 0, pods: 1 }),
         (690, Act::StayedUp("web")),
     ];
     story(Room::Plenty, vec![web], acts)
