@@ -11,7 +11,8 @@ use crate::runtime::sync::lock;
 /// How long after an eviction has passed its pod counts as gone, although the cache still shows it.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
-/// When the evictions that have just passed beside a hand-over did so, by the pod's UID. One in flight has the maximum.
+/// When the evictions that have just passed beside a hand-over did so, by the pod's UID.
+/// One in flight has `Timestamp::MAX`, so that it does not expire.
 #[derive(Debug, Default)]
 pub(super) struct Admitted(Mutex<HashMap<String, Timestamp>>);
 

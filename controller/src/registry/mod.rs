@@ -193,8 +193,8 @@ impl Registry {
         });
     }
 
-    /// As [`workers`](Self::workers), for a controller that evicts pods. At shutdown its reconciliations get half of the pod's grace
-    /// period to finish: an eviction that is cut off can use up a PDB's allowed disruption for two minutes without deleting the pod.
+    /// As [`workers`](Self::workers), for a controller that evicts pods. At shutdown its reconciliations get [`CALL_DEADLINE`]
+    /// to finish: an eviction that is cut off can use up a PDB's allowed disruption for two minutes without deleting the pod.
     pub fn evicting_workers<C, K, R>(
         &mut self,
         count: usize,

@@ -388,6 +388,7 @@ fn members(json: &str) -> BTreeMap<String, &RawValue> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
     use serde_json::json;
 
     #[test]
@@ -401,15 +402,13 @@ mod tests {
     }
 
     /// Which kinds of calls succeed if each response takes this long: the read first, then the writes.
-    async fn succeed_after<K>(seconds: u64) -> [bool; 6]
-    where
-        K: kube::Resource<DynamicType = ()> + Clone + Default + Serialize + DeserializeOwned + Debug,
-    {
+    async fn succeed_after(kind: &GroupVersionKind, seconds: u64) -> [bool; 6] {
         let service = tower::service_fn(move |_: http::Request<Body>| async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
-            http::Response::builder().body(Body::from(json_of(&K::default()).into_bytes()))
+            http::Response::builder().body(Body::from(json!({"metadata": {}}).to_string().into_bytes()))
         });
-        let (api, body) = (Api::<K>::all(Client::new(service, "default")), json!({}));
+        let (client, body) = (Client::new(service, "default"), json!({}));
+        let api = Api::<DynamicObject>::all_with(client, &ApiResource::from_gvk(kind));
         let status = StatusPatch::of_member(None, "a", &1);
         [
             find(&api, "a").await.is_ok(),
@@ -423,16 +422,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_to_kube_apiserver_outlast_its_own_timeouts() {
-        use drydock_client::nodemaintenance::NodeMaintenance;
-        use k8s_openapi::api::core::v1::Pod;
-
+        let host = GroupVersionKind::gvk("", "v1", "Pod");
+        let drydock = GroupVersionKind::gvk("coordination.k8s.io", "v1alpha3", "Example");
         assert_eq!(
-            succeed_after::<Pod>(15 + 34).await,
+            succeed_after(&host, 15 + 34).await,
             [false, true, true, true, true, true]
         );
-        assert_eq!(succeed_after::<Pod>(61).await, [false; 6]);
-        assert_eq!(succeed_after::<NodeMaintenance>(14).await, [true; 6]);
-        assert_eq!(succeed_after::<NodeMaintenance>(16).await, [false; 6]);
+        assert_eq!(succeed_after(&host, 61).await, [false; 6]);
+        assert_eq!(succeed_after(&drydock, 14).await, [true; 6]);
+        assert_eq!(succeed_after(&drydock, 16).await, [false; 6]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::interceptors::{InterceptorOrder, NoOrder};
 use super::refusal::Refusal;
 use crate::cache::pod_groups::Disruption;
 use crate::cache::request_labels::LabelChanges;
+use crate::runtime::conditions::whole_seconds;
 
 /// The input of a decision.
 #[derive(Debug)]
@@ -33,9 +34,7 @@ impl Snapshot<'_> {
     #[must_use]
     pub fn last_attempt_at(&self) -> Option<Timestamp> {
         let began = self.request.last_attempt_at?;
-        let ended = self
-            .attempt
-            .and_then(|attempt| Timestamp::from_second(attempt.ended_at.as_second()).ok());
+        let ended = self.attempt.map(|attempt| whole_seconds(attempt.ended_at).0);
         ended.max(Some(began))
     }
 }

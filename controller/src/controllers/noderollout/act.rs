@@ -82,7 +82,7 @@ pub(super) async fn execute(
 
 async fn patch_node(nodes: &Api<Node>, node: &Node, patch: &Value) -> Result<(), Error> {
     let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
-    api::write(&nodes, nodes.patch_metadata(name_of(node), &params, &patch))
+    api::write(nodes, nodes.patch_metadata(name_of(node), &params, &patch))
         .await
         .map(drop)
 }

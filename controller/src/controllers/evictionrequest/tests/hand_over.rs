@@ -141,10 +141,10 @@ async fn slow_eviction_keeps_its_disruption_from_other_pods() {
             checked.now_or_never().unwrap().is_ok()
         }
     };
-    let (probe, (sender, meanwhile)) = (may_go.clone(), std::sync::mpsc::channel());
+    let (probe, (sender, meanwhile)) = (may_go.clone(), std::sync::mpsc::sync_channel(1));
     let scenario = Scenario::with(&evicting(), vec![pod(), third], Vec::new(), move |clock| {
         clock.advance(Duration::from_secs(20));
-        sender.send(probe()).unwrap();
+        sender.try_send(probe()).unwrap();
         blocked_by_budget()
     });
     let Controller {
