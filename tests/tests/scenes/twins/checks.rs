@@ -13,12 +13,15 @@ use super::twin::Twin;
 use crate::fixture::name;
 use crate::scenes::downtime::Outage;
 use crate::scenes::history::{Change as Event, Deed, State, revision, uid};
+use crate::scenes::moves::is_marked;
 use crate::scenes::plot::{Change, Drainer, LIMIT, Notice};
 use crate::scenes::scene::{Action, App, Budget, Hook, Kind, Outcome, Place, Room};
-use crate::scenes::trial::serves;
+use crate::scenes::trial::{is_unschedulable, node_of, serves};
 
 /// How long Drydock may take to react, and by how much the times of two twins may differ by chance.
 const SLACK: Duration = Duration::from_secs(3);
+/// The scheduler's longest backoff for a pod that found no node.
+const BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
@@ -187,6 +190,38 @@ fn graces(twin: &Twin<'_>, app: &App, vanishes: Instant) -> Vec<Duration> {
     let mut graces: Vec<_> = graces.collect();
     graces.sort_unstable();
     graces
+}
+
+/// The length of an outage, without the time that Kubernetes took to schedule a pod after an uncordon. That depends on the load.
+fn own_length(twin: &Twin<'_>, outage: &Outage) -> Duration {
+    let during = |kind| {
+        let mut events = twin.trial.history.changes(kind);
+        events.retain(|one| outage.since < one.seen && outage.until.is_none_or(|end| one.seen <= end));
+        events
+    };
+    let (pods, nodes) = (during("Pod"), during("Node"));
+    let waited = pods.iter().filter(|one| {
+        one.object["metadata"]["labels"]["app"] == outage.pod["metadata"]["labels"]["app"]
+            && is_unschedulable(&one.object)
+    });
+    let delays = waited.filter_map(|one| {
+        let bound = twin
+            .trial
+            .history
+            .first(&one.object, |it| node_of(&it.object).is_some())?;
+        let node = node_of(&bound.object);
+        let returned = nodes
+            .iter()
+            .find(|it| Some(name(&it.object)) == node && !is_marked(&it.object))?;
+        // A wait for another pod to make room may be Drydock's fault.
+        let made_room = |it: &Event| {
+            it.is_removal && node_of(&it.object) == node && (returned.seen..=bound.seen).contains(&it.seen)
+        };
+        (!pods.iter().any(made_room)).then(|| bound.seen.saturating_duration_since(returned.seen))
+    });
+    outage
+        .length()
+        .saturating_sub(delays.min().unwrap_or_default().min(BACKOFF))
 }
 
 struct Judge<'a> {
@@ -359,9 +394,9 @@ impl Judge<'_> {
         };
         let ours: Duration = ours
             .iter()
-            .map(|outage| outage.length().saturating_sub(in_hooks(outage)))
+            .map(|outage| own_length(self.ours, outage).saturating_sub(in_hooks(outage)))
             .sum();
-        let theirs: Duration = theirs.iter().map(Outage::length).sum();
+        let theirs: Duration = theirs.iter().map(|outage| own_length(self.theirs, outage)).sum();
         // The change finds the twins at different steps, and can prolong an outage in one alone.
         let by_change = match plot.change {
             Change::Readiness { .. } | Change::Room | Change::Policy | Change::AbsentServer => WHILE + RETRY,
