@@ -17,6 +17,8 @@ use crate::fixture::{
 /// The group of the callers whose evictions no webhook reviews.
 pub(crate) const UNREVIEWED: &str = "unreviewed";
 const USER: &str = "drainer";
+/// As its chart installs it. On a node that was cordoned already, nothing else shows who drains.
+const HANDLER: &str = "system:serviceaccount:kube-system:aws-node-termination-handler";
 
 /// What a drainer writes into the spec of a node.
 struct Marks {
@@ -238,9 +240,11 @@ pub(crate) async fn evict_all(
     };
     let pods: Vec<_> = pods.iter().filter(|pod| !is_skipped(pod)).collect();
     let is_brittle = drainer == Drainer::NeverRetries;
+    let is_handler = matches!(drainer, Drainer::Spot(Notice::AwsLabel | Notice::AwsTaint));
+    let user = if is_handler { HANDLER } else { USER };
     let mut round = Round::default();
     for batch in pods.chunks(if is_brittle { 1 } else { usize::MAX }) {
-        let results = try_join_all(batch.iter().map(|pod| evict(trial, USER, pod, is_reviewed))).await?;
+        let results = try_join_all(batch.iter().map(|pod| evict(trial, user, pod, is_reviewed))).await?;
         let passed = batch.iter().zip(&results).filter(|(_, is_going)| **is_going);
         round.passed.extend(passed.map(|(pod, _)| uid(pod).to_owned()));
         if is_brittle && results.contains(&false) {

@@ -11,6 +11,7 @@ use crate::scenes::history::uid;
 use crate::scenes::plot::Drainer;
 use crate::scenes::scene::App;
 use crate::scenes::trial::{Trial, node_of};
+use crate::scenes::twins::twin::DEPLOYED;
 
 #[derive(Default)]
 pub(super) struct Facts {
@@ -114,6 +115,12 @@ impl Facts {
         drains.any(|drain| {
             matches!(drain.by, Drainer::Spot(_)) && drain.period.since <= at && drain.has_node_of(pod)
         })
+    }
+
+    /// Whether the pod is older than the last deploy of its app.
+    pub(super) fn is_outdated(&self, app: &App, pod: &Value) -> bool {
+        let version = self.deploys.get(app.name).map(ToString::to_string);
+        pod["metadata"]["labels"][DEPLOYED].as_str() != version.as_deref()
     }
 
     /// How many replicas the owner wanted at that time.

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use drydock_drain::surge::DEPLOYMENT_INTERCEPTOR;
 use drydock_tests::clients::eventually;
 use futures_util::future::try_join_all;
@@ -433,13 +433,24 @@ impl<'a> Narrator<'a> {
         }
     }
 
+    /// Also fails during a deploy, which may have come too late to have changed a pod yet.
+    fn nothing_is_left(&self, state: &State) -> Result<()> {
+        for app in &self.trial.scene.apps {
+            for pod in state.members(app) {
+                let is_outdated = self.facts.borrow().is_outdated(app, pod);
+                ensure!(!is_outdated, "{} outlives a deploy", name(pod));
+            }
+        }
+        nothing_is_left(self.trial, state)
+    }
+
     async fn clean_up(&self) -> Result<()> {
         let trial = self.trial;
         let stranded = |state: &State| {
             let mut requests = state.all("EvictionRequest").into_iter();
             requests.find(|one| is_stranded(one)).map(path_of)
         };
-        let is_clean = |state: &State| nothing_is_left(trial, state).is_ok();
+        let is_clean = |state: &State| self.nothing_is_left(state).is_ok();
         self.until(CLEAN_UP, |state| is_clean(state) || stranded(state).is_some())
             .await;
         let path = stranded(&trial.history.present());
@@ -479,7 +490,7 @@ impl<'a> Narrator<'a> {
             self.scale(app.name, app.replicas()).await?;
         }
         self.clean_up().await?;
-        let left = nothing_is_left(trial, &trial.history.present());
+        let left = self.nothing_is_left(&trial.history.present());
         let report = eventually("the report", TIMEOUT, async || {
             let report = trial.stage.report(&trial.scope.name).await?;
             report::is_true_to(trial, &self.facts.borrow(), &report).map(Some)

@@ -18,7 +18,7 @@ use crate::scenes::plot::{Drainer, Notice};
 use crate::scenes::rest::{BUDGET_REASONS, reason_of};
 use crate::scenes::scene::{Action, App, Budget, Hook, Outcome};
 use crate::scenes::trial::{Trial, active_interceptor, has_ended, node_of, serves};
-use crate::scenes::twins::twin::{DEPLOYED, is_detached};
+use crate::scenes::twins::twin::is_detached;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long Drydock may take to act when a cause or a fault has ended. That includes an election.
@@ -140,9 +140,8 @@ impl<'a> Look<'a> {
     }
 
     fn is_updating(&self) -> bool {
-        let version = self.facts.deploys.get(self.app.name).map(ToString::to_string);
         let mut members = self.siblings.iter().chain([&self.pod]);
-        members.any(|pod| pod["metadata"]["labels"][DEPLOYED].as_str() != version.as_deref())
+        members.any(|pod| self.facts.is_outdated(self.app, pod))
     }
 
     /// Whether a replacement would start, and satisfy the PDB.

@@ -154,3 +154,25 @@ pub(super) fn surge_gets_a_node_after_the_last_replica_left() -> Story {
     ];
     story(Room::Plenty, vec![web, App::database(Place::Anywhere)], acts)
 }
+
+/// The PDB would let the unready pod go, so its surge ends. It recovers before the next attempt, and the database leaves first.
+pub(super) fn failed_probe_ends_the_surge_beside_a_last_replica() -> Story {
+    let web = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        lets_unready_go: true,
+        ..slow_app("web", 30)
+    };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 70, Ending::Returns)),
+        (
+            7,
+            Act::Unready {
+                app: "web",
+                node: 0,
+                seconds: 2,
+            },
+        ),
+        (60, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![web, App::database(Place::Anywhere)], acts)
+}

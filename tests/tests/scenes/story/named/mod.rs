@@ -72,6 +72,7 @@ pub(crate) const NAMED: &[Named] = named![
     limits::starting_pod_waits_after_its_call,
     limits::last_replica_recovers_as_it_is_evicted,
     limits::surge_gets_a_node_after_the_last_replica_left,
+    limits::failed_probe_ends_the_surge_beside_a_last_replica,
     limits::crash_after_a_deploy_under_a_cordon,
     limits::hook_blocks_a_pod_that_stayed_detached,
     regressions::hook_times_out_on_the_only_member,
@@ -89,6 +90,8 @@ pub(crate) const NAMED: &[Named] = named![
     regressions::cordon_is_seen_after_the_drain,
     regressions::replacement_is_removed_during_an_outage,
     regressions::wait_with_a_slot_keeps_the_only_disruption,
+    regressions::spot_node_was_cordoned_by_an_admin,
+    regressions::deploy_follows_a_drain,
 ];
 
 /// A Deployment that is surged, with a replica on each of these nodes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
-use crate::scenes::scene::{Action, Amount, App, Budget, Group, Hook, Kind, Outcome, Room};
+use crate::scenes::scene::{Action, Amount, App, Budget, Group, Hook, Kind, Outcome, Place, Room, Strategy};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 
 /// The PDB rejects the eviction of a pod that is not ready, so only the controller can evict it.
@@ -325,4 +325,32 @@ pub(super) fn wait_with_a_slot_keeps_the_only_disruption() -> Story {
         (50, Act::Has { node: 0, pods: 2 }),
     ];
     story(Room::Plenty, vec![db], acts)
+}
+
+/// The cordon is kubectl's, so only the caller shows that the drain is not planned. The database must not wait for the surge.
+pub(super) fn spot_node_was_cordoned_by_an_admin() -> Story {
+    let acts = vec![
+        (0, Act::Cordon(vec![0])),
+        (2, drain(Drainer::Spot(Notice::AwsLabel), 0, 120, Ending::Removes)),
+        (20, Act::Has { node: 0, pods: 1 }),
+        (45, Act::StayedUp("web")),
+    ];
+    story(
+        Room::Plenty,
+        vec![slow_app("web", 30), App::database(Place::Anywhere)],
+        acts,
+    )
+}
+
+/// The drain still touches the workload, so the report has the outage of its deploy.
+pub(super) fn deploy_follows_a_drain() -> Story {
+    let web = App {
+        kind: Kind::Deployment(Strategy::Recreate),
+        ..app("web", &[0, 1])
+    };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 15, Ending::Returns)),
+        (20, Act::Deploy { app: "web" }),
+    ];
+    story(Room::Plenty, vec![web], acts)
 }

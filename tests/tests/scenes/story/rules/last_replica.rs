@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::drainers::Wait;
 use super::{Judge, Loss};
 use crate::fixture::name;
-use crate::scenes::history::{revision, uid};
+use crate::scenes::history::{Change, revision, uid};
 use crate::scenes::scene::Budget;
 use crate::scenes::story::findings::{Findings, Rule, first_of};
-use crate::scenes::trial::serves;
+use crate::scenes::trial::{active_interceptor, serves};
 use crate::scenes::twins::twin::is_detached;
 
 /// A pod whose surge has ended is evicted within this time, which includes its drainer's next attempt.
@@ -59,6 +61,10 @@ impl Judge<'_> {
                     "ready at that instant",
                 ),
                 (
+                    neighbors.iter().all(|other| self.has_lost_surge(other, at)),
+                    "a failed probe ended the surge",
+                ),
+                (
                     neighbors.iter().all(has_budget) && self.has_waited(pod, at, STUCK),
                     "PDB",
                 ),
@@ -69,5 +75,19 @@ impl Judge<'_> {
         let names: Vec<_> = neighbors.iter().copied().map(name).collect();
         let otherwise = format!("{} left before the surges of {names:?}", name(pod));
         findings.expect_unless(Rule::LastReplicaStays, names.is_empty(), excuse, &otherwise);
+    }
+
+    /// Whether the pod was unready while it was detached, and its request has moved on. A surge does not resume then.
+    fn has_lost_surge(&self, pod: &Value, at: Instant) -> bool {
+        let (history, asked) = (&self.trial.history, self.asked_since(pod, at));
+        let has_failed = |change: &Change| {
+            (asked..=Some(at)).contains(&Some(change.seen))
+                && is_detached(&change.object)
+                && !serves(&change.object)
+        };
+        let mut requests = history.changes("EvictionRequest").into_iter();
+        let request = requests.rfind(|one| one.seen <= at && name(&one.object) == uid(pod));
+        history.first(pod, has_failed).is_some()
+            && request.is_some_and(|one| active_interceptor(&one.object) != DEPLOYMENT_INTERCEPTOR)
     }
 }
