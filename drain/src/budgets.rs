@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::reason::Reason;
 use drydock_machinery::selector::Selector;
 use drydock_machinery::selector::label::may_match;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -238,6 +239,14 @@ pub fn describe(budget: &PodDisruptionBudget) -> String {
         }
         Verdict::NotComputable(why) => format!("The PDB {name} cannot be computed: {why}."),
     }
+}
+
+/// Since when the PDB has allowed a disruption, if it does.
+#[must_use]
+pub fn open_since(budget: &PodDisruptionBudget) -> Option<Timestamp> {
+    let mut conditions = budget.status.as_ref()?.conditions.iter().flatten();
+    let allowed = conditions.find(|one| one.type_ == "DisruptionAllowed" && one.status == "True")?;
+    Some(allowed.last_transition_time.0)
 }
 
 #[cfg(test)]

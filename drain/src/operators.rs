@@ -13,13 +13,6 @@ use crate::owner::Owner;
 use crate::pods;
 use crate::workloads::Workloads;
 
-/// The labels that Kubernetes and Argo add to the pods of a template, apart from those in Kubernetes' own domains.
-const ADDED_LABELS: [&str; 3] = [
-    "controller-revision-hash",
-    "pod-template-hash",
-    "rollouts-pod-template-hash",
-];
-
 /// Who may relax a PDB. Displays as the subject of a sentence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operator<'a> {
@@ -102,5 +95,5 @@ fn is_added_at_creation(key: &str) -> bool {
         "statefulset.kubernetes.io",
         "topology.kubernetes.io",
     ];
-    ADDED_LABELS.contains(&key) || domain.is_some_and(|domain| own.contains(&domain))
+    pods::REVISION_LABELS.contains(&key) || domain.is_some_and(|domain| own.contains(&domain))
 }

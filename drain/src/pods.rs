@@ -20,6 +20,12 @@ use crate::owner::Owner;
 use crate::scheduling_gate::has_opted_in;
 use crate::work::Work;
 
+/// The labels in which Kubernetes and Argo name the revision of a pod's template.
+pub const REVISION_LABELS: [&str; 3] = [
+    "controller-revision-hash",
+    "pod-template-hash",
+    "rollouts-pod-template-hash",
+];
 /// The annotation of a mirror pod, which represents a static pod in the API.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 /// The taint of nodes with `spec.unschedulable`.

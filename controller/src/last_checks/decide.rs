@@ -73,6 +73,8 @@ pub struct Facts {
     pub unconfirmed_failure: Option<String>,
     /// Why it stays for the other pods on its node.
     pub leaves_last: Option<LeavesLast>,
+    /// Whether its PDB has only just opened, during a rolling update.
+    pub races_update: bool,
     /// Its PDB, if a hand-over in its namespace is under way.
     pub budget: Option<SharedBudget>,
 }
@@ -97,6 +99,7 @@ impl Facts {
             unreplaced_until: self.unreplaced_until,
             unconfirmed_failure: self.unconfirmed_failure,
             leaves_last: None,
+            races_update: self.races_update,
             budget: self.budget,
         }
     }
@@ -153,6 +156,8 @@ pub enum Cause {
     LeavesLast(LeavesLast),
     /// Another pod's hand-over needs the disruption.
     Claim(Claim),
+    /// A rolling update may be about to take the disruption.
+    RollingUpdate,
 }
 
 /// A claim on a PDB. Displays as a clause.
@@ -171,7 +176,7 @@ impl Cause {
     pub const fn is_brief(&self) -> bool {
         matches!(
             self,
-            Self::CatchingUp | Self::MaintenanceOver | Self::UnstartedJob
+            Self::CatchingUp | Self::MaintenanceOver | Self::UnstartedJob | Self::RollingUpdate
         )
     }
 
@@ -213,6 +218,9 @@ impl fmt::Display for Cause {
             Self::UnconfirmedFailure(interceptor) => write!(f, "The wait of {interceptor} has run out."),
             Self::LeavesLast(stay) => stay.fmt(f),
             Self::Claim(claim) => write!(f, "The eviction must wait: {claim}."),
+            Self::RollingUpdate => f.write_str(
+                "Waiting a few seconds, since a rolling update may need the disruption that the PDB allows.",
+            ),
         }
     }
 }
@@ -241,7 +249,8 @@ pub fn decide(way: WayOut, facts: &Facts) -> Result<(), Stay> {
         .or_else(|| new_work(facts))
         .or_else(|| unconfirmed_failure(way, facts))
         .or_else(|| leaves_last(way, facts))
-        .or_else(|| claim(way, facts));
+        .or_else(|| claim(way, facts))
+        .or_else(|| rolling_update(way, facts));
     let Some(cause) = cause else { return Ok(()) };
     // A withdrawal announces itself, and thousands of requests may be waiting for theirs.
     let pause = if cause.is_brief() && cause != Cause::MaintenanceOver {
@@ -334,6 +343,15 @@ fn claim(way: WayOut, facts: &Facts) -> Option<Cause> {
         budget: budget.name.clone(),
         pod: holder.name.clone(),
     }))
+}
+
+fn rolling_update(way: WayOut, facts: &Facts) -> Option<Cause> {
+    let is_exempt = match way {
+        WayOut::Controller | WayOut::DaemonSet | WayOut::HandOver => facts.ignores_budgets,
+        // Its caller chooses the moment, as it would without Drydock.
+        WayOut::Bridge => true,
+    };
+    (facts.races_update && !is_exempt).then_some(Cause::RollingUpdate)
 }
 
 #[cfg(test)]

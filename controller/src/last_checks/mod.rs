@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `rechecks` | whether the pod is at work again, or has lost its replacement |
 //! | `budget_claims` | whether another pod's hand-over needs the disruption that their PDB allows |
+//! | `rolling_updates` | whether a rolling update is about to take that disruption |
 //! | `leaves_last` | whether the pod stays for others: by its `pins`, the pods that are `held`, and the plans of `maintenances` |
 //! | [`last_replica`] | whether another pod of its workload stands in for it |
 //! | [`hand_over`] | what hooks have done to a pod, and how much time they still need |
@@ -30,6 +31,7 @@ mod maintenances;
 mod pins;
 mod rechecks;
 mod resumed;
+mod rolling_updates;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -48,6 +50,7 @@ use self::maintenances::is_for_ended_maintenance;
 pub use self::maintenances::{Plans, prolongs_outage};
 use self::pins::Pins;
 pub use self::resumed::Rechecks;
+use self::rolling_updates::RollingUpdates;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::runtime::informer::Store;
@@ -74,6 +77,7 @@ pub struct LastChecks {
     pub rechecks: Rechecks,
     admitted: Admitted,
     pins: Pins,
+    updates: RollingUpdates,
     /// Weak, since the interceptors that it asks hold the checks.
     lookup: OnceLock<Weak<dyn InterceptorLookup>>,
 }
@@ -109,7 +113,7 @@ impl LastChecks {
         self.admit(context, way, pod, facts)
     }
 
-    /// The facts about a pod, except those of its PDB. Only a pod that has passed a `wait` hook by an expression costs
+    /// The facts about a pod, except the claims on its PDB. Only a pod that has passed a `wait` hook by an expression costs
     /// a call, and one that has to stay only when it changes.
     pub async fn observe(&self, context: &Context, pod: &Pod, occasion: Occasion<'_>) -> Facts {
         let (stores, now, request) = (&context.stores, context.clock.now(), occasion.request);
@@ -128,6 +132,7 @@ impl LastChecks {
             are_slots_stale: occasion.are_slots_stale,
             unstarted_job_until: request.and_then(|one| unstarted_job_until(stores, one, pod, now)),
             leaves_last: occasion.leaves_last,
+            races_update: self.updates.compete_with(stores, pod, now),
             // The rechecks add the first of these that they find.
             resumed_wait: None,
             new_mark: None,

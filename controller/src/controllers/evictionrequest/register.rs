@@ -7,8 +7,9 @@ use std::time::Duration;
 use drydock_drain::hooks::slots;
 use kube::ResourceExt;
 
+use super::handlers::add_handlers;
 use super::metrics::{RequestMetrics, counts};
-use super::{Controller, Options, add_handlers, unready};
+use super::{Controller, Options, unready};
 use crate::cache::pod_groups::PodGroups;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 use crate::runtime::work_queue;

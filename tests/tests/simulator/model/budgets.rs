@@ -63,9 +63,15 @@ fn status(budget: &Value, pods: &[&Value], scale: usize) -> Value {
     } else {
         ("False", "InsufficientPods")
     };
+    let last = &budget["status"]["conditions"][0];
+    let since = if last["status"] == holds {
+        last["lastTransitionTime"].clone()
+    } else {
+        json!(format!("{:.0}", now()))
+    };
     let condition = json!({
         "type": "DisruptionAllowed", "status": holds, "reason": reason, "message": "",
-        "lastTransitionTime": budget["metadata"]["creationTimestamp"],
+        "lastTransitionTime": since,
     });
     json!({
         "observedGeneration": budget["metadata"]["generation"], "expectedPods": expected, "desiredHealthy": desired,

@@ -1,0 +1,167 @@
+//! Which changes queue a request.
+
+use std::sync::Arc;
+
+use drydock_client::evictioninterceptor::EvictionInterceptor;
+use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_client::reason::Reason;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+
+use super::broker::Broker;
+use super::gone_pods::GonePods;
+use super::observe::{budget_of, selector_of, selects};
+use super::undelivered_writes::UndeliveredWrites;
+use crate::cache::pod::Pod;
+use crate::cache::stores::{Informers, Stores, is_ready};
+use crate::runtime::informer::{Change, ObjectKey, key_of};
+use crate::runtime::work_queue::WorkQueue;
+
+/// Queues requests when they, their pods, or what blocks them changes.
+pub fn add_handlers(
+    informers: &mut Informers,
+    stores: &Stores,
+    queue: &Arc<WorkQueue<ObjectKey>>,
+    broker: &Arc<Broker>,
+    gone_pods: &Arc<GonePods>,
+    writes: &Arc<UndeliveredWrites>,
+) {
+    informers.requests.add_handler({
+        let (queue, writes) = (Arc::clone(queue), Arc::clone(writes));
+        move |change: &Change<EvictionRequest>| {
+            let Some(request) = change.latest() else { return };
+            let key = key_of(&**request);
+            // Whoever wrote the request has decided what follows.
+            let is_own = change.new.is_some() && writes.delivered(&key, request);
+            if !is_own {
+                queue.add(key);
+            }
+        }
+    });
+    informers.pods.add_deletion_handler({
+        let (requests, gone_pods) = (stores.requests.clone(), Arc::clone(gone_pods));
+        move |pod: &Pod| {
+            if requests.get(pod.namespace(), pod.uid()).is_some() {
+                gone_pods.deleted(pod);
+            }
+        }
+    });
+    informers.pods.add_handler({
+        let (queue, requests) = (Arc::clone(queue), stores.requests.clone());
+        let gone_pods = Arc::clone(gone_pods);
+        move |change: &Change<Pod>| {
+            if let Some(pod) = &change.new {
+                gone_pods.exists(pod);
+            }
+            // The name of a request is the UID of its pod.
+            for pod in change.states() {
+                if requests.get(pod.namespace(), pod.uid()).is_some() {
+                    queue.add((pod.namespace().to_owned(), pod.uid().to_owned()));
+                }
+            }
+        }
+    });
+    informers.nodes.add_handler({
+        let (queue, stores) = (Arc::clone(queue), stores.clone());
+        move |change: &Change<Node>| {
+            let was_ready = change.old.as_deref().map(is_ready);
+            if was_ready.is_some() && was_ready != change.new.as_deref().map(is_ready) {
+                queue_deleted_pods_of(&queue, &stores, change);
+            }
+        }
+    });
+    informers.budgets.add_handler({
+        let (queue, stores, broker) = (Arc::clone(queue), stores.clone(), Arc::clone(broker));
+        move |change: &Change<PodDisruptionBudget>| on_budget_change(&queue, &stores, &broker, change)
+    });
+    informers.interceptors.add_handler({
+        let (queue, requests) = (Arc::clone(queue), stores.requests.clone());
+        move |change: &Change<EvictionInterceptor>| {
+            for request in requests.all() {
+                if concerns(change, &request) {
+                    queue.add(key_of(&*request));
+                }
+            }
+        }
+    });
+}
+
+/// Whether a rule may change what happens to the request: its interceptors are not ordered yet, or the rule's deadline
+/// is that of the active one.
+pub(super) fn concerns(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
+    // The status of a rule changes with the number of its pods.
+    let specs: Vec<_> = change.states().map(|object| &object.spec).collect();
+    if matches!(specs.as_slice(), [old, new] if old == new) || request.is_finished() {
+        return false;
+    }
+    let Some(status) = request
+        .status
+        .as_ref()
+        .filter(|status| !status.target_interceptors.is_empty())
+    else {
+        return true;
+    };
+    specs
+        .into_iter()
+        .any(|spec| status.active_interceptors.contains(&spec.interceptor_name))
+}
+
+/// Queues the requests of the node's pods that are being deleted.
+pub(super) fn queue_deleted_pods_of(queue: &WorkQueue<ObjectKey>, stores: &Stores, change: &Change<Node>) {
+    let Some(node) = change.latest() else { return };
+    for pod in stores.pods_on(node.metadata.name.as_deref().unwrap_or_default()) {
+        if pod.is_terminating() && stores.request_of(&pod).is_some() {
+            queue.add((pod.namespace().to_owned(), pod.uid().to_owned()));
+        }
+    }
+}
+
+/// Wakes requests that wait for the budget: as many as it lets go, and all whose budgets are different ones now.
+pub(super) fn on_budget_change(
+    queue: &WorkQueue<ObjectKey>,
+    stores: &Stores,
+    broker: &Broker,
+    change: &Change<PodDisruptionBudget>,
+) {
+    let Some(latest) = change.latest() else { return };
+    let is_gone = change.new.is_none();
+    let has_new_spec = change.old.as_ref().is_some_and(|old| old.spec != latest.spec);
+    if is_gone || has_new_spec {
+        queue_blocked(queue, stores, change);
+    } else {
+        let places = budget_of(latest, &Pod::default()).places();
+        for request in broker.changed(&key_of(&**latest), places) {
+            queue.add(request);
+        }
+    }
+}
+
+/// Queues the requests that a budget blocks and whose pod this budget selects or selected.
+fn queue_blocked(queue: &WorkQueue<ObjectKey>, stores: &Stores, change: &Change<PodDisruptionBudget>) {
+    let Some(budget) = change.latest() else { return };
+    let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
+    let selectors: Vec<_> = change.states().map(|budget| selector_of(budget)).collect();
+    for request in stores.requests.in_namespace(namespace) {
+        let conditions = request.status.iter().flat_map(|status| &status.conditions);
+        let is_blocked = conditions.into_iter().any(|condition| {
+            condition.type_ == BLOCKED
+                && condition.status == "True"
+                && Reason::is_by_budget(&condition.reason)
+        });
+        if !is_blocked || request.is_finished() {
+            continue;
+        }
+        let name = request
+            .spec
+            .target
+            .pod
+            .as_ref()
+            .map_or("", |pod| pod.name.as_str());
+        let Some(pod) = stores.pods.get(namespace, name) else {
+            continue;
+        };
+        if selectors.iter().any(|selector| selects(selector.as_ref(), &pod)) {
+            queue.add(key_of(&*request));
+        }
+    }
+}
