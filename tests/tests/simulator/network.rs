@@ -100,7 +100,9 @@ impl Network {
         conditions.excuses_exit |= !matches!(fault, Fault::Relist { .. } | Fault::Gone { .. });
         settings.is_away = matches!(fault, Fault::Away { .. });
         if let Fault::Broken { calls, .. } = fault {
-            settings.service.breaks(calls, until);
+            settings
+                .service
+                .breaks(calls, conditions.leader.as_deref(), until);
         }
         self.trouble.send_replace(Some(fault));
     }

@@ -1,6 +1,7 @@
 //! The controller's Service: which replica gets a review, and whether the bridge may or must fail open.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use drydock_tests::calls::Caller;
@@ -54,12 +55,18 @@ pub(crate) struct Service {
     /// The UIDs of the pods whose last review was allowed to fail open.
     pub(crate) failed_open: BTreeSet<String>,
     breakage: Option<Breakage>,
+    /// The pod that alone cannot read the Lease, and when it may conclude that nobody leads.
+    blind: Option<(String, Range<Instant>)>,
 }
 
 impl Service {
-    pub(crate) fn breaks(&mut self, calls: Calls, until: Instant) {
+    pub(crate) fn breaks(&mut self, calls: Calls, leader: Option<&str>, until: Instant) {
         let patience = match calls {
-            Calls::Renewals => return,
+            Calls::Renewals => {
+                let pod = leader.and_then(|identity| identity.split('_').next());
+                self.blind = pod.map(|pod| (pod.to_owned(), Instant::now() + LEADERLESS..until + DETECTION));
+                return;
+            }
             Calls::Elections => LEADERLESS,
             Calls::Server | Calls::PendingServer | Calls::All => PATIENCE,
         };
@@ -86,6 +93,9 @@ impl Service {
     pub(crate) fn reviewed(&mut self, pod: &str, replica: Option<u64>, is_rejected: bool) -> bool {
         let now = Instant::now();
         let mut may_open = replica.map_or(!self.killed.is_empty(), |replica| self.killed.contains(&replica));
+        may_open |= replica
+            .zip(self.blind.as_ref())
+            .is_some_and(|(replica, (pod, time))| pod_name(replica) == *pod && time.contains(&now));
         let mut must_open = false;
         if let Some(one) = self.breakage.as_mut().filter(|one| now <= one.until + RECOVERY) {
             let first = *one.first_review.get_or_insert(now);

@@ -1,6 +1,7 @@
 //! What the acts of a story have done, as far as the history of its objects does not show it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -21,6 +22,8 @@ pub(super) struct Facts {
     /// By the UID of a pod, when anybody asked for its eviction.
     pub(super) asks: BTreeMap<String, Vec<Instant>>,
     pub(super) faults: Vec<Period>,
+    /// When the watches of pods or nodes were behind without an error.
+    pub(super) lags: Vec<Range<Instant>>,
     /// The UIDs of the pods whose eviction by another program has passed.
     pub(super) passed: BTreeSet<String>,
     /// Those of them whose node was in service when that call began.

@@ -87,6 +87,8 @@ enum Act {
     },
     /// The app has always had a ready pod.
     StayedUp(&'static str),
+    /// The app has always had so many ready pods.
+    Kept(&'static str, usize),
     /// It has been down once, and for no longer than this.
     WasDown {
         app: &'static str,

@@ -89,8 +89,11 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
-    /// Whether the report admits that it has not observed all of this time.
+    /// Whether the report admits that it has not observed all of this time. A recorder that stops while its watch is behind has
+    /// missed more than it knows.
     fn is_unobserved(&self, since: Instant, until: Instant) -> bool {
+        let lags = self.facts.lags.iter();
+        let until = lags.fold(until, |at, lag| if lag.contains(&at) { lag.end } else { at });
         let mut gaps = self.report["notObserved"].as_array().into_iter().flatten();
         gaps.any(|gap| instant(&gap["from"]) <= until + BLIND && since <= instant(&gap["until"]) + BLIND)
     }

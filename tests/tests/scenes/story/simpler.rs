@@ -13,6 +13,7 @@ impl Act {
             | Self::Scale { app, .. }
             | Self::WasDown { app, .. }
             | Self::NoLongerDown(app)
+            | Self::Kept(app, _)
             | Self::StayedUp(app) => Some(app),
             Self::Annotate(app, ..) => *app,
             _ => None,

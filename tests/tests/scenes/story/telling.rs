@@ -157,6 +157,16 @@ impl<'a> Narrator<'a> {
         self.trial.outages(app).iter().map(Outage::length).sum()
     }
 
+    fn fewest_serving(&self, app: &str) -> Option<usize> {
+        let history = &self.trial.history;
+        let states = history.states("Pod", history.when(Deed::Disrupts)?.time, u64::MAX);
+        let counts = |pod: &&Value| pod["metadata"]["labels"]["app"] == app && serves(pod);
+        states
+            .iter()
+            .map(|(state, _)| state.all("Pod").into_iter().filter(counts).count())
+            .min()
+    }
+
     /// Repeats the story's quota and drains in a copy of its scene, one after the other and with kubectl.
     async fn downtime_without_drydock(&self, app: &str) -> Result<Duration> {
         let Trial {
@@ -234,13 +244,7 @@ impl<'a> Narrator<'a> {
             }
             Act::Scale { app, replicas } => self.scale(app, replicas).await?,
             Act::Annotate(app, name, value) => self.annotate(app, name, value).await?,
-            Act::Fault(fault) => {
-                let index = self.facts.borrow().faults.len();
-                self.facts.borrow_mut().faults.push(Period::begin());
-                inject(fault).await?;
-                self.facts.borrow_mut().faults[index].end();
-                self.note(&format!("{fault:?} is over"));
-            }
+            Act::Fault(fault) => self.suffer(fault, inject).await?,
             Act::Has { node, pods } => {
                 let (state, node) = (trial.history.present(), trial.node_name(node));
                 let own = state
@@ -265,7 +269,21 @@ impl<'a> Narrator<'a> {
                 self.expect(act, !with.is_zero() && with <= without + EXTRA_DOWNTIME);
             }
             Act::StayedUp(app) => self.expect(act, trial.outages(app).is_empty()),
+            Act::Kept(app, pods) => self.expect(act, self.fewest_serving(app) >= Some(pods)),
         }
+        Ok(())
+    }
+
+    async fn suffer(&self, fault: Fault, inject: &impl AsyncFn(Fault) -> Result<()>) -> Result<()> {
+        let (index, began) = (self.facts.borrow().faults.len(), Instant::now());
+        self.facts.borrow_mut().faults.push(Period::begin());
+        inject(fault).await?;
+        let mut facts = self.facts.borrow_mut();
+        facts.faults[index].end();
+        if matches!(fault, Fault::Lag { resource, .. } if ["pods", "nodes"].contains(&resource)) {
+            facts.lags.push(began..Instant::now());
+        }
+        self.note(&format!("{fault:?} is over"));
         Ok(())
     }
 
@@ -376,7 +394,7 @@ impl<'a> Narrator<'a> {
                 // A maintenance asks for a pod as soon as it arrives, not at the next round.
                 if by.is_drydock()
                     && let Some(arrival) = trial.history.first(pod, |one| drained.has_node_of(&one.object))
-                    && arrival.seen > drained.period.since
+                    && arrival.seen >= drained.period.since
                 {
                     let asks = facts.asks.entry(uid(pod).to_owned()).or_default();
                     if asks.first().is_none_or(|first| arrival.seen < *first) {

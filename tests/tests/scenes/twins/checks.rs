@@ -334,8 +334,8 @@ impl Judge<'_> {
         self.ours.plot.scene.room != Room::Plenty || app.place().is_some_and(|place| place != Place::Anywhere)
     }
 
-    /// The manual's limits: an unpinned last replica stays for no hook, and for no surge on another node. Nor does it stay after
-    /// a hook or a failed surge of its own.
+    /// The manual's limits: no last replica stays for a pod on another node. An unpinned one stays for no hook, nor after a hook or
+    /// a failed surge of its own.
     fn may_leave_first(&self, app: &App) -> bool {
         let plot = self.ours.plot;
         // A Job is no replica, and a maintenance waits for it as for a hook.
@@ -351,10 +351,10 @@ impl Judge<'_> {
         };
         let stays = !has_hook(app) && !app.awaits_replacements();
         let mut others = plot.scene.apps.iter().filter(|other| other.name != app.name);
-        !app.is_pinned()
-            && others.any(|other| {
-                has_hook(other) || (other.awaits_replacements() && (!stays || is_on_second_target(other)))
-            })
+        others.any(|other| {
+            let waits = has_hook(other) || other.awaits_replacements();
+            waits && (is_on_second_target(other) || (!app.is_pinned() && (has_hook(other) || !stays)))
+        })
     }
 
     fn downtime(&mut self, app: &App) {

@@ -1,8 +1,8 @@
 //! Limits that the manual names. Each story needs one of the rules' excuses.
 
-use super::{MAINTENANCE, app, drain, slow_app, story};
+use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
-use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Outcome, Place, Room};
+use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Kind, Outcome, Place, Room};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
 
 /// By the cache, each replica has another on a node in service. Both leave at once, as they would without Drydock.
@@ -175,4 +175,132 @@ pub(super) fn failed_probe_ends_the_surge_beside_a_last_replica() -> Story {
         (60, Act::Has { node: 0, pods: 0 }),
     ];
     story(Room::Plenty, vec![web, App::database(Place::Anywhere)], acts)
+}
+
+/// The PDB lets the unready pod go, so its hook begins. A plain drain would have evicted it then.
+pub(super) fn member_recovers_between_its_slot_and_its_call() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        ..plain_hook("db0", Outcome::Succeeds)
+    };
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        lets_unready_go: true,
+        ..member("db", &[0], hook)
+    };
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 50, Ending::Returns)),
+        (
+            5,
+            Act::Fault(Fault::Kill {
+                after_calls: 5,
+                seconds: 1,
+            }),
+        ),
+        (
+            6,
+            Act::Unready {
+                app: "db",
+                node: 0,
+                seconds: 4,
+            },
+        ),
+        (45, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// Nothing shows that the nodes return together, so the pinned pod does not stay for the other one.
+pub(super) fn one_command_drains_two_nodes() -> Story {
+    let web = App {
+        placement: vec![1],
+        ..slow_app("web", 25)
+    };
+    let drain = Drain {
+        by: Drainer::Patient,
+        nodes: vec![0, 1],
+        lead: 0,
+        patience: 60,
+        then: Ending::Returns,
+    };
+    let acts = vec![
+        (0, Act::AddNode(2)),
+        (3, Act::Drain(drain)),
+        (20, Act::Has { node: 0, pods: 0 }),
+        (55, Act::StayedUp("web")),
+        (
+            55,
+            Act::WasDown {
+                app: "db",
+                at_most: 50,
+            },
+        ),
+    ];
+    story(Room::Plenty, vec![web, App::database(Place::Pinned)], acts)
+}
+
+/// Each member has another on a node whose drain has not begun, so none stays for a surge.
+pub(super) fn drains_of_both_members_begin_at_once() -> Story {
+    let db = App {
+        kind: Kind::StatefulSet,
+        ..app("db", &[0, 1])
+    };
+    let drain = Drain {
+        by: Drainer::Patient,
+        nodes: vec![0, 1],
+        lead: 0,
+        patience: 60,
+        then: Ending::Returns,
+    };
+    let acts = vec![
+        (0, Act::AddNode(2)),
+        (
+            2,
+            Act::Fault(Fault::Lag {
+                resource: "nodes",
+                seconds: 2,
+            }),
+        ),
+        (3, Act::Drain(drain)),
+        (45, Act::StayedUp("web")),
+    ];
+    let api = App {
+        placement: vec![1],
+        ..slow_app("api", 20)
+    };
+    story(Room::Plenty, vec![slow_app("web", 20), api, db], acts)
+}
+
+/// The other node is not cordoned, but it is not ready either, so there is no surge.
+pub(super) fn only_other_node_is_rebooting() -> Story {
+    let acts = vec![
+        (0, drain(Drainer::Patient, 1, 5, Ending::Reboots)),
+        (3, Act::Uncordon(vec![1])),
+        (10, drain(Drainer::Patient, 0, 30, Ending::Abandons)),
+        (35, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![app("web", &[0])], acts)
+}
+
+/// No recorder ever sees the cordon. The report is incomplete, but its gap begins after the eviction.
+pub(super) fn recorder_stops_while_its_watch_is_behind() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Fault(Fault::Lag {
+                resource: "nodes",
+                seconds: 100,
+            }),
+        ),
+        (2, drain(Drainer::Patient, 0, 20, Ending::Returns)),
+        (80, Act::Fault(Fault::Gone { seconds: 5 })),
+        (
+            90,
+            Act::WasDown {
+                app: "db",
+                at_most: 5,
+            },
+        ),
+    ];
+    story(Room::Plenty, vec![App::database(Place::Anywhere)], acts)
 }

@@ -54,6 +54,7 @@ pub(crate) const NAMED: &[Named] = named![
     outages::maintenance_is_deleted_while_the_controller_is_gone,
     outages::second_drain_while_the_controller_is_cut_off,
     outages::nobody_leads,
+    outages::one_replica_cannot_read_the_lease,
     outages::node_after_that_of_the_server,
     outages::server_never_returns,
     outages::ready_server_is_out_of_reach,
@@ -73,6 +74,11 @@ pub(crate) const NAMED: &[Named] = named![
     limits::last_replica_recovers_as_it_is_evicted,
     limits::surge_gets_a_node_after_the_last_replica_left,
     limits::failed_probe_ends_the_surge_beside_a_last_replica,
+    limits::member_recovers_between_its_slot_and_its_call,
+    limits::one_command_drains_two_nodes,
+    limits::drains_of_both_members_begin_at_once,
+    limits::only_other_node_is_rebooting,
+    limits::recorder_stops_while_its_watch_is_behind,
     limits::crash_after_a_deploy_under_a_cordon,
     limits::hook_blocks_a_pod_that_stayed_detached,
     regressions::hook_times_out_on_the_only_member,
@@ -92,6 +98,9 @@ pub(crate) const NAMED: &[Named] = named![
     regressions::wait_with_a_slot_keeps_the_only_disruption,
     regressions::spot_node_was_cordoned_by_an_admin,
     regressions::deploy_follows_a_drain,
+    regressions::task_arrives_as_a_maintenance_begins,
+    regressions::eviction_yields_to_a_rolling_update,
+    regressions::hook_yields_to_a_rolling_update,
 ];
 
 /// A Deployment that is surged, with a replica on each of these nodes.

@@ -193,6 +193,27 @@ pub(super) fn nobody_leads() -> Story {
     })
 }
 
+/// The former leader cannot see that the other replica leads, so its reviews fail open in the end.
+pub(super) fn one_replica_cannot_read_the_lease() -> Story {
+    let acts = vec![
+        (0, drain(Drainer::Patient, 0, 400, Ending::Abandons)),
+        (
+            8,
+            Act::Fault(Fault::Broken {
+                calls: Calls::Renewals,
+                seconds: 390,
+            }),
+        ),
+        (308, Act::Has { node: 0, pods: 1 }),
+        (398, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(
+        Room::Plenty,
+        vec![member("db", &[0], plain_hook("db0", Outcome::Hangs))],
+        acts,
+    )
+}
+
 /// A drain begins when these calls have failed for three minutes, and the leader has exited. They fail for so much longer.
 fn drain_after_three_minutes(calls: Calls, longer: u64) -> Story {
     let acts = vec![

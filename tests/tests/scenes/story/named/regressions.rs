@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{app, drain, member, slow_app, story};
+use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
 use crate::scenes::scene::{Action, Amount, App, Budget, Group, Hook, Kind, Outcome, Place, Room, Strategy};
 use crate::scenes::story::{Act, Drain, Ending, Fault, Story};
@@ -353,4 +353,59 @@ pub(super) fn deploy_follows_a_drain() -> Story {
         (20, Act::Deploy { app: "web" }),
     ];
     story(Room::Plenty, vec![web], acts)
+}
+
+/// Each new pod opens the PDB for a moment, until the Deployment deletes an old one. Nothing else may take that disruption.
+/// It is a race, so there are several apps.
+fn deploy_behind_a_closed_pdb(has_hook: bool) -> Story {
+    let mut story = story(
+        Room::Plenty,
+        Vec::new(),
+        vec![
+            (0, Act::Annotate(None, "surge", "false")),
+            (2, drain(MAINTENANCE, 0, 60, Ending::Returns)),
+        ],
+    );
+    for (name, at) in [("a", 6), ("b", 7), ("c", 8), ("d", 9)] {
+        let hook = Hook {
+            ends_readiness: true,
+            ..plain_hook(&format!("{name}0"), Outcome::Succeeds)
+        };
+        story.scene.apps.push(App {
+            kind: Kind::Deployment(Strategy::OptedOut),
+            budget: Budget::MinAvailable(Amount::Pods(3)),
+            hooks: has_hook.then_some(hook).into_iter().collect(),
+            placement: vec![0, 0, 1],
+            ..slow_app(name, 6)
+        });
+        story = story
+            .with(at, Act::Deploy { app: name })
+            .with(40, Act::Kept(name, 3));
+    }
+    story
+}
+
+pub(super) fn eviction_yields_to_a_rolling_update() -> Story {
+    deploy_behind_a_closed_pdb(false)
+}
+
+pub(super) fn hook_yields_to_a_rolling_update() -> Story {
+    deploy_behind_a_closed_pdb(true)
+}
+
+/// Its hook's timeout counts from its arrival.
+pub(super) fn task_arrives_as_a_maintenance_begins() -> Story {
+    let acts = vec![
+        (0, drain(MAINTENANCE, 1, 100, Ending::Returns)),
+        (
+            0,
+            Act::Task {
+                node: 1,
+                seconds: 80,
+                has_hook: true,
+            },
+        ),
+        (75, Act::Has { node: 1, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![app("web", &[0])], acts)
 }

@@ -12,7 +12,7 @@ use crate::fixture::name;
 use crate::scenes::history::{Change, revision, uid};
 use crate::scenes::scene::Budget;
 use crate::scenes::story::findings::{Findings, Rule, first_of};
-use crate::scenes::trial::{active_interceptor, serves};
+use crate::scenes::trial::{active_interceptor, node_of, serves};
 use crate::scenes::twins::twin::is_detached;
 
 /// A pod whose surge has ended is evicted within this time, which includes its drainer's next attempt.
@@ -49,16 +49,21 @@ impl Judge<'_> {
                 |change| !serves(&change.object),
             )
         };
+        let earlier = self.instant_before(at);
+        let seemed_to_stay = |other: &Value| {
+            node_of(other) != node_of(pod) && !seemed_unready(other) && !is_asked(other, earlier)
+        };
         let excuse = || {
             first_of([
                 (self.facts.is_doomed(pod, at), "spot notice"),
-                (
-                    self.had_no_node(self.instant_before(at), pod),
-                    "no schedulable node",
-                ),
+                (self.had_no_node(earlier, pod), "no schedulable node"),
                 (
                     seemed_unready(pod) || neighbors.iter().copied().all(seemed_unready),
                     "ready at that instant",
+                ),
+                (
+                    before.siblings(app, pod).into_iter().any(seemed_to_stay),
+                    "two drains begin at once",
                 ),
                 (
                     neighbors.iter().all(|other| self.has_lost_surge(other, at)),

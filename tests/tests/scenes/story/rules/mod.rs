@@ -135,9 +135,12 @@ impl Judge<'_> {
     /// Whether no node was schedulable at some time between then and this change of a pod.
     fn had_no_node(&self, since: Instant, pod: &Value) -> bool {
         let states = self.trial.history.states("Node", since, revision(pod));
-        states
-            .iter()
-            .any(|(state, _)| state.all("Node").into_iter().all(is_marked))
+        states.iter().any(|(state, _)| {
+            state
+                .all("Node")
+                .into_iter()
+                .all(|node| is_marked(node) || !is_true(node, "Ready"))
+        })
     }
 
     /// How many other pods served after a loss and how many were wanted, as far as the controller could know.
@@ -166,7 +169,12 @@ impl Judge<'_> {
 
     fn budget(&self, findings: &mut Findings, loss: &Loss<'_>) {
         let (pod, (others, wanted)) = (&*loss.change.object, self.availability(loss));
-        let excuse = || first_of([(self.facts.is_doomed(pod, loss.change.seen), "spot notice")]);
+        let excuse = || {
+            first_of([
+                (self.facts.is_doomed(pod, loss.change.seen), "spot notice"),
+                (self.got_slot_unready(loss), "unready when its hook began"),
+            ])
+        };
         let otherwise = format!("{} went out of service while {others} others served", name(pod));
         if loss.app.budget != Budget::None {
             findings.expect_unless(
@@ -176,6 +184,32 @@ impl Judge<'_> {
                 &otherwise,
             );
         }
+    }
+
+    /// Whether a fault came between the slot and the call, and the pod recovered meanwhile. The call may have been sent before.
+    fn got_slot_unready(&self, loss: &Loss<'_>) -> bool {
+        let pod = uid(&loss.change.object);
+        let has_slot = |change: &Change| {
+            let mut slots = change.object["status"]["slots"].as_array().into_iter().flatten();
+            slots.any(|slot| slot["uid"] == pod)
+        };
+        let mut changes = self.trial.history.changes("EvictionHook");
+        changes.retain(|one| {
+            one.seen <= loss.began && loss.hook.is_some_and(|hook| hook.name == name(&one.object))
+        });
+        changes.dedup_by_key(|one| has_slot(one));
+        changes.pop().filter(has_slot).is_some_and(|slot| {
+            let then = self
+                .pods
+                .iter()
+                .rfind(|one| one.seen <= slot.seen && uid(&one.object) == pod);
+            then.is_some_and(|one| !serves(&one.object))
+                && self
+                    .facts
+                    .faults
+                    .iter()
+                    .any(|fault| fault.reaches(slot.seen, BLIND))
+        })
     }
 
     /// Whether another pod has become ready since this one was detached.
