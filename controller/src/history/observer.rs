@@ -53,8 +53,8 @@ pub(super) struct Seen {
     pub(super) complete_since: Option<Timestamp>,
     /// Until when.
     pub(super) complete_until: Timestamp,
-    /// Since when something was missing after all, which a late watch has shown.
-    pub(super) missed_since: Option<Timestamp>,
+    /// Since when something was missing after all, and when a late watch showed that.
+    pub(super) missed: Option<(Timestamp, Timestamp)>,
     last_tick: Timestamp,
     /// When it last seemed that no replica could record. Observations age only from then.
     troubled_at: Timestamp,
@@ -233,7 +233,10 @@ impl Observer {
     fn on_node(&self, change: &Change<Node>) {
         let (now, mut seen) = (self.context.clock.now(), self.seen());
         if let Some(since) = seen.marks.observe(change.old.as_ref(), change.new.as_ref(), now) {
-            seen.missed_since = seen.missed_since.into_iter().chain([since]).min();
+            let earlier = seen
+                .missed
+                .filter(|(_, shown)| now.duration_since(*shown) <= MEMORY);
+            seen.missed = Some((earlier.map_or(since, |(at, _)| at.min(since)), now));
             seen.miss(now);
         }
     }

@@ -67,8 +67,6 @@ impl<'a> Recorder<'a> {
         observer.tick(false);
         let mut seen = observer.seen();
         seen.have_hooks_changed = true;
-        // Another replica was recording then.
-        seen.missed_since = None;
         let since = seen
             .complete_since
             .unwrap_or_else(|| observer.context.clock.now());
@@ -185,7 +183,10 @@ impl<'a> Recorder<'a> {
         let nodes = self.observer.progress(now);
         let mut seen = self.observer.seen();
         if let Some(since) = seen.complete_since {
-            if let Some(missed) = seen.missed_since.take() {
+            // A recorder that has written since then has had its own chance to notice.
+            if let Some((missed, shown)) = seen.missed.take_if(|_| self.is_continued)
+                && self.history.observed_until <= shown
+            {
                 self.history.observed_until = self.history.observed_until.min(missed);
             }
             self.has_changed |= self.history.observe(since, seen.complete_until);

@@ -285,6 +285,23 @@ async fn a_cordon_that_is_seen_after_its_pods_have_left_is_a_gap() {
 }
 
 #[tokio::test]
+async fn a_standby_names_what_it_has_missed_unless_the_recorder_has_written_since() {
+    for (seconds, has_gap) in [(0, true), (70, false)] {
+        let mut world = World::new(&Value::Null);
+        let (first, standby, clients) = (world.start(&["db"]), world.start(&["db"]), world.clients.clone());
+        let mut killed = recorder(&first, &clients).await;
+        let (cordon, left) = (world.node("one", true), first.context.clock.now());
+        world.deliver(Event::Delete, "db", &json!({}));
+        world.pass(70, Some(&mut killed)).await;
+        world.replicas[1].0.nodes.deliver(cordon);
+        world.pass(seconds, Some(&mut killed)).await;
+        world.pass(3, Some(&mut recorder(&standby, &clients).await)).await;
+        let from = world.history().gaps.first().map(|gap| gap.from);
+        assert_eq!(from, has_gap.then_some(left), "{seconds}");
+    }
+}
+
+#[tokio::test]
 async fn nodes_in_an_etcd_of_their_own_do_not_seem_to_be_late() {
     let mut world = World::new(&Value::Null);
     let cordon = world.node("one", true);
