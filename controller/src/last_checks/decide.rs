@@ -347,7 +347,10 @@ fn claim(way: WayOut, facts: &Facts) -> Option<Cause> {
 
 fn rolling_update(way: WayOut, facts: &Facts) -> Option<Cause> {
     let is_exempt = match way {
-        WayOut::Controller | WayOut::DaemonSet | WayOut::HandOver => facts.ignores_budgets,
+        // A deadline overrides no PDB, and its margin is longer than this wait.
+        WayOut::Controller | WayOut::DaemonSet => facts.ignores_budgets,
+        // The hook of a doomed pod waits for no PDB.
+        WayOut::HandOver => facts.ignores_budgets || facts.is_doomed,
         // Its caller chooses the moment, as it would without Drydock.
         WayOut::Bridge => true,
     };

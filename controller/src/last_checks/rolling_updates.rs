@@ -14,26 +14,30 @@ use crate::cache::stores::Stores;
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// How long an update gets for its deletion. It is no whole number of seconds, so that it does not end with `minReadySeconds`.
+/// How long an update gets for its deletion. Its own timers, such as `minReadySeconds`, are whole seconds.
 const HEAD_START: SignedDuration = SignedDuration::from_millis(3500);
+/// How far from now a PDB may date an opening that has just happened. Clocks may differ by 10 s.
+const RECENT: SignedDuration = SignedDuration::from_secs(15);
 
-/// Whether each PDB that has just opened had pods of several revisions, so that not every eviction reads all of its pods.
+/// For each recent opening of a PDB, when it was first seen, if the pods were of several revisions then.
 #[derive(Debug, Default)]
-pub(super) struct RollingUpdates(Mutex<HashMap<(ObjectKey, Timestamp), bool>>);
+pub(super) struct RollingUpdates(Mutex<HashMap<(ObjectKey, Timestamp), Option<Timestamp>>>);
 
 impl RollingUpdates {
     /// Whether an update may be about to take the disruption that the pod needs.
     pub(super) fn compete_with(&self, stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
-        // The time is by another machine's clock.
-        let is_recent = |opened: &Timestamp| now.duration_since(*opened).abs() < HEAD_START;
+        let is_recent = |opened: &Timestamp| now.duration_since(*opened).abs() < RECENT;
         let is_contested = |budget: &PodDisruptionBudget| {
-            open_since(budget).filter(is_recent).is_some_and(|opened| {
+            let seen = open_since(budget).filter(is_recent).and_then(|opened| {
                 let mut known = lock(&self.0);
-                known.retain(|(_, opened), _| is_recent(opened));
+                if known.len() == known.capacity() {
+                    known.retain(|(_, opened), _| is_recent(opened));
+                }
                 *known
                     .entry((key_of(budget), opened))
-                    .or_insert_with(|| has_several_revisions(stores, budget))
-            })
+                    .or_insert_with(|| has_several_revisions(stores, budget).then_some(now))
+            });
+            seen.is_some_and(|at| now.duration_since(at) < HEAD_START)
         };
         pod.is_ready() && stores.budgets_of(pod).iter().any(|budget| is_contested(budget))
     }
@@ -61,7 +65,7 @@ mod tests {
     #[test]
     fn an_update_competes_for_a_few_seconds_after_the_pdb_has_opened() {
         let opened: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
-        let competes = |key: &str, other: &Value, is_ready: &str, is_open: &str, seconds| {
+        let competes = |key: &str, other: &Value, is_ready: &str, is_open: &str, seconds: i64| {
             let stores = empty_stores();
             let mut object = json!({
                 "metadata": {"labels": {key: "old"}}, "status": {"conditions": [{"type": "Ready", "status": is_ready}]},
@@ -80,7 +84,12 @@ mod tests {
                     "type": "DisruptionAllowed", "status": is_open, "reason": "", "message": "", "lastTransitionTime": opened,
                 }]},
             })));
-            RollingUpdates::default().compete_with(&stores, &pod, opened + SignedDuration::from_secs(seconds))
+            let updates = RollingUpdates::default();
+            let [first, later, last] = [0, 3, 4].map(|more| {
+                updates.compete_with(&stores, &pod, opened + SignedDuration::from_secs(seconds + more))
+            });
+            assert_eq!((later, last), (first, false));
+            first
         };
         for key in [
             "controller-revision-hash",
@@ -96,7 +105,7 @@ mod tests {
                 assert_eq!(competes(key, &other, "True", "True", 0), expected, "{other}");
             }
             let by_time =
-                [-60, -1, 0, 3, 4].map(|seconds| competes(key, &json!({}), "True", "True", seconds));
+                [-60, -10, 0, 10, 60].map(|seconds| competes(key, &json!({}), "True", "True", seconds));
             assert_eq!(by_time, [false, true, true, true, false]);
             assert!(!competes(key, &json!({}), "False", "True", 0), "an unready pod");
             assert!(!competes(key, &json!({}), "True", "False", 0), "a closed PDB");

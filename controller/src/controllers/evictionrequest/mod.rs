@@ -358,9 +358,9 @@ impl Controller {
         step: &Step,
         Stay { cause, next }: Stay,
     ) -> Result<Taken, Error> {
-        self.marker.forget(key);
-        // The next request would get the same answer, and so would all after it.
+        // Behind an update it keeps its turn, since all other requests would get the same answer.
         if cause != Cause::RollingUpdate {
+            self.marker.forget(key);
             self.wake(self.broker.forget(key));
         }
         let (now, message) = (self.context.clock.now(), cause.to_string());

@@ -91,7 +91,8 @@ const TABLE: &[(&str, Change, Change, &str)] = &[
     ("the same, bypassing PDBs", claimed, |it| it.ignores_budgets = true, "..x."),
     ("the same, by stale slots", claimed, |it| it.are_slots_stale = true, "xx.."),
     ("the same, by a pod that is held back", claimed, |it| holder(it).moves_on = false, "..x."),
-    ("a rolling update", |it| it.races_update = true, |it| (it.is_doomed, it.is_out_of_time) = (true, true), "xx.x"),
+    ("a rolling update", |it| it.races_update = true, |it| it.is_out_of_time = true, "xx.x"),
+    ("the same, on a doomed pod", |it| it.races_update = true, |it| it.is_doomed = true, "xx.."),
     ("the same, bypassing PDBs", |it| it.races_update = true, |it| it.ignores_budgets = true, "...."),
 ];
 

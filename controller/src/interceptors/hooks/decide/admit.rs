@@ -17,7 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::budgets::{Claims, claims_of};
 use super::{NOT_SELECTED, Round, after, attempt};
 use crate::interceptors::hooks::model::{Health, Member, Stage};
-use crate::last_checks::Stay;
+use crate::last_checks::{Cause, Stay};
 use crate::runtime::conditions::whole_seconds;
 
 /// How long a pod waits for a slot at least, however short its hook's timeout is.
@@ -299,6 +299,11 @@ impl<'a> Round<'a> {
             admission
                 .passed_over
                 .push((member, matches!(obstacle, Obstacle::Budget(..))));
+        }
+        // Behind an update it keeps its turn, since all other pods would get the same answer.
+        if matches!(&obstacle, Obstacle::Work(stay) if stay.cause == Cause::RollingUpdate) {
+            admission.group.take(&member.of_group(), "goes next");
+            admission.claims.add(claims_of(member));
         }
         let until = if let Obstacle::Slot(_, limit) = obstacle {
             limit

@@ -87,6 +87,20 @@ fn a_pod_that_is_at_work_again_is_not_called_and_takes_no_slot() {
 }
 
 #[test]
+fn a_pod_that_yields_to_a_rolling_update_keeps_its_turn() {
+    let mut world = requested(2, call(&json!({})), &["db-0", "db-1"]);
+    world.pod("db-1").member.request.unfinished = Some(Stay {
+        cause: Cause::RollingUpdate,
+        next: world.now,
+    });
+    world.settle();
+    assert_eq!(world.slots(), []);
+    world.pod("db-1").member.request.unfinished = None;
+    world.settle();
+    assert_eq!(world.slots(), [("db-1", Phase::Running)]);
+}
+
+#[test]
 fn the_pod_of_a_job_holds_another_only_with_a_slot() {
     for patch in [
         json!({"onFailure": "Block"}),
