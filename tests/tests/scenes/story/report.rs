@@ -89,8 +89,8 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
-    /// Whether the report admits that it has not observed all of this time. A recorder that stops while its watch is behind has
-    /// missed more than it knows.
+    /// Whether the report admits that it has not observed all of this time. A watch that ends while it is behind has missed more
+    /// than the recorder knows.
     fn is_unobserved(&self, since: Instant, until: Instant) -> bool {
         let lags = self.facts.lags.iter();
         let until = lags.fold(until, |at, lag| if lag.contains(&at) { lag.end } else { at });

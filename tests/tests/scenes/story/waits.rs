@@ -274,12 +274,14 @@ impl<'a> Look<'a> {
     /// A last replica stays for the surges on its node, which have their own bounds. It never stays for a hook.
     fn without_interceptor(&self) -> Option<Bound> {
         let neighbors = self.trial.surged_neighbors(self.state, self.pod);
-        if neighbors.is_empty() || !self.is_last_replica() || is_detached(self.pod) {
+        if neighbors.is_empty() || !self.is_last_replica() {
             return Some(idle("nothing holds it"));
         }
         let is_in_surge = |other: &Value| {
             let request = self.state.request(other);
-            request.is_some_and(|it| is_detached(other) || active_interceptor(it) == DEPLOYMENT_INTERCEPTOR)
+            // A skipped surge leaves its pod detached. Two such pods must not wait for each other.
+            let is_ahead = is_detached(other) && !is_detached(self.pod);
+            request.is_some_and(|it| is_ahead || active_interceptor(it) == DEPLOYMENT_INTERCEPTOR)
         };
         let bound = Bound(
             Rule::NoIdleWait,

@@ -334,8 +334,8 @@ impl Judge<'_> {
         self.ours.plot.scene.room != Room::Plenty || app.place().is_some_and(|place| place != Place::Anywhere)
     }
 
-    /// The manual's limits: no last replica stays for a pod on another node. An unpinned one stays for no hook, nor after a hook or
-    /// a failed surge of its own.
+    /// The manual's limits: an unpinned last replica stays for no hook, and for no surge on another node. Nor does it stay after
+    /// a hook or a failed surge of its own.
     fn may_leave_first(&self, app: &App) -> bool {
         let plot = self.ours.plot;
         // A Job is no replica, and a maintenance waits for it as for a hook.
@@ -351,9 +351,27 @@ impl Judge<'_> {
         };
         let stays = !has_hook(app) && !app.awaits_replacements();
         let mut others = plot.scene.apps.iter().filter(|other| other.name != app.name);
-        others.any(|other| {
-            let waits = has_hook(other) || other.awaits_replacements();
-            waits && (is_on_second_target(other) || (!app.is_pinned() && (has_hook(other) || !stays)))
+        !app.is_pinned()
+            && others.any(|other| {
+                has_hook(other) || (other.awaits_replacements() && (!stays || is_on_second_target(other)))
+            })
+    }
+
+    /// A limit: a pinned pod stays for no pod on another node, although the drainer returns both nodes together.
+    fn wait_for_second_node(&self, app: &App) -> Duration {
+        let (trial, originals) = (&self.ours.trial, self.ours.trial.originals());
+        if app.tie.is_none() || !trial.scene.database().is_some_and(App::is_pinned) || trial.scene.targets < 2
+        {
+            return Duration::ZERO;
+        }
+        let [own, other] = [0, 1].map(|node| {
+            let pods = originals.all("Pod").into_iter();
+            pods.filter(|pod| node_of(pod) == Some(&trial.node_name(node)))
+                .filter_map(|pod| Some(trial.history.first(pod, |event| event.is_removal)?.seen))
+                .max()
+        });
+        own.zip(other).map_or(Duration::ZERO, |(own, other)| {
+            other.saturating_duration_since(own)
         })
     }
 
@@ -409,7 +427,7 @@ impl Judge<'_> {
         );
         self.verdict.expect(
             Check::NoLongerDown,
-            ours <= theirs + by_change + RETRY + SLACK,
+            ours <= theirs + by_change + self.wait_for_second_node(app) + RETRY + SLACK,
             &otherwise,
         );
     }

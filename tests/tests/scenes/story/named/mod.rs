@@ -98,6 +98,8 @@ pub(crate) const NAMED: &[Named] = named![
     regressions::wait_with_a_slot_keeps_the_only_disruption,
     regressions::spot_node_was_cordoned_by_an_admin,
     regressions::deploy_follows_a_drain,
+    regressions::detached_last_replica_stays_after_its_surge_was_skipped,
+    regressions::recorder_is_killed_when_it_sees_a_late_cordon,
     regressions::task_arrives_as_a_maintenance_begins,
     regressions::eviction_yields_to_a_rolling_update,
     regressions::hook_yields_to_a_rolling_update,

@@ -409,3 +409,52 @@ pub(super) fn task_arrives_as_a_maintenance_begins() -> Story {
     ];
     story(Room::Plenty, vec![app("web", &[0])], acts)
 }
+
+/// The second cordon ends the surges that no PDB keeps. Their pods are still detached, and stay for the one that goes on.
+pub(super) fn detached_last_replica_stays_after_its_surge_was_skipped() -> Story {
+    let api = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        ..slow_app("api", 20)
+    };
+    let web = App {
+        budget: Budget::MaxUnavailable(Amount::Pods(1)),
+        placement: vec![0, 0],
+        ..slow_app("web", 20)
+    };
+    let acts = vec![
+        (0, drain(MAINTENANCE, 0, 50, Ending::Returns)),
+        (4, drain(Drainer::Patient, 1, 46, Ending::Abandons)),
+        (45, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![api, web], acts)
+}
+
+/// The recorder is killed before it has stored its gap. The other replica has seen the cordon as late, and must name that gap.
+pub(super) fn recorder_is_killed_when_it_sees_a_late_cordon() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Task {
+                node: 0,
+                seconds: 30,
+                has_hook: false,
+            },
+        ),
+        (
+            0,
+            Act::Fault(Fault::Lag {
+                resource: "nodes",
+                seconds: 40,
+            }),
+        ),
+        (2, drain(Drainer::Patient, 0, 11, Ending::Reboots)),
+        (
+            31,
+            Act::Fault(Fault::Kill {
+                after_calls: 7,
+                seconds: 20,
+            }),
+        ),
+    ];
+    story(Room::Plenty, vec![slow_app("web", 45)], acts)
+}

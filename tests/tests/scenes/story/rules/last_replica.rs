@@ -51,7 +51,10 @@ impl Judge<'_> {
         };
         let earlier = self.instant_before(at);
         let seemed_to_stay = |other: &Value| {
-            node_of(other) != node_of(pod) && !seemed_unready(other) && !is_asked(other, earlier)
+            node_of(other) != node_of(pod)
+                && !seemed_unready(other)
+                && !is_asked(other, earlier)
+                && is_asked(other, at)
         };
         let excuse = || {
             first_of([

@@ -17,6 +17,7 @@ pub(super) use self::drained::nodes_of;
 pub(super) use self::surge::SURGE_TIMEOUT;
 use super::facts::Facts;
 use super::findings::{Findings, Rule, first_of};
+use super::waits::REACTION;
 use crate::fixture::{is_true, name};
 use crate::scenes::history::{Change, revision, uid};
 use crate::scenes::moves::is_marked;
@@ -208,7 +209,7 @@ impl Judge<'_> {
                     .facts
                     .faults
                     .iter()
-                    .any(|fault| fault.reaches(slot.seen, BLIND))
+                    .any(|fault| fault.reaches(slot.seen, BLIND) && fault.reaches(loss.began, REACTION))
         })
     }
 
