@@ -342,9 +342,6 @@ impl Stores {
     }
 }
 
-/// The reason of a budget's condition when its controller cannot compute how many pods may be disrupted.
-pub const SYNC_FAILED: &str = "SyncFailed";
-
 /// Pods are trimmed while they are decoded.
 fn keep(_pod: &mut Pod) {}
 
@@ -423,9 +420,6 @@ fn trim_namespace(namespace: &mut Namespace) {
 fn trim_budget(budget: &mut PodDisruptionBudget) {
     drop_bookkeeping(budget);
     if let Some(status) = &mut budget.status {
-        if let Some(conditions) = &mut status.conditions {
-            conditions.retain(|condition| condition.reason == SYNC_FAILED);
-        }
         status.disrupted_pods = None;
     }
 }
