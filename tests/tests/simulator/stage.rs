@@ -164,6 +164,15 @@ impl Stage {
             .contains(pod)
     }
 
+    /// The replica that let the eviction of the pod with this UID pass.
+    pub(crate) fn passed_by(&self, pod: &str) -> Option<u64> {
+        lock(&self.network.front.settings)
+            .service
+            .passed_by
+            .get(pod)
+            .copied()
+    }
+
     /// The parts of the report that the checks read, from the history that the plugin would read.
     pub(crate) async fn report(&self, namespace: &str) -> Result<Value> {
         let mut stored = self

@@ -8,7 +8,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Findings;
-use crate::scenes::history::uid;
+use crate::fixture::name;
+use crate::scenes::history::{State, uid};
+use crate::scenes::moves::is_marked;
 use crate::scenes::plot::Drainer;
 use crate::scenes::scene::App;
 use crate::scenes::trial::{Trial, node_of};
@@ -86,6 +88,22 @@ impl Facts {
             .entry(uid(pod).to_owned())
             .or_default()
             .push(Instant::now());
+    }
+
+    /// Notes that the evictions of the pods with these UIDs have passed, in calls that began in that state.
+    pub(super) fn pass(&mut self, pods: &[String], before: Option<&State>) {
+        let was_in_service = |pod: &&String| {
+            before.is_some_and(|state| {
+                let own = state.get(pod).and_then(node_of);
+                state
+                    .all("Node")
+                    .into_iter()
+                    .any(|node| own == Some(name(node)) && !is_marked(node))
+            })
+        };
+        self.passed.extend(pods.iter().cloned());
+        self.passed_in_service
+            .extend(pods.iter().filter(was_in_service).cloned());
     }
 
     pub(super) fn has_quota(&self) -> bool {

@@ -294,17 +294,9 @@ impl<'a> Narrator<'a> {
 
     async fn evict(&self, pod: &Value) -> Result<()> {
         let state = self.trial.history.present();
-        let is_in_service = state
-            .all("Node")
-            .into_iter()
-            .any(|node| node_of(pod) == Some(name(node)) && !moves::is_marked(node));
         self.facts.borrow_mut().ask(pod);
         if moves::evict(self.trial, "second-evictor", pod, true).await? {
-            let mut facts = self.facts.borrow_mut();
-            facts.passed.insert(uid(pod).to_owned());
-            facts
-                .passed_in_service
-                .extend(is_in_service.then(|| uid(pod).to_owned()));
+            self.facts.borrow_mut().pass(&[uid(pod).to_owned()], Some(&state));
         }
         Ok(())
     }
@@ -360,6 +352,26 @@ impl<'a> Narrator<'a> {
         }
     }
 
+    fn note_asks(&self, drained: &Drained, pods: &[&Value]) {
+        for pod in pods {
+            let mut facts = self.facts.borrow_mut();
+            // A maintenance asks for a pod as soon as it arrives, not at the next round.
+            if drained.by.is_drydock()
+                && let Some(arrival) = self
+                    .trial
+                    .history
+                    .first(pod, |one| drained.has_node_of(&one.object))
+                && arrival.seen >= drained.period.since
+            {
+                let asks = facts.asks.entry(uid(pod).to_owned()).or_default();
+                if asks.first().is_none_or(|first| arrival.seen < *first) {
+                    asks.insert(0, arrival.seen);
+                }
+            }
+            facts.ask(pod);
+        }
+    }
+
     async fn drain(&self, drain: &Drain) -> Result<()> {
         let (trial, by, nodes) = (self.trial, drain.by, self.names(&drain.nodes));
         let _turn = if by.is_drydock() {
@@ -389,20 +401,7 @@ impl<'a> Narrator<'a> {
             let state = trial.history.present();
             let mut pods = state.all("Pod");
             pods.retain(|pod| drained.wants(trial, pod));
-            for pod in &pods {
-                let mut facts = self.facts.borrow_mut();
-                // A maintenance asks for a pod as soon as it arrives, not at the next round.
-                if by.is_drydock()
-                    && let Some(arrival) = trial.history.first(pod, |one| drained.has_node_of(&one.object))
-                    && arrival.seen >= drained.period.since
-                {
-                    let asks = facts.asks.entry(uid(pod).to_owned()).or_default();
-                    if asks.first().is_none_or(|first| arrival.seen < *first) {
-                        asks.insert(0, arrival.seen);
-                    }
-                }
-                facts.ask(pod);
-            }
+            self.note_asks(&drained, &pods);
             let awaits_condition = by.is_drydock()
                 && !state
                     .all("NodeMaintenance")
@@ -410,7 +409,11 @@ impl<'a> Narrator<'a> {
                     .any(|one| is_true(one, "Drained"));
             let is_over = (pods.is_empty() && !awaits_condition) || Instant::now() >= end || {
                 let round = moves::evict_all(trial, by, &pods, self.has_drydock).await?;
-                self.facts.borrow_mut().passed.extend(round.passed);
+                // At first, the state may not show this drain's own mark.
+                let is_current = drain.lead > 0 || drained.period.since.elapsed() >= RETRY;
+                self.facts
+                    .borrow_mut()
+                    .pass(&round.passed, is_current.then_some(&state));
                 round.has_failed
             };
             if is_over {

@@ -39,6 +39,12 @@ const fn idle(what: &'static str) -> Bound {
     Bound(Rule::NoIdleWait, what, REACTION)
 }
 
+/// How many of the request's interceptors have completed.
+fn completed(request: &Value) -> usize {
+    let entries = request["status"]["interceptors"].as_array().into_iter().flatten();
+    entries.filter(|one| one["completionTime"].is_string()).count()
+}
+
 /// A pod at one moment.
 struct Look<'a> {
     trial: &'a Trial<'a>,
@@ -128,7 +134,9 @@ impl<'a> Look<'a> {
         let is_ahead = |other: &Value| {
             self.state.request(other).is_some_and(|request| {
                 let is_in_hook = self.trial.active_hook(request).is_some();
-                place(request) != place(self.request) && (is_in_hook || self.is_asked(other))
+                // After a failed surge, a request stays where it is until its caller's next attempt.
+                let is_further = completed(request) > completed(self.request);
+                (place(request) != place(self.request) || is_further) && (is_in_hook || self.is_asked(other))
             })
         };
         self.siblings.len() + 1 < self.replicas

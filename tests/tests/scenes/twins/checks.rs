@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use crate::scenes::history::{Change as Event, Deed, State, revision, uid};
 use crate::scenes::moves::is_marked;
 use crate::scenes::plot::{Change, Drainer, LIMIT, Notice};
 use crate::scenes::scene::{Action, App, Budget, Hook, Kind, Outcome, Place, Room};
-use crate::scenes::trial::{is_unschedulable, node_of, serves};
+use crate::scenes::trial::{active_interceptor, is_unschedulable, node_of, serves};
 
 /// How long Drydock may take to react, and by how much the times of two twins may differ by chance.
 const SLACK: Duration = Duration::from_secs(3);
@@ -100,6 +101,27 @@ pub(crate) fn may_stay(ours: &Twin<'_>, theirs: &Twin<'_>, state: &State, pod: &
         );
         return Ok(());
     };
+    // Another last replica stays for the surges beside it, whose pods are judged themselves.
+    let is_in_surge = |other| {
+        state
+            .request(other)
+            .is_some_and(|it| active_interceptor(it) == DEPLOYMENT_INTERCEPTOR)
+    };
+    let is_last = state
+        .members(app)
+        .into_iter()
+        .all(|one| !serves(one) || ours.trial.is_on_target(one));
+    if is_last
+        && !app.may_surge()
+        && app.hooks.is_empty()
+        && ours
+            .trial
+            .surged_neighbors(state, pod)
+            .into_iter()
+            .any(is_in_surge)
+    {
+        return Ok(());
+    }
     let lacks_replica = !state.members(app).into_iter().all(serves);
     if app.hooks.iter().any(|hook| may_hold(ours, hook, lacks_replica)) {
         return Ok(());

@@ -1,5 +1,7 @@
 //! Limits that the manual names. Each story needs one of the rules' excuses.
 
+use std::time::Duration;
+
 use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, Notice, plain_hook};
 use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Kind, Outcome, Place, Room};
@@ -303,4 +305,80 @@ pub(super) fn recorder_stops_while_its_watch_is_behind() -> Story {
         ),
     ];
     story(Room::Plenty, vec![App::database(Place::Anywhere)], acts)
+}
+
+/// The other members are on a node in service, so they do not wait at the hook. Each replica lets some of them go.
+pub(super) fn both_replicas_pass_evictions_during_a_hand_over() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        delay: Duration::from_secs(8),
+        ..plain_hook("db0", Outcome::Hangs)
+    };
+    let mut db = member("db", &[0, 1, 1, 1, 1], hook);
+    (db.budget, db.pace.start) = (Budget::MinAvailable(Amount::Pods(3)), Duration::from_secs(10));
+    let late = Drain {
+        by: Drainer::Patient,
+        nodes: vec![1],
+        lead: 6,
+        patience: 1,
+        then: Ending::Abandons,
+    };
+    let acts = vec![
+        (0, Act::Drain(late)),
+        (1, Act::Uncordon(vec![1])),
+        (3, drain(Drainer::Patient, 0, 40, Ending::Returns)),
+        (30, Act::Kept("db", 2)),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// The replacement is ready for a second, in which the first hook is called.
+pub(super) fn replacement_crashes_as_the_hook_is_called() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        delay: Duration::from_secs(6),
+        ..plain_hook("web1", Outcome::Succeeds)
+    };
+    let first = plain_hook("web0", Outcome::FailsOnce);
+    let web = App {
+        hooks: vec![first, hook],
+        ..slow_app("web", 8)
+    };
+    let acts = vec![
+        (
+            0,
+            Act::Crash {
+                app: "web",
+                after: 1,
+                seconds: 20,
+            },
+        ),
+        (0, drain(Drainer::Patient, 0, 60, Ending::Returns)),
+        (50, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![web], acts)
+}
+
+/// One drainer evicts from a node in service just as another cordons it.
+pub(super) fn node_is_cordoned_during_an_eviction() -> Story {
+    let late = Drain {
+        by: Drainer::Patient,
+        nodes: vec![0],
+        lead: 6,
+        patience: 40,
+        then: Ending::Abandons,
+    };
+    let acts = vec![
+        (0, Act::Drain(late)),
+        (1, Act::Uncordon(vec![0])),
+        (6, drain(Drainer::Eks, 0, 40, Ending::Abandons)),
+        (40, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(
+        Room::Plenty,
+        ["a", "b", "c", "d", "e", "f"]
+            .map(|name| app(name, &[0, 0]))
+            .into(),
+        acts,
+    )
 }

@@ -458,3 +458,33 @@ pub(super) fn recorder_is_killed_when_it_sees_a_late_cordon() -> Story {
     ];
     story(Room::Plenty, vec![slow_app("web", 45)], acts)
 }
+
+/// One surge is aborted after its drainer has gone. The other pod is the last replica until that is evident.
+pub(super) fn sibling_is_left_to_a_drainer_that_has_gone() -> Story {
+    let web = App {
+        hooks: vec![plain_hook("web0", Outcome::Succeeds)],
+        ..app("web", &[0, 1])
+    };
+    let acts = vec![
+        (0, Act::AddNode(2)),
+        (0, Act::Quota(true)),
+        (2, drain(Drainer::Patient, 1, 13, Ending::Abandons)),
+        (6, drain(Drainer::Patient, 0, 100, Ending::Abandons)),
+        (90, Act::Has { node: 0, pods: 0 }),
+        (90, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![web], acts)
+}
+
+/// Nobody can evict a pod with two PDBs, so the drain is stuck in any case. The database serves meanwhile.
+pub(super) fn last_replica_stays_for_a_surge_that_is_queued_for_good() -> Story {
+    let web = App {
+        budget: Budget::Two,
+        ..app("web", &[0, 0])
+    };
+    let acts = vec![
+        (0, drain(MAINTENANCE, 0, 45, Ending::Returns)),
+        (44, Act::StayedUp("db")),
+    ];
+    story(Room::Plenty, vec![web, App::database(Place::Anywhere)], acts)
+}

@@ -174,6 +174,7 @@ impl Judge<'_> {
             first_of([
                 (self.facts.is_doomed(pod, loss.change.seen), "spot notice"),
                 (self.got_slot_unready(loss), "unready when its hook began"),
+                (self.was_overbooked(loss), "reviews at two replicas"),
             ])
         };
         let otherwise = format!("{} went out of service while {others} others served", name(pod));
@@ -185,6 +186,26 @@ impl Judge<'_> {
                 &otherwise,
             );
         }
+    }
+
+    /// Whether two replicas of the bridge each let a sibling go at the same instant, during the pod's hand-over.
+    fn was_overbooked(&self, loss: &Loss<'_>) -> bool {
+        let passes: Vec<_> = self
+            .losses
+            .iter()
+            .filter(|one| {
+                one.app.name == loss.app.name && (loss.began..loss.change.seen).contains(&one.change.seen)
+            })
+            .filter_map(|one| {
+                Some((
+                    one.change.seen,
+                    self.trial.stage.passed_by(uid(&one.change.object))?,
+                ))
+            })
+            .collect();
+        passes
+            .windows(2)
+            .any(|two| two[1].0 <= two[0].0 + INSTANT && two[0].1 != two[1].1)
     }
 
     /// Whether a fault came between the slot and the call, and the pod recovered meanwhile. The call may have been sent before.

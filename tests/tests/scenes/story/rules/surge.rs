@@ -144,9 +144,12 @@ impl<'a> Surge<'a> {
     fn had_other_at_call(&self) -> bool {
         let calls = self.judge.trial.history.calls_of(self.pod);
         calls.iter().any(|call| {
-            let mut states = self.states.iter();
-            let then = states.find(|(_, until)| *until >= self.judge.blind_since(call.at.time));
-            call.at.time >= self.asked && then.is_some_and(|(state, _)| self.serving(state) > 0)
+            let states = self.judge.trial.history.states(
+                "Pod",
+                self.judge.blind_since(call.at.time),
+                call.at.revision + 1,
+            );
+            call.at.time >= self.asked && states.iter().any(|(state, _)| self.serving(state) > 0)
         })
     }
 
