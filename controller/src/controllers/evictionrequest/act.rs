@@ -207,7 +207,9 @@ impl RequestWriter {
             return EvictionOutcome::PodGone;
         }
         let refusal = Refusal::from_error(&error, budgets);
-        if refusal.reason == Reason::Budget && HandOver::of(&self.context.stores, pod).may_keep_unready() {
+        if Reason::is_by_budget(refusal.reason.as_str())
+            && HandOver::of(&self.context.stores, pod).may_keep_unready()
+        {
             match Box::pin(self.delete_handed_over(request, pod)).await {
                 Ok(true) => return EvictionOutcome::Accepted,
                 Ok(false) => {}

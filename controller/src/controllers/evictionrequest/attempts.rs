@@ -22,6 +22,8 @@ use crate::runtime::backoff::backoff;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay after a refusal.
 const LONGEST_DELAY: Duration = Duration::from_mins(15);
+/// How often a request checks whether PDBs are watched again, which no change announces. That makes no call.
+const WATCH_POLL: Duration = Duration::from_secs(10);
 
 /// Whether and when to call the eviction API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,8 +73,15 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
         .blocked
         .as_ref()
         .is_some_and(|blocked| Reason::is_by_budget(&blocked.reason));
-    if !was_by_budget || pod.unwatched_budgets.is_some() {
+    if !was_by_budget {
         return due(next, now, None);
+    }
+    if pod.unwatched_budgets.is_some() {
+        return due(
+            now.checked_add(WATCH_POLL).map_or(next, |at| at.min(next)),
+            now,
+            None,
+        );
     }
     // As long as the budgets stay as they were at the last attempt, so does its result.
     let has_changed = snapshot

@@ -54,6 +54,8 @@ pub(crate) const NAMED: &[Named] = named![
     outages::maintenance_is_deleted_while_the_controller_is_gone,
     outages::second_drain_while_the_controller_is_cut_off,
     outages::nobody_leads,
+    outages::only_member_hands_over_during_a_relist_of_budgets,
+    outages::budget_opens_after_its_relist,
     outages::one_replica_cannot_read_the_lease,
     outages::node_after_that_of_the_server,
     outages::server_never_returns,

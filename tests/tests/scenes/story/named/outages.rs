@@ -2,7 +2,7 @@
 
 use super::{MAINTENANCE, app, drain, member, slow_app, story};
 use crate::scenes::plot::{Drainer, plain_hook};
-use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Outcome, Place, Room};
+use crate::scenes::scene::{Action, Amount, App, Budget, Hook, Kind, Outcome, Place, Room};
 use crate::scenes::story::{Act, Calls, Ending, Fault, Story};
 
 /// Pods whose hook blocks for ever. They are several, so that each replica gets reviews.
@@ -279,4 +279,64 @@ pub(super) fn second_drain_while_the_controller_is_cut_off() -> Story {
         (170, Act::Has { node: 1, pods: 0 }),
     ];
     story(Room::Plenty, vec![held(), app("web", &[1])], acts)
+}
+
+/// The eviction API rejects the pod that its hook has made unready. It must not stay down until the PDBs are cached again.
+pub(super) fn only_member_hands_over_during_a_relist_of_budgets() -> Story {
+    let hook = Hook {
+        ends_readiness: true,
+        ..plain_hook("db0", Outcome::Succeeds)
+    };
+    let db = App {
+        budget: Budget::MaxUnavailable(Amount::Pods(1)),
+        ..member("db", &[0], hook)
+    };
+    let acts = vec![
+        (
+            0,
+            Act::Fault(Fault::Relist {
+                resource: "poddisruptionbudgets",
+                seconds: 60,
+            }),
+        ),
+        (20, drain(MAINTENANCE, 0, 60, Ending::Returns)),
+        (
+            50,
+            Act::WasDown {
+                app: "db",
+                at_most: 10,
+            },
+        ),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// The eviction was last rejected while no PDB was known. It must not wait for the end of its backoff.
+pub(super) fn budget_opens_after_its_relist() -> Story {
+    let db = App {
+        kind: Kind::StatefulSet,
+        budget: Budget::MaxUnavailable(Amount::Pods(1)),
+        ..app("db", &[0, 1])
+    };
+    let acts = vec![
+        (
+            0,
+            Act::Unready {
+                app: "db",
+                node: 1,
+                seconds: 160,
+            },
+        ),
+        (
+            0,
+            Act::Fault(Fault::Relist {
+                resource: "poddisruptionbudgets",
+                seconds: 150,
+            }),
+        ),
+        (2, drain(MAINTENANCE, 0, 200, Ending::Returns)),
+        (155, Act::Has { node: 0, pods: 1 }),
+        (170, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
 }
