@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Lifetime, Neighbour, Options, Process, argo_rollouts};
+use drydock_tests::cluster::{Component, Lifetime, Neighbour, Options, Process, argo_rollouts};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -19,14 +19,18 @@ use crate::plugin::Plugin;
 /// Installs Argo's CRDs, and starts its controller. Dropping the result ends it.
 pub(super) async fn start_argo(cluster: &Cluster) -> Result<Process> {
     let (built, admin) = (argo_rollouts().await?, cluster.kubectl());
-    Neighbour::install_crds(cluster.control_plane(), &built.join("crds")).await?;
+    let plane = cluster.control_plane();
+    Neighbour::install_crds(plane, &built.join("crds")).await?;
+    // It learns of new kinds only every 30 s, and does not retry a PDB that it could not compute.
+    plane.kill_component(Component::ControllerManager);
+    plane.start_component(Component::ControllerManager).await?;
     let mut command = Command::new(built.join("rollouts-controller"));
     // Its two servers would listen on every address. With invalid ports it logs an error, and works without them.
     command
         .args(["--leader-elect=false", "--metricsPort=-1", "--healthzPort=-1"])
         .env_clear()
         .env("KUBECONFIG", &admin.kubeconfig);
-    let folder = cluster.control_plane().folder().path();
+    let folder = plane.folder().path();
     Process::spawn(command, "argo-rollouts", folder, Lifetime::WithParent)
 }
 
