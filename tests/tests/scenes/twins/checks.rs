@@ -232,9 +232,12 @@ fn own_length(twin: &Twin<'_>, outage: &Outage) -> Duration {
             .history
             .first(&one.object, |it| node_of(&it.object).is_some())?;
         let node = node_of(&bound.object);
-        let returned = nodes
+        let mut own: Vec<_> = nodes
             .iter()
-            .find(|it| Some(name(&it.object)) == node && !is_marked(&it.object))?;
+            .filter(|it| Some(name(&it.object)) == node && it.seen <= bound.seen)
+            .collect();
+        own.dedup_by_key(|it| is_marked(&it.object));
+        let returned = own.pop().filter(|it| !is_marked(&it.object))?;
         // A wait for another pod to make room may be Drydock's fault.
         let made_room = |it: &Event| {
             it.is_removal && node_of(&it.object) == node && (returned.seen..=bound.seen).contains(&it.seen)
@@ -402,13 +405,13 @@ impl Judge<'_> {
         let database = plot.scene.database().filter(|_| app.tie.is_some());
         let mut needed = database.into_iter().chain([app]);
         // A drain that is stuck ends at no time that could be compared.
-        let is_stuck = self
-            .ours
-            .facts
-            .borrow()
-            .end
-            .as_ref()
-            .is_none_or(|end| !end.left.is_empty());
+        let is_stuck = [self.ours, self.theirs].iter().any(|twin| {
+            twin.facts
+                .borrow()
+                .end
+                .as_ref()
+                .is_none_or(|end| !end.left.is_empty())
+        });
         if needed.any(|one| self.awaits_node(one) && (is_stuck || self.may_leave_first(one)))
             || self.ours.replicas(app) == 0
             || self.outlasts_guess(app)

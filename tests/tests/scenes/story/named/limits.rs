@@ -382,3 +382,27 @@ pub(super) fn node_is_cordoned_during_an_eviction() -> Story {
         acts,
     )
 }
+
+/// By the cache, the pod is still unready, so it leaves as it would without Drydock.
+pub(super) fn recovery_is_hidden_by_a_late_watch() -> Story {
+    let acts = vec![
+        (
+            0,
+            Act::Unready {
+                app: "web",
+                node: 0,
+                seconds: 5,
+            },
+        ),
+        (
+            2,
+            Act::Fault(Fault::Lag {
+                resource: "pods",
+                seconds: 30,
+            }),
+        ),
+        (12, drain(Drainer::Patient, 0, 30, Ending::Returns)),
+        (40, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![app("web", &[0])], acts)
+}

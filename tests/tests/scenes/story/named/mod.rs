@@ -84,6 +84,7 @@ pub(crate) const NAMED: &[Named] = named![
     limits::both_replicas_pass_evictions_during_a_hand_over,
     limits::replacement_crashes_as_the_hook_is_called,
     limits::node_is_cordoned_during_an_eviction,
+    limits::recovery_is_hidden_by_a_late_watch,
     limits::crash_after_a_deploy_under_a_cordon,
     limits::hook_blocks_a_pod_that_stayed_detached,
     regressions::hook_times_out_on_the_only_member,

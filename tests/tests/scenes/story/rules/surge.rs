@@ -180,12 +180,16 @@ impl<'a> Surge<'a> {
         })
     }
 
-    /// A pod that is not ready at its turn is not surged.
+    /// A pod that is not ready at its turn is not surged. A watch that is behind may still show it so.
     fn was_unready(&self) -> bool {
-        let later = self
-            .states
+        let lags = self
+            .judge
+            .facts
+            .lags
             .iter()
-            .filter(|(_, until)| *until + BLIND >= self.asked);
+            .filter(|lag| lag.contains(&self.asked));
+        let since = lags.map(|lag| lag.start).fold(self.asked - BLIND, Instant::min);
+        let later = self.states.iter().filter(|(_, until)| *until >= since);
         later
             .filter_map(|(state, _)| state.get(uid(self.pod)))
             .any(|pod| !serves(pod))
