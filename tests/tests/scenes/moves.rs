@@ -17,7 +17,7 @@ use crate::fixture::{
 /// The group of the callers whose evictions no webhook reviews.
 pub(crate) const UNREVIEWED: &str = "unreviewed";
 const USER: &str = "drainer";
-/// As its chart installs it. On a node that was cordoned already, nothing else shows who drains.
+/// The default service account of the spot handler. On a node that was cordoned already, nothing else shows who drains.
 const HANDLER: &str = "system:serviceaccount:kube-system:aws-node-termination-handler";
 
 /// What a drainer writes into the spec of a node.

@@ -21,7 +21,7 @@ pub(super) async fn start_argo(cluster: &Cluster) -> Result<Process> {
     let (built, admin) = (argo_rollouts().await?, cluster.kubectl());
     let plane = cluster.control_plane();
     Neighbour::install_crds(plane, &built.join("crds")).await?;
-    // It learns of new kinds only every 30 s, and does not retry a PDB that it could not compute.
+    // kube-controller-manager learns of new kinds only every 30 s, and does not retry a PDB that it could not compute.
     plane.kill_component(Component::ControllerManager);
     plane.start_component(Component::ControllerManager).await?;
     let mut command = Command::new(built.join("rollouts-controller"));

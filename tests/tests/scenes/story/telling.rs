@@ -244,7 +244,7 @@ impl<'a> Narrator<'a> {
             }
             Act::Scale { app, replicas } => self.scale(app, replicas).await?,
             Act::Annotate(app, name, value) => self.annotate(app, name, value).await?,
-            Act::Fault(fault) => self.suffer(fault, inject).await?,
+            Act::Fault(fault) => self.inject_fault(fault, inject).await?,
             Act::Has { node, pods } => {
                 let (state, node) = (trial.history.present(), trial.node_name(node));
                 let own = state
@@ -274,7 +274,7 @@ impl<'a> Narrator<'a> {
         Ok(())
     }
 
-    async fn suffer(&self, fault: Fault, inject: &impl AsyncFn(Fault) -> Result<()>) -> Result<()> {
+    async fn inject_fault(&self, fault: Fault, inject: &impl AsyncFn(Fault) -> Result<()>) -> Result<()> {
         let (index, began) = (self.facts.borrow().faults.len(), Instant::now());
         self.facts.borrow_mut().faults.push(Period::begin());
         inject(fault).await?;

@@ -215,7 +215,7 @@ fn graces(twin: &Twin<'_>, app: &App, vanishes: Instant) -> Vec<Duration> {
 }
 
 /// The length of an outage, without the time that Kubernetes took to schedule a pod after an uncordon. That depends on the load.
-fn own_length(twin: &Twin<'_>, outage: &Outage) -> Duration {
+fn length_without_scheduling(twin: &Twin<'_>, outage: &Outage) -> Duration {
     let during = |kind| {
         let mut events = twin.trial.history.changes(kind);
         events.retain(|one| outage.since < one.seen && outage.until.is_none_or(|end| one.seen <= end));
@@ -437,9 +437,12 @@ impl Judge<'_> {
         };
         let ours: Duration = ours
             .iter()
-            .map(|outage| own_length(self.ours, outage).saturating_sub(in_hooks(outage)))
+            .map(|outage| length_without_scheduling(self.ours, outage).saturating_sub(in_hooks(outage)))
             .sum();
-        let theirs: Duration = theirs.iter().map(|outage| own_length(self.theirs, outage)).sum();
+        let theirs: Duration = theirs
+            .iter()
+            .map(|outage| length_without_scheduling(self.theirs, outage))
+            .sum();
         // The change finds the twins at different steps, and can prolong an outage in one alone.
         let by_change = match plot.change {
             Change::Readiness { .. } | Change::Room | Change::Policy | Change::AbsentServer => WHILE + RETRY,

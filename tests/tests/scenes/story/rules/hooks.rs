@@ -79,12 +79,9 @@ impl Judge<'_> {
             .members(loss.app)
             .len();
         // No group binds an eviction that the bridge passes by design, and the call had been made by then.
-        let passed = self.losses.iter().filter(|one| {
-            let Change { object, seen, .. } = &one.change;
-            one.app.name == loss.app.name
-                && (at..loss.change.seen).contains(seen)
-                && self.unprotected(object, *seen).is_some()
-        });
+        let passed = self
+            .lost_during(loss)
+            .filter(|one| self.unprotected(&one.change.object, one.change.seen).is_some());
         let holds = others + passed.count() + hook.slots(members.max(wanted + 1)) >= wanted;
         let excuse = || {
             let gives_up = hook.group.is_none() && !hook.blocks;

@@ -27,14 +27,10 @@ impl Judge<'_> {
             return;
         }
         let is_asked = |other: &Value, at| self.facts.is_asked(trial, other, at, Duration::ZERO);
-        let last_change = |one: &Value, at| {
-            let mut changes = self.pods.iter();
-            changes.rfind(|change| change.seen <= at && uid(&change.object) == uid(one))
-        };
         let before = trial.history.at("Pod", revision(pod));
         let mut neighbors = trial.surged_neighbors(&before, pod);
         neighbors.retain(|other| {
-            let later = last_change(other, at + LEAVING);
+            let later = self.last_change(other, at + LEAVING);
             serves(other)
                 && is_asked(other, at)
                 && is_asked(other, at + LEAVING)
@@ -43,7 +39,7 @@ impl Judge<'_> {
         let has_budget = |other: &&Value| trial.app_of(other).is_some_and(|its| its.budget != Budget::None);
         // The original pods were ready before their first change was seen.
         let seemed_unready = |one: &Value| {
-            let known = last_change(one, self.instant_before(at));
+            let known = self.last_change(one, self.instant_before(at));
             known.map_or_else(
                 || trial.originals().get(uid(one)).is_none(),
                 |change| !serves(&change.object),

@@ -174,7 +174,7 @@ impl Judge<'_> {
             first_of([
                 (self.facts.is_doomed(pod, loss.change.seen), "spot notice"),
                 (self.got_slot_unready(loss), "unready when its hook began"),
-                (self.was_overbooked(loss), "reviews at two replicas"),
+                (self.both_replicas_passed(loss), "reviews at two replicas"),
             ])
         };
         let otherwise = format!("{} went out of service while {others} others served", name(pod));
@@ -188,14 +188,23 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether two replicas of the bridge each let a sibling go at the same instant, during the pod's hand-over.
-    fn was_overbooked(&self, loss: &Loss<'_>) -> bool {
-        let passes: Vec<_> = self
-            .losses
+    fn last_change(&self, pod: &Value, at: Instant) -> Option<&Change> {
+        let mut changes = self.pods.iter();
+        changes.rfind(|change| change.seen <= at && uid(&change.object) == uid(pod))
+    }
+
+    /// What the same app lost between the call of a hook and its effect.
+    fn lost_during(&self, loss: &Loss<'_>) -> impl Iterator<Item = &Loss<'_>> {
+        let (app, time) = (loss.app.name, loss.began..loss.change.seen);
+        self.losses
             .iter()
-            .filter(|one| {
-                one.app.name == loss.app.name && (loss.began..loss.change.seen).contains(&one.change.seen)
-            })
+            .filter(move |one| one.app.name == app && time.contains(&one.change.seen))
+    }
+
+    /// Whether two replicas of the bridge each let a sibling go at the same instant, during the pod's hand-over.
+    fn both_replicas_passed(&self, loss: &Loss<'_>) -> bool {
+        let passes: Vec<_> = self
+            .lost_during(loss)
             .filter_map(|one| {
                 Some((
                     one.change.seen,
@@ -221,10 +230,7 @@ impl Judge<'_> {
         });
         changes.dedup_by_key(|one| has_slot(one));
         changes.pop().filter(has_slot).is_some_and(|slot| {
-            let then = self
-                .pods
-                .iter()
-                .rfind(|one| one.seen <= slot.seen && uid(&one.object) == pod);
+            let then = self.last_change(&loss.change.object, slot.seen);
             then.is_some_and(|one| !serves(&one.object))
                 && self
                     .facts
