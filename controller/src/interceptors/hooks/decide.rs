@@ -44,7 +44,9 @@ pub(super) fn decide(view: View<'_>) -> Decision {
         by_uid: view.members.iter().map(|one| (one.uid.as_str(), one)).collect(),
         decision: Decision::default(),
     };
-    let stored = slots(view.hook).iter();
+    let stored = slots(view.hook)
+        .iter()
+        .filter(|slot| !view.unconfirmed.contains(&slot.uid));
     round.decision.slots = stored.filter_map(|slot| round.advance(slot.clone())).collect();
     round.admit();
     round.unlock();

@@ -1,6 +1,6 @@
 //! What the leader remembers about a hook between reconciles. Losing it costs calls, and may repeat a POST.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ pub(super) struct Memory {
     pub(super) of_generation: Generation,
     /// Calls of pods, and Jobs that could not be created, by the UID of the pod.
     pub(super) attempts: HashMap<String, Attempt>,
+    /// The UIDs of the pods that may have a stored slot, but whose PDB has not confirmed it. Nothing was started for them.
+    pub(super) unconfirmed: HashSet<String>,
 }
 
 /// What depends on the hook's spec.

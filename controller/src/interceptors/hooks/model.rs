@@ -1,6 +1,6 @@
 //! What the decision about one hook takes and returns.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use drydock_client::evictionhook::{EvictionHook, Slot};
 use drydock_client::reason::Reason;
@@ -18,6 +18,8 @@ use crate::last_checks::Stay;
 pub(super) struct View<'a> {
     /// Its status has the slots.
     pub(super) hook: &'a EvictionHook,
+    /// The UIDs of the pods whose slots are void, since their [`Need`] was not confirmed.
+    pub(super) unconfirmed: &'a HashSet<String>,
     pub(super) selection: &'a Selection,
     pub(super) members: &'a [Member],
     /// Those of the other acting hooks of the namespace.
@@ -83,6 +85,14 @@ pub(super) struct Claim {
     pub(super) budget: String,
     /// The UID of the pod.
     pub(super) pod: String,
+}
+
+/// What a PDB must still allow once a new slot is stored. Only from then on do other evictions respect the pod's [`Claim`].
+#[derive(Debug)]
+pub(super) struct Need {
+    pub(super) claim: Claim,
+    /// The pod's own disruption, and those of the claims ahead of it.
+    pub(super) disruptions: usize,
 }
 
 /// The unfinished request of a pod.
@@ -207,6 +217,8 @@ pub(super) struct Decision {
     pub(super) slots: Vec<Slot>,
     /// Of the pods that have these slots.
     pub(super) claims: Vec<Claim>,
+    /// Of the pods whose first call or Job is among the effects.
+    pub(super) needs: Vec<Need>,
     /// How many pods wait for a slot.
     pub(super) waiting: usize,
     /// These and all that follows hold only once the slots are stored.

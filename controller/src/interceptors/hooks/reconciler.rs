@@ -275,7 +275,7 @@ impl Pass<'_> {
             Some(condition) => drop(set_condition(&mut status.conditions, condition)),
             None => status.conditions.retain(|condition| condition.type_ != ORDERED),
         }
-        self.store(status).await?;
+        self.store_and_confirm(status, &mut decision, &observed).await?;
         self.publish(&decision, &observed);
         self.act(&decision, &observed).await;
         for (uid, verdict) in decision.verdicts {
@@ -385,7 +385,10 @@ impl Pass<'_> {
         let owners: HashSet<_> = owners
             .chain(members.iter().map(|one| one.owner.as_str()))
             .collect();
-        let replicas = of.replicas.of(&self.key.0, |uid| owners.contains(uid));
+        // A slot awaits a ready pod, which may get the hook's labels only then.
+        let is_awaited =
+            |pod: &Pod| selection.selects(pod.labels()) || (!slots(&hook).is_empty() && !pod.is_ready());
+        let replicas = of.replicas.of(&self.key.0, &owners, is_awaited);
         let escalations = self
             .turns
             .values()
@@ -404,6 +407,7 @@ impl Pass<'_> {
                 decide(View {
                     claims,
                     hook: &hook,
+                    unconfirmed: &memory.unconfirmed,
                     selection,
                     members,
                     replicas: &replicas,
@@ -501,6 +505,8 @@ impl Pass<'_> {
         context.report_status_write(&*hook, &written);
         self.memory.newest(cached(written?));
         self.memory.written_at = Some(now);
+        // No earlier write can land after this one.
+        self.memory.unconfirmed.clear();
         for condition in status
             .conditions
             .iter()

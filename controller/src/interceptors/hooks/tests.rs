@@ -287,6 +287,28 @@ async fn a_job_that_cannot_be_created_fails_the_attempt() {
 }
 
 #[tokio::test]
+async fn a_slot_that_appears_after_a_failed_write_needs_its_pdb_unless_another_leader_wrote_it() {
+    for (code, reason, is_kept) in [(504, "Timeout", false), (409, "Conflict", true)] {
+        let mut scene = Scene::new();
+        scene.budget("pdb", 2, 1);
+        scene.reconcile("db").await;
+        let _verdict = scene.request("db-0", &[DB], &json!({})).await;
+        scene.serve("evictionhooks/db", failure(code, reason, "no", json!({})).1);
+        scene.reconcile("db").await;
+        scene.budget("pdb", 1, 1);
+        assert!(scene.reconcile("db").await.is_empty());
+        let late = json!({"metadata": {"resourceVersion": "9"}, "status": {"slots": [slot(&json!({}))]}});
+        scene.hook("db", &late);
+        let has_job = scene.reconcile("db").await.contains(&"POST jobs".to_owned());
+        assert_eq!(
+            (has_job, slots(&scene.stored("db")).len()),
+            (is_kept, is_kept.into()),
+            "{code}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn two_hooks_do_not_spend_the_same_disruption() {
     let mut scene = Scene::new();
     scene.budget("pdb", 2, 1);

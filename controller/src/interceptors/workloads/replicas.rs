@@ -3,7 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
+use drydock_drain::hooks::group;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, Raise, STATEFUL_SET_INTERCEPTOR};
+use kube::api::ObjectMeta;
 
 use super::cluster::Cluster;
 use super::ends::End;
@@ -24,24 +26,45 @@ impl Replicas {
         self.0.get_or_init(|| Arc::clone(cluster));
     }
 
-    /// How many pods those workloads of a namespace whose UID is wanted have without a surge, by UID.
-    pub fn of(&self, namespace: &str, is_wanted: impl Fn(&str) -> bool) -> HashMap<String, usize> {
+    /// How many pods each of these owners of a hook's pods has without a surge, by UID.
+    ///
+    /// A deploy moves replicas to a ReplicaSet that may have no pod yet. They count for the largest of the given ReplicaSets
+    /// until that one is given too, or has pods that the hook does not await.
+    pub fn of(
+        &self,
+        namespace: &str,
+        owners: &HashSet<&str>,
+        is_awaited: impl Fn(&Pod) -> bool,
+    ) -> HashMap<String, usize> {
         let Some(cluster) = self.0.get() else {
             return HashMap::new();
         };
-        let (replica_sets, stateful_sets) = (&cluster.replica_sets, &cluster.stateful_sets);
-        let mut all = desired(
-            cluster,
-            &replica_sets.in_namespace(namespace),
-            &is_wanted,
-            |set| set.replicas,
-        );
-        all.extend(desired(
-            cluster,
-            &stateful_sets.in_namespace(namespace),
-            &is_wanted,
-            |set| set.replicas,
-        ));
+        let given = |of: &ObjectMeta| of.uid.clone().filter(|uid| owners.contains(uid.as_str()));
+        let mut all = HashMap::new();
+        for set in cluster.stateful_sets.in_namespace(namespace) {
+            all.extend(given(&set.metadata).map(|uid| (uid, desired(cluster, &set, set.facts.replicas))));
+        }
+        let mut revisions: HashMap<_, Vec<_>> = HashMap::new();
+        for set in cluster.replica_sets.in_namespace(namespace) {
+            if let Some(uid) = given(&set.metadata) {
+                let replicas = desired(cluster, &set, set.facts.replicas);
+                revisions
+                    .entry(Key::of_controller(&*set))
+                    .or_default()
+                    .push((replicas, uid));
+            }
+        }
+        let is_outside = |pod: &Pod| {
+            let is_given = group::owner(&pod.metadata).is_some_and(|uid| owners.contains(&*uid));
+            !is_given && !is_awaited(pod) && !pod.is_terminal() && !pod.is_terminating()
+        };
+        for (key, mut sets) in revisions {
+            let counted = sets.iter().map(|(replicas, _)| replicas).sum();
+            if let Some((key, (largest, _))) = key.zip(sets.iter_mut().max()) {
+                *largest += uncounted(cluster, &key, counted, is_outside);
+            }
+            all.extend(sets.into_iter().map(|(replicas, uid)| (uid, replicas)));
+        }
         all
     }
 
@@ -140,25 +163,33 @@ impl Surging for Cluster {
     }
 }
 
-fn desired<F: Facts>(
-    cluster: &Cluster,
-    all: &[Arc<Slim<F>>],
-    is_wanted: impl Fn(&str) -> bool,
-    replicas: fn(&F) -> usize,
-) -> HashMap<String, usize> {
-    let wanted = all.iter().filter_map(|one| {
-        let uid = one.metadata.uid.as_ref().filter(|uid| is_wanted(uid))?;
-        if one.metadata.deletion_timestamp.is_some() {
-            return Some((uid.clone(), 0));
-        }
-        let targets = [Some(Key::of(&**one)), Key::of_controller(&**one)];
-        let autoscalers = cluster.autoscalers.index.get(targets.iter().flatten());
-        let unraised = autoscalers
-            .iter()
-            .filter_map(|hpa| Some(Raise::of(&hpa.metadata)?.replicas));
-        Some((uid.clone(), unraised.fold(replicas(&one.facts), usize::min)))
-    });
-    wanted.collect()
+/// The replicas of a ReplicaSet or StatefulSet without a surge.
+fn desired<F: Facts>(cluster: &Cluster, set: &Slim<F>, replicas: usize) -> usize {
+    if set.metadata.deletion_timestamp.is_some() {
+        return 0;
+    }
+    let targets = [Some(Key::of(set)), Key::of_controller(set)];
+    unraised(cluster, targets.iter().flatten(), replicas)
+}
+
+fn unraised<'a>(cluster: &Cluster, targets: impl IntoIterator<Item = &'a Key>, replicas: usize) -> usize {
+    let autoscalers = cluster.autoscalers.index.get(targets);
+    let before = autoscalers
+        .iter()
+        .filter_map(|hpa| Some(Raise::of(&hpa.metadata)?.replicas));
+    before.fold(replicas, usize::min)
+}
+
+/// How many replicas a Deployment or Rollout wants beyond the `counted` ones and its pods outside the group.
+fn uncounted(cluster: &Cluster, key: &Key, counted: usize, is_outside: impl Fn(&Pod) -> bool) -> usize {
+    let owner = cluster
+        .owner(key)
+        .filter(|one| one.metadata.deletion_timestamp.is_none());
+    let wanted = owner.map_or(0, |one| unraised(cluster, [key], one.facts.replicas));
+    match wanted.saturating_sub(counted) {
+        0 => 0,
+        more => more.saturating_sub(cluster.pods(key).iter().filter(|pod| is_outside(pod)).count()),
+    }
 }
 
 #[cfg(test)]

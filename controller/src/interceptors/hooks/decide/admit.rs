@@ -337,12 +337,18 @@ impl<'a> Round<'a> {
     }
 
     fn grant(&mut self, admission: &mut Admission<'a>, member: &'a Member) {
+        let need = self.need(member, &admission.claims);
         // The slot is counted even while the pod is unevaluated, so that no pod behind it is evaluated in vain.
         admission.group.take(&member.of_group(), "has a slot");
         admission.claims.add(claims_of(member));
         let slot = self.new_slot(&admission.group, member);
         match self.start(slot, member) {
-            Some(slot) => self.decision.slots.push(slot),
+            Some(slot) => {
+                self.decision
+                    .needs
+                    .extend(need.filter(|_| attempt::is_acting(&slot)));
+                self.decision.slots.push(slot);
+            }
             None => admission.passed_over.push((member, false)),
         }
     }

@@ -10,7 +10,7 @@ use drydock_drain::hooks::acts;
 
 use super::Round;
 use crate::controllers::evictionrequest::budget::Budget;
-use crate::interceptors::hooks::model::{Claim, Health, Member};
+use crate::interceptors::hooks::model::{Claim, Health, Member, Need};
 
 /// The UIDs of the pods that have a claim, by the name of the PDB.
 #[derive(Default)]
@@ -59,14 +59,27 @@ impl Round<'_> {
         holders.flat_map(claims_of).collect()
     }
 
-    /// Why the action must not start yet. That goes for a wait too: at a closed PDB, the pod could get new work afterwards.
-    pub(super) fn closed_budget(&self, member: &Member, claims: &Claims) -> Option<(Reason, String)> {
+    fn waits_for_budget(&self, member: &Member) -> bool {
         let request = &member.request;
         let goes_regardless = request.is_escalated || request.half_time.is_some();
-        if self.view.hook.spec.action_name().is_none() || request.will_surge || goes_regardless {
+        self.view.hook.spec.action_name().is_some() && !request.will_surge && !goes_regardless
+    }
+
+    /// What the pod's call or Job needs of its PDB, beside these claims.
+    pub(super) fn need(&self, member: &Member, claims: &Claims) -> Option<Need> {
+        let claim = claims_of(member).pop()?;
+        (acts(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| Need {
+            disruptions: claims.ahead_of(member, &claim.budget) + 1,
+            claim,
+        })
+    }
+
+    /// Why the action must not start yet. That goes for a wait too: at a closed PDB, the pod could get new work afterwards.
+    pub(super) fn closed_budget(&self, member: &Member, claims: &Claims) -> Option<(Reason, String)> {
+        if !self.waits_for_budget(member) {
             return None;
         }
-        if request.awaits_drain && acts(&self.view.hook.spec) {
+        if member.request.awaits_drain && acts(&self.view.hook.spec) {
             let message =
                 "The hook starts when the node is drained. A DaemonSet's pod is not evicted before.";
             return Some((Reason::DaemonSetPod, message.to_owned()));

@@ -1,20 +1,22 @@
 //! The reads that a decision needs: the hook's own expressions, and before an action starts, earlier waits and the PDB.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
+use drydock_client::evictionhook::EvictionHookStatus;
 use drydock_drain::hooks::{acts, slots};
 use futures_util::future::join_all;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use super::Pass;
+use super::{CONFLICT_DELAY, Pass};
 use crate::cache::pod::Pod;
+use crate::controllers::evictionrequest::budget::Budget;
 use crate::controllers::evictionrequest::observe::budget_of;
-use crate::interceptors::hooks::model::{Decision, Member};
+use crate::interceptors::hooks::model::{Decision, Member, Need};
 use crate::interceptors::hooks::observe::Observed;
 use crate::last_checks::WayOut;
-use crate::runtime::api::call;
+use crate::runtime::api::{Error, call};
 
 /// How many pods one reconcile evaluates, so that a large hook does not keep a worker from the others.
 const MAX_EVALUATIONS: usize = 16;
@@ -56,6 +58,7 @@ impl Pass<'_> {
     pub(super) fn starting(&self, decision: &Decision) -> HashSet<String> {
         let stored: HashSet<_> = slots(&self.hook)
             .iter()
+            .filter(|slot| !self.memory.unconfirmed.contains(&slot.uid))
             .map(|slot| (&slot.uid, &slot.request_uid))
             .collect();
         let new = decision
@@ -104,16 +107,69 @@ impl Pass<'_> {
         let [cached] = member.budgets.as_mut_slice() else {
             return false;
         };
-        let host = self.of.actor.context.clients.host.clone();
-        let api: Api<PodDisruptionBudget> = Api::namespaced(host, pod.namespace());
-        // The controller has no permission to get one.
-        let named = ListParams::default().fields(&format!("metadata.name={}", cached.name));
-        let listed = call(api.list(&named)).await;
-        let mut current = listed.iter().flatten().map(|budget| budget_of(budget, pod));
-        let Some(lower) = current.find(|budget| budget.places() < cached.places()) else {
+        let current = self.read_budget(&cached.name, pod).await;
+        let Some(lower) = current.filter(|budget| budget.places() < cached.places()) else {
             return false;
         };
         *cached = lower;
         true
+    }
+
+    /// Stores the slots, and keeps a pod from starting if another eviction has taken its disruption meanwhile. The next decision
+    /// frees that slot.
+    pub(super) async fn store_and_confirm(
+        &mut self,
+        status: EvictionHookStatus,
+        decision: &mut Decision,
+        observed: &Observed,
+    ) -> Result<(), Error> {
+        if let Err(error) = self.store(status).await {
+            // After any other error, the slots may be stored all the same.
+            if !error.is_conflict() {
+                let pods = decision.needs.iter().map(|need| need.claim.pod.clone());
+                self.memory.unconfirmed.extend(pods);
+            }
+            return Err(error);
+        }
+        let lost = self.unmet(&decision.needs, observed).await;
+        decision.effects.retain(|(uid, _)| !lost.contains(uid));
+        decision.happenings.retain(|(uid, ..)| !lost.contains(uid));
+        decision.verdicts.retain(|uid, _| !lost.contains(uid));
+        self.next
+            .extend((!lost.is_empty()).then(|| self.of.after(CONFLICT_DELAY)));
+        for slot in &decision.slots {
+            self.memory.unconfirmed.remove(&slot.uid);
+        }
+        self.memory.unconfirmed.extend(lost);
+        Ok(())
+    }
+
+    /// The UIDs of the pods whose PDB allows too little by now. If a read fails, the one before the write decides.
+    async fn unmet(&self, needs: &[Need], observed: &Observed) -> HashSet<String> {
+        let (mut allowed, mut lost) = (HashMap::new(), HashSet::new());
+        for Need { claim, disruptions } in needs {
+            if !allowed.contains_key(&claim.budget)
+                && let Some(pod) = observed.pods.get(&claim.pod)
+            {
+                let budget = Box::pin(self.read_budget(&claim.budget, pod)).await;
+                allowed.insert(
+                    &claim.budget,
+                    budget.and_then(|one| usize::try_from(one.places()).ok()),
+                );
+            }
+            if matches!(allowed.get(&claim.budget), Some(Some(allowed)) if allowed < disruptions) {
+                lost.insert(claim.pod.clone());
+            }
+        }
+        lost
+    }
+
+    async fn read_budget(&self, name: &str, pod: &Pod) -> Option<Budget> {
+        let host = self.of.actor.context.clients.host.clone();
+        let api: Api<PodDisruptionBudget> = Api::namespaced(host, pod.namespace());
+        // The controller has no permission to get one.
+        let named = ListParams::default().fields(&format!("metadata.name={name}"));
+        let listed = call(api.list(&named)).await.ok()?;
+        Some(budget_of(listed.items.first()?, pod))
     }
 }

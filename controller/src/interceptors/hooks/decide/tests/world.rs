@@ -1,6 +1,6 @@
 //! A cluster with one workload, for tests of the decision: it stores slots, runs Jobs and calls, and moves requests on.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use drydock_client::evictionhook::{EvictionHook, Phase, Slot, interceptor_name};
 use drydock_client::reason::Reason;
@@ -246,6 +246,7 @@ impl World {
             .iter()
             .filter_map(|slot| Some((slot.uid.clone(), self.progress(index, slot)?)));
         let decision = decide(View {
+            unconfirmed: &HashSet::new(),
             hook,
             selection: &Selection::of(hook).unwrap(),
             members: &self.members(index),
