@@ -5,6 +5,7 @@ use std::sync::Arc;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::reason::Reason;
+use drydock_drain::budgets::{Health, exempts};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -127,8 +128,12 @@ pub(super) fn on_budget_change(
     let is_gone = change.new.is_none();
     let has_new_spec = change.old.as_ref().is_some_and(|old| old.spec != latest.spec);
     if is_gone || has_new_spec {
-        queue_blocked(queue, stores, change);
+        queue_blocked(queue, stores, change, |_| true);
     } else {
+        // Unready pods need no place, so the broker does not wake them.
+        if exempts(latest, Health::Unready) && change.states().any(|old| !exempts(old, Health::Unready)) {
+            queue_blocked(queue, stores, change, |pod| !pod.is_ready());
+        }
         let places = budget_of(latest, &Pod::default()).places();
         for request in broker.changed(&key_of(&**latest), places) {
             queue.add(request);
@@ -137,7 +142,12 @@ pub(super) fn on_budget_change(
 }
 
 /// Queues the requests that a budget blocks and whose pod this budget selects or selected.
-fn queue_blocked(queue: &WorkQueue<ObjectKey>, stores: &Stores, change: &Change<PodDisruptionBudget>) {
+fn queue_blocked(
+    queue: &WorkQueue<ObjectKey>,
+    stores: &Stores,
+    change: &Change<PodDisruptionBudget>,
+    is_concerned: fn(&Pod) -> bool,
+) {
     let Some(budget) = change.latest() else { return };
     let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
     let selectors: Vec<_> = change.states().map(|budget| selector_of(budget)).collect();
@@ -160,7 +170,7 @@ fn queue_blocked(queue: &WorkQueue<ObjectKey>, stores: &Stores, change: &Change<
         let Some(pod) = stores.pods.get(namespace, name) else {
             continue;
         };
-        if selectors.iter().any(|selector| selects(selector.as_ref(), &pod)) {
+        if is_concerned(&pod) && selectors.iter().any(|selector| selects(selector.as_ref(), &pod)) {
             queue.add(key_of(&*request));
         }
     }
