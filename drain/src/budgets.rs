@@ -132,10 +132,16 @@ pub fn exempts(budget: &PodDisruptionBudget, health: Health) -> bool {
 /// unready. In every other case, the eviction API treats an unready pod no worse than if it were still ready.
 #[must_use]
 pub fn requires_no_pod(budget: &PodDisruptionBudget) -> bool {
+    requires_at_most(budget, 0)
+}
+
+/// Whether the PDB is known to be satisfied with so many healthy pods.
+#[must_use]
+pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
     let is_computed = !matches!(verdict(budget), Verdict::NotObserved | Verdict::NotComputable(_));
     is_computed
         && budget.status.as_ref().is_some_and(|status| {
-            status.expected_pods > Some(0) && status.desired_healthy.unwrap_or_default() == 0
+            status.expected_pods > Some(0) && status.desired_healthy.unwrap_or_default() <= healthy
         })
 }
 

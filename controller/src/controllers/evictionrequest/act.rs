@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
-use drydock_drain::budgets::{requires_no_pod, selects};
+use drydock_drain::budgets::selects;
 use drydock_drain::node_drain::terms::has_given_up;
 use drydock_drain::plain_names;
 use k8s_openapi::api::policy::v1::{Eviction, PodDisruptionBudget};
@@ -20,6 +20,7 @@ use super::blocked::Hold;
 use super::budget::Known;
 use super::cause::cause;
 use super::decide::{ActivationReason, FinishReason, RequestWarning, Step};
+use super::handed_over::Deletions;
 use super::refusal::Refusal;
 use super::status;
 use crate::cache::context::Context;
@@ -47,13 +48,17 @@ pub enum EvictionOutcome {
 #[derive(Debug)]
 pub struct RequestWriter {
     context: Arc<Context>,
+    deletions: Deletions,
 }
 
 impl RequestWriter {
     /// A writer.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self {
+            context,
+            deletions: Deletions::default(),
+        }
     }
 
     fn requests(&self, request: &EvictionRequest) -> Api<Lean<EvictionRequest>> {
@@ -241,7 +246,8 @@ impl RequestWriter {
             Api::namespaced(self.context.clients.host.clone(), pod.namespace());
         let mut budgets = call(api.list(&ListParams::default())).await?.items;
         budgets.retain(|budget| selects(budget, pod.namespace(), pod.labels()));
-        if !matches!(budgets.as_slice(), [budget] if requires_no_pod(budget)) {
+        if !matches!(budgets.as_slice(), [budget] if self.deletions.admit(&self.context.stores, budget, pod))
+        {
             return Ok(false);
         }
         self.delete_pod(pod, request.spec.grace_period_seconds()).await?;
@@ -250,7 +256,7 @@ impl RequestWriter {
             .of::<RequestMetrics>()
             .count_eviction("accepted");
         let note = format!(
-            "Deleted pod {} for eviction request {}: it is unready after its hook, and its PDB requires no healthy pod.",
+            "Deleted pod {} for eviction request {}: it is unready after its hook, and its PDB would have allowed the eviction before.",
             pod.name(),
             name(request)
         );

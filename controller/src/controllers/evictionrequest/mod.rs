@@ -15,6 +15,7 @@ pub mod budget;
 mod cause;
 pub mod decide;
 pub mod gone_pods;
+mod handed_over;
 pub mod handlers;
 pub mod interceptors;
 pub mod metrics;

@@ -1,0 +1,57 @@
+//! Which pods are deleted because their PDB rejects the eviction only for the readiness that hooks have ended.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+
+use drydock_drain::budgets::{requires_at_most, requires_no_pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+
+use crate::cache::pod::Pod;
+use crate::cache::stores::Stores;
+use crate::last_checks::hand_over::{HandOver, half_time};
+use crate::runtime::informer::{ObjectKey, key_of};
+use crate::runtime::sync::lock;
+
+/// The pods that were admitted and are still cached, by UID. They count as gone, so that no two count on each other.
+#[derive(Debug, Default)]
+pub(super) struct Deletions(Mutex<HashMap<String, ObjectKey>>);
+
+impl Deletions {
+    /// Whether the PDB, which was just read, would allow the eviction if the pod were still ready.
+    ///
+    /// Pods that end in any case hand over whatever their PDB allows, and would then block each other until the machine is gone.
+    /// So for such a pod, the others count as ready too.
+    pub(super) fn admit(&self, stores: &Stores, budget: &PodDisruptionBudget, pod: &Pod) -> bool {
+        let is_doomed = |pod: &Pod| {
+            let request = stores.open_request_of(pod);
+            request.is_some_and(|one| half_time(stores, &one, pod).is_some())
+        };
+        if !is_doomed(pod) {
+            return requires_no_pod(budget);
+        }
+        let mut admitted = lock(&self.0);
+        admitted.retain(|uid, key| {
+            stores
+                .pods
+                .get(&key.0, &key.1)
+                .is_some_and(|one| one.uid() == uid)
+        });
+        let (mut ready, mut handed_over) = (0, 0);
+        for other in stores.pods_of_budget(budget) {
+            let is_gone = other.is_terminating() || other.is_terminal() || admitted.contains_key(other.uid());
+            if other.uid() == pod.uid() || is_gone {
+                continue;
+            }
+            if other.is_ready() {
+                ready += 1;
+            } else if is_doomed(&other) && HandOver::of(stores, &other).has_ended_readiness() {
+                handed_over += 1;
+            }
+        }
+        // Either count may still include a pod that the other has lost.
+        let healthy = budget.status.as_ref().and_then(|status| status.current_healthy);
+        let is_allowed = requires_at_most(budget, healthy.unwrap_or_default().min(ready) + handed_over);
+        admitted.extend(is_allowed.then(|| (pod.uid().to_owned(), key_of(pod))));
+        is_allowed
+    }
+}
