@@ -45,13 +45,8 @@ pub(super) fn surplus<'a>(
         }
         // Creation times have whole seconds, and only an original has had a request.
         owned.sort_by_key(|pod| Reverse((pod.has_handed_over, pod.created, pod.request_uid.is_empty())));
-        // Whatever they cost, pods without a node go first, and then those that are not ready.
-        surplus.extend(
-            owned
-                .into_iter()
-                .take(excess)
-                .filter(|pod| pod.ready_since.is_some() || (spares_replica && !pod.is_unbound)),
-        );
+        // Whatever they cost, pods without a node go first. So do unready ones, but they may recover in time.
+        surplus.extend(owned.into_iter().take(excess).filter(|pod| !pod.is_unbound));
     }
     surplus
 }
@@ -96,6 +91,10 @@ mod tests {
         (pods[0], pods[1]) = (original("a"), owned("b", 0));
         assert_eq!(chosen(&pods, 1), ["new-2", "new-1"], "b was reattached before");
         pods[3].ready_since = None;
+        assert_eq!(chosen(&pods, 1), ["new-2", "new-1"], "it may recover first");
+        pods[3].is_unbound = true;
         assert_eq!(chosen(&pods, 1), ["new-1"]);
+        (pods[0].has_handed_over, pods[0].ready_since) = (true, None);
+        assert_eq!(chosen(&pods, 1), ["a"], "its hook is about to resume it");
     }
 }
