@@ -24,8 +24,8 @@ pub(super) struct Facts {
     /// By the UID of a pod, when anybody asked for its eviction.
     pub(super) asks: BTreeMap<String, Vec<Instant>>,
     pub(super) faults: Vec<Period>,
-    /// When the watches of pods or nodes were behind without an error.
-    pub(super) lags: Vec<Range<Instant>>,
+    /// When the watches of pods or nodes were behind without an error, by resource.
+    pub(super) lags: Vec<(&'static str, Range<Instant>)>,
     /// The UIDs of the pods whose eviction by another program has passed.
     pub(super) passed: BTreeSet<String>,
     /// Those of them whose node was in service when that call began.

@@ -92,7 +92,7 @@ impl<'a> Audit<'a> {
     /// Whether the report admits that it has not observed all of this time. A watch that ends while it is behind has missed more
     /// than the recorder knows.
     fn is_unobserved(&self, since: Instant, until: Instant) -> bool {
-        let lags = self.facts.lags.iter();
+        let lags = self.facts.lags.iter().map(|(_, lag)| lag);
         let until = lags.fold(until, |at, lag| if lag.contains(&at) { lag.end } else { at });
         let mut gaps = self.report["notObserved"].as_array().into_iter().flatten();
         gaps.any(|gap| instant(&gap["from"]) <= until + BLIND && since <= instant(&gap["until"]) + BLIND)

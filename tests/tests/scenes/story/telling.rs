@@ -280,8 +280,12 @@ impl<'a> Narrator<'a> {
         inject(fault).await?;
         let mut facts = self.facts.borrow_mut();
         facts.faults[index].end();
-        if matches!(fault, Fault::Lag { resource, .. } if ["pods", "nodes"].contains(&resource)) {
-            facts.lags.push(began..Instant::now());
+        if let Fault::Lag {
+            resource: resource @ ("pods" | "nodes"),
+            ..
+        } = fault
+        {
+            facts.lags.push((resource, began..Instant::now()));
         }
         self.note(&format!("{fault:?} is over"));
         Ok(())

@@ -252,6 +252,7 @@ impl<'a> Look<'a> {
             _ if BUDGET_REASONS.contains(&reason) => {
                 (!self.budget_blocks()).then_some(idle("its PDB allows it"))
             }
+            None if self.without_interceptor().is_none() => None,
             _ if is_last && awaits_replacement && self.trial.holders(self.pod).is_empty() => Some(Bound(
                 Rule::NoIdleWait,
                 "the last replica does not time out",

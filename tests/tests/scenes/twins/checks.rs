@@ -10,19 +10,16 @@ use tokio::time::Instant;
 
 use super::change::WHILE;
 use super::drainer::RETRY;
+use super::outages::{length_in_hooks, length_without_scheduling};
 use super::twin::Twin;
 use crate::fixture::name;
-use crate::scenes::downtime::Outage;
 use crate::scenes::history::{Change as Event, Deed, State, revision, uid};
-use crate::scenes::moves::is_marked;
 use crate::scenes::plot::{Change, Drainer, LIMIT, Notice};
 use crate::scenes::scene::{Action, App, Budget, Hook, Kind, Outcome, Place, Room};
-use crate::scenes::trial::{active_interceptor, is_unschedulable, node_of, serves};
+use crate::scenes::trial::{active_interceptor, node_of, serves};
 
 /// How long Drydock may take to react, and by how much the times of two twins may differ by chance.
 const SLACK: Duration = Duration::from_secs(3);
-/// The scheduler's longest backoff for a pod that found no node.
-const BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
@@ -214,41 +211,6 @@ fn graces(twin: &Twin<'_>, app: &App, vanishes: Instant) -> Vec<Duration> {
     graces
 }
 
-/// The length of an outage, without the time that Kubernetes took to schedule a pod after an uncordon. That depends on the load.
-fn length_without_scheduling(twin: &Twin<'_>, outage: &Outage) -> Duration {
-    let during = |kind| {
-        let mut events = twin.trial.history.changes(kind);
-        events.retain(|one| outage.since < one.seen && outage.until.is_none_or(|end| one.seen <= end));
-        events
-    };
-    let (pods, nodes) = (during("Pod"), during("Node"));
-    let waited = pods.iter().filter(|one| {
-        one.object["metadata"]["labels"]["app"] == outage.pod["metadata"]["labels"]["app"]
-            && is_unschedulable(&one.object)
-    });
-    let delays = waited.filter_map(|one| {
-        let bound = twin
-            .trial
-            .history
-            .first(&one.object, |it| node_of(&it.object).is_some())?;
-        let node = node_of(&bound.object);
-        let mut own: Vec<_> = nodes
-            .iter()
-            .filter(|it| Some(name(&it.object)) == node && it.seen <= bound.seen)
-            .collect();
-        own.dedup_by_key(|it| is_marked(&it.object));
-        let returned = own.pop().filter(|it| !is_marked(&it.object))?;
-        // A wait for another pod to make room may be Drydock's fault.
-        let made_room = |it: &Event| {
-            it.is_removal && node_of(&it.object) == node && (returned.seen..=bound.seen).contains(&it.seen)
-        };
-        (!pods.iter().any(made_room)).then(|| bound.seen.saturating_duration_since(returned.seen))
-    });
-    outage
-        .length()
-        .saturating_sub(delays.min().unwrap_or_default().min(BACKOFF))
-}
-
 struct Judge<'a> {
     ours: &'a Twin<'a>,
     theirs: &'a Twin<'a>,
@@ -401,7 +363,7 @@ impl Judge<'_> {
     }
 
     fn downtime(&mut self, app: &App) {
-        let (plot, trial) = (self.ours.plot, &self.ours.trial);
+        let plot = self.ours.plot;
         let database = plot.scene.database().filter(|_| app.tie.is_some());
         let mut needed = database.into_iter().chain([app]);
         // A drain that is stuck ends at no time that could be compared.
@@ -419,25 +381,12 @@ impl Judge<'_> {
             return;
         }
         let [ours, theirs] = [self.ours, self.theirs].map(|twin| twin.trial.outages(app.name));
-        // Such an outage lasts until the pod's hooks let it go, or tell it to resume.
-        let in_hooks = |outage: &Outage| {
-            let has_handed_over = trial
-                .hand_overs()
-                .iter()
-                .any(|one| one.hook.ends_readiness && one.pod == uid(&outage.pod));
-            let left = trial
-                .history
-                .first(&outage.pod, Event::is_deletion)
-                .map_or_else(Instant::now, |event| event.seen);
-            if has_handed_over {
-                left.saturating_duration_since(outage.since)
-            } else {
-                Duration::ZERO
-            }
-        };
         let ours: Duration = ours
             .iter()
-            .map(|outage| length_without_scheduling(self.ours, outage).saturating_sub(in_hooks(outage)))
+            .map(|outage| {
+                length_without_scheduling(self.ours, outage)
+                    .saturating_sub(length_in_hooks(self.ours, outage))
+            })
             .sum();
         let theirs: Duration = theirs
             .iter()

@@ -7,5 +7,6 @@ pub(crate) mod change;
 pub(crate) mod checks;
 pub(crate) mod comparison;
 mod drainer;
+mod outages;
 pub(super) mod reported;
 pub(super) mod twin;

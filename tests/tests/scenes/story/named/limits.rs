@@ -406,3 +406,24 @@ pub(super) fn recovery_is_hidden_by_a_late_watch() -> Story {
     ];
     story(Room::Plenty, vec![app("web", &[0])], acts)
 }
+
+/// The other replica's node is in service, so nothing holds that one, and it counts until the instant at which both are evicted.
+pub(super) fn replica_in_service_is_evicted_at_the_same_instant() -> Story {
+    let db = App {
+        kind: Kind::StatefulSet,
+        ..app("db", &[1, 0])
+    };
+    let drain = Drain {
+        by: Drainer::Patient,
+        nodes: vec![1, 0],
+        lead: 3,
+        patience: 40,
+        then: Ending::Returns,
+    };
+    let acts = vec![
+        (0, Act::Drain(drain)),
+        (1, Act::Uncordon(vec![1])),
+        (40, Act::StayedUp("web")),
+    ];
+    story(Room::Plenty, vec![db, slow_app("web", 20)], acts)
+}

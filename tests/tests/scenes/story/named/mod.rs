@@ -1,5 +1,6 @@
 //! The stories that CI plays.
 
+mod hand_overs;
 mod limits;
 mod neighbors;
 mod outages;
@@ -25,6 +26,7 @@ macro_rules! named {
 pub(crate) const NAMED: &[Named] = named![
     // The longest is first, so that in real time the others fill its wait.
     regressions::last_replica_waits_for_a_slot_after_its_surge,
+    regressions::last_replica_stays_for_longer_than_a_surge_timeout,
     promises::slow_replica_stays_up,
     promises::slow_replica_outlasts_a_killed_controller,
     promises::replica_without_an_image_waits_for_the_timeout,
@@ -71,6 +73,12 @@ pub(crate) const NAMED: &[Named] = named![
     neighbors::maintenance_of_a_full_cluster,
     neighbors::recreated_replicas_leave_at_once,
     neighbors::old_replica_fails_before_the_uncordon,
+    hand_overs::deploy_takes_over_a_missing_member,
+    hand_overs::eviction_passes_while_a_slot_is_written,
+    hand_overs::both_members_hand_over_under_a_notice,
+    hand_overs::peer_recovers_after_a_hand_over,
+    hand_overs::last_member_recovers_between_its_slot_and_its_call,
+    limits::replica_in_service_is_evicted_at_the_same_instant,
     limits::nodes_of_both_replicas_get_a_notice,
     limits::starting_pod_waits_after_its_call,
     limits::last_replica_recovers_as_it_is_evicted,

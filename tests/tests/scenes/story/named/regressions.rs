@@ -488,3 +488,22 @@ pub(super) fn last_replica_stays_for_a_surge_that_is_queued_for_good() -> Story 
     ];
     story(Room::Plenty, vec![web, App::database(Place::Anywhere)], acts)
 }
+
+/// A probe ends the surge of `web`, which then leaves last. The deploy starts the other surge's timeout again.
+pub(super) fn last_replica_stays_for_longer_than_a_surge_timeout() -> Story {
+    let acts = vec![
+        (0, Act::Pulls(false)),
+        (2, drain(Drainer::Eks, 0, 900, Ending::Returns)),
+        (
+            9,
+            Act::Unready {
+                app: "web",
+                node: 0,
+                seconds: 2,
+            },
+        ),
+        (60, Act::Deploy { app: "api" }),
+        (660, Act::StayedUp("api")),
+    ];
+    story(Room::Plenty, vec![app("api", &[0]), app("web", &[0])], acts)
+}

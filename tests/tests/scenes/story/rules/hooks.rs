@@ -87,6 +87,7 @@ impl Judge<'_> {
             let gives_up = hook.group.is_none() && !hook.blocks;
             first_of([
                 (self.facts.is_doomed(pod, at), "spot notice"),
+                (self.got_slot_unready(loss), "unready when its hook began"),
                 (hook.group.is_some_and(|group| group.is_by_zone), "a zone at once"),
                 (
                     gives_up && self.has_waited(pod, at, hook.timeout().max(SLOT_PATIENCE)),

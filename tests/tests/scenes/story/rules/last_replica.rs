@@ -10,6 +10,7 @@ use super::drainers::Wait;
 use super::{Judge, Loss};
 use crate::fixture::name;
 use crate::scenes::history::{Change, revision, uid};
+use crate::scenes::moves::is_marked;
 use crate::scenes::scene::Budget;
 use crate::scenes::story::findings::{Findings, Rule, first_of};
 use crate::scenes::trial::{active_interceptor, node_of, serves};
@@ -47,9 +48,11 @@ impl Judge<'_> {
         };
         let earlier = self.instant_before(at);
         let seemed_to_stay = |other: &Value| {
+            let node = self.states_of_node(other, earlier).pop();
+            let was_in_service = node.is_some_and(|node| !is_marked(&node.object));
             node_of(other) != node_of(pod)
                 && !seemed_unready(other)
-                && !is_asked(other, earlier)
+                && (was_in_service || !is_asked(other, earlier))
                 && is_asked(other, at)
         };
         let excuse = || {

@@ -187,8 +187,10 @@ impl<'a> Surge<'a> {
             .facts
             .lags
             .iter()
-            .filter(|lag| lag.contains(&self.asked));
-        let since = lags.map(|lag| lag.start).fold(self.asked - BLIND, Instant::min);
+            .filter(|(resource, lag)| *resource == "pods" && lag.contains(&self.asked));
+        let since = lags
+            .map(|(_, lag)| lag.start)
+            .fold(self.asked - BLIND, Instant::min);
         let later = self.states.iter().filter(|(_, until)| *until >= since);
         later
             .filter_map(|(state, _)| state.get(uid(self.pod)))

@@ -1,0 +1,103 @@
+//! A hook's call takes a pod out of service, and no eviction API guards that.
+
+use std::time::Duration;
+
+use super::{MAINTENANCE, app, drain, member, story};
+use crate::scenes::plot::{Drainer, Notice, plain_hook};
+use crate::scenes::scene::{Amount, App, Budget, Hook, Outcome, Room};
+use crate::scenes::story::{Act, Ending, Fault, Story};
+
+fn ends_readiness(app: &str, outcome: Outcome) -> Hook {
+    Hook {
+        ends_readiness: true,
+        ..plain_hook(&format!("{app}0"), outcome)
+    }
+}
+
+/// The deploy moves the missing replica to a ReplicaSet that cannot create a pod. It is missing all the same.
+pub(super) fn deploy_takes_over_a_missing_member() -> Story {
+    let web = App {
+        hooks: vec![ends_readiness("web", Outcome::Succeeds)],
+        ..app("web", &[0, 0, 0, 0])
+    };
+    let acts = vec![
+        (0, Act::Quota(true)),
+        (0, Act::Cordon(vec![1])),
+        (2, drain(Drainer::Patient, 0, 40, Ending::Returns)),
+        (14, Act::Deploy { app: "web" }),
+        (35, Act::Kept("web", 3)),
+    ];
+    story(Room::Plenty, vec![web], acts)
+}
+
+/// The write of the slot is the last slow call, so the other eviction finds no claim.
+pub(super) fn eviction_passes_while_a_slot_is_written() -> Story {
+    let mut db = member("db", &[0, 1, 1], ends_readiness("db", Outcome::Succeeds));
+    (db.budget, db.pace.start) = (Budget::MaxUnavailable(Amount::Pods(1)), Duration::from_secs(10));
+    let acts = vec![
+        (0, Act::Fault(Fault::Slow { seconds: 17 })),
+        (1, drain(Drainer::Patient, 0, 50, Ending::Returns)),
+        (18, Act::Evict { app: "db", node: 1 }),
+        (25, Act::Has { node: 0, pods: 1 }),
+        (45, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// The notice starts both hooks whatever the PDB allows. As in a plain drain, one pod shuts down in time, and the PDB keeps the other.
+pub(super) fn both_members_hand_over_under_a_notice() -> Story {
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        ..member("db", &[0, 0], ends_readiness("db", Outcome::Hangs))
+    };
+    let acts = vec![
+        (0, Act::Pulls(false)),
+        (0, drain(Drainer::Spot(Notice::AwsTaint), 0, 120, Ending::Removes)),
+        (95, Act::Has { node: 0, pods: 1 }),
+        (115, Act::Has { node: 0, pods: 1 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+fn unready(app: &'static str, node: usize, seconds: u64) -> Act {
+    Act::Unready { app, node, seconds }
+}
+
+/// The PDB is met again but allows no disruption, which is enough for an unready pod. It must not wait out its backoff.
+pub(super) fn peer_recovers_after_a_hand_over() -> Story {
+    let hook = Hook {
+        blocks: false,
+        is_patient: false,
+        ..ends_readiness("db", Outcome::Hangs)
+    };
+    let db = App {
+        budget: Budget::MinAvailable(Amount::Pods(1)),
+        ..member("db", &[0, 1], hook)
+    };
+    let acts = vec![
+        (0, drain(MAINTENANCE, 0, 60, Ending::Returns)),
+        (2, unready("db", 1, 42)),
+        (40, Act::Has { node: 0, pods: 1 }),
+        (52, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
+
+/// An unready member needs no room in its group, and the next leader calls it. A plain drain would have evicted it at once.
+pub(super) fn last_member_recovers_between_its_slot_and_its_call() -> Story {
+    let db = member("db", &[0, 1], ends_readiness("db", Outcome::Succeeds));
+    let acts = vec![
+        (0, unready("db", 1, 45)),
+        (1, drain(Drainer::Patient, 0, 50, Ending::Returns)),
+        (8, unready("db", 0, 4)),
+        (
+            8,
+            Act::Fault(Fault::Kill {
+                after_calls: 2,
+                seconds: 1,
+            }),
+        ),
+        (40, Act::Has { node: 0, pods: 0 }),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}
