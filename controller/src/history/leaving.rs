@@ -127,6 +127,7 @@ impl Leaving {
         let node = node.or(marked).filter(|_| !self.stays)?;
         let site = site(stores, node)?;
         let is_mere_cordon = node.metadata.deletion_timestamp.is_none()
+            && stores.node_of(&self.pod).is_some()
             && (site.drainer == "kubectl" || drainer_of(node) == Some(&UNKNOWN));
         // Of the drainers, only a maintenance waits for a pod that it has not requested.
         if self.has_finished && self.request.is_none() && site.maintenances.is_empty() {

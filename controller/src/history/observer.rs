@@ -23,6 +23,7 @@ use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
 use crate::cache::stores::{Stores, is_ready};
 use crate::interceptors::workloads::replicas::Replicas;
+use crate::last_checks::hand_over::HandOver;
 use crate::registry::Registry;
 use crate::runtime::informer::{Change, Informer, Object, Watch as _};
 use crate::runtime::lease_fence::LeaseFence;
@@ -309,6 +310,9 @@ impl Observer {
         let (old, new, now) = (change.old.as_ref(), change.new.as_ref(), clock.now());
         let node = || stores.node_of(old?);
         let is_disrupted = || {
+            if let Some(unready) = old.filter(|pod| !pod.is_ready()) {
+                return HandOver::of(stores, unready).has_ended_readiness();
+            }
             old.is_some_and(|pod| has_begun_hand_over(stores, pod))
                 || new.is_some_and(|pod| pod.has_left_services())
                 || node().is_some_and(|node| !is_ready(&node) && is_being_drained(&node))

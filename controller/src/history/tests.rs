@@ -182,6 +182,63 @@ async fn a_deletion_counts_if_the_cordon_is_seen_just_after_it() {
 }
 
 #[tokio::test]
+async fn an_outage_is_its_departures_even_if_the_hand_over_is_seen_after_the_unready_pod() {
+    for hand_over in [Some("2027-01-15T08:00:00Z"), None] {
+        let mut world = World::new(&Value::Null);
+        let (observer, clients) = (world.start(&["db"]), world.clients.clone());
+        let mut recorder = recorder(&observer, &clients).await;
+        world.cordon();
+        world.deliver(Event::Apply, "db", &pending());
+        world.pass(10, Some(&mut recorder)).await;
+        let slot = json!({"pod": "db", "uid": "db", "phase": "Evicting", "handOverTime": hand_over});
+        let hook = json!({"metadata": {"name": "db", "namespace": "shop"}, "status": {"slots": [slot]}});
+        world.replicas[0].0.hooks.deliver(Event::Apply(typed(hook)));
+        let evicted =
+            json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"});
+        world.deliver(Event::Delete, "db", &json!({"status": {"conditions": [evicted]}}));
+        world.deliver(Event::Apply, "db", &pending());
+        world.pass(7, Some(&mut recorder)).await;
+        let by_itself: Vec<_> = world
+            .outages()
+            .iter()
+            .map(|one| one.2 == Outcome::Unready)
+            .collect();
+        assert_eq!(by_itself, [hand_over.is_none()]);
+    }
+}
+
+#[tokio::test]
+async fn a_single_deletion_under_an_old_cordon_is_a_drain_if_the_node_goes_too() {
+    for is_removed in [true, false] {
+        let mut world = World::new(&Value::Null);
+        let (observer, clients) = (world.start(&[]), world.clients.clone());
+        let mut recorder = recorder(&observer, &clients).await;
+        let taint = json!({"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule", "timeAdded": "2027-01-01T00:00:00Z"});
+        let node = json!({
+            "metadata": {"name": "one"},
+            "spec": {"unschedulable": true, "taints": [taint]},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        });
+        world.replicas[0]
+            .0
+            .nodes
+            .deliver(Event::Apply(typed(node.clone())));
+        world.deliver(Event::Apply, "db", &json!({}));
+        world.deliver(
+            Event::Apply,
+            "db",
+            &json!({"metadata": {"name": "peer", "uid": "peer"}}),
+        );
+        world.deliver(Event::Delete, "db", &json!({}));
+        if is_removed {
+            world.replicas[0].0.nodes.deliver(Event::Delete(typed(node)));
+        }
+        world.pass(7, Some(&mut recorder)).await;
+        assert_eq!(world.history().drains.len(), usize::from(is_removed));
+    }
+}
+
+#[tokio::test]
 async fn a_pod_that_serves_only_its_node_has_no_outage() {
     for (field, outages) in [("f:nodeName", 0), ("f:containers", 1)] {
         let mut world = World::new(&Value::Null);

@@ -31,8 +31,10 @@ pub struct Availability {
     pub ready: u32,
     /// When the workload last went from no ready pod to one.
     pub up_since: Timestamp,
-    /// When a drain took its last ready pod out of service, and the hash of that pod's UID, until that pod leaves.
+    /// When its last ready pod went out of service, and the hash of that pod's UID, until that pod leaves.
     lost: Option<(Timestamp, u64)>,
+    /// Whether a drain was known to be the cause then.
+    was_disrupted: bool,
     /// When a pod last came, went, or changed its readiness.
     changed: Timestamp,
     /// When it last stopped being [stable](STABLE).
@@ -83,11 +85,12 @@ impl Census {
     }
 
     /// Counts a change of the pod of one name, and returns the impact if `old` has left, or was the last ready pod and no
-    /// longer is. `is_disrupted` says whether its departure will then be to blame, as after a hook's hand-over.
+    /// longer is. `is_disrupted` says whether a drain is to blame, as after a hook's hand-over. It is asked again when that pod
+    /// leaves, since the cause may be seen later than its effect.
     pub fn observe(
         &mut self,
         (old, new): (Option<Member<'_>>, Option<Member<'_>>),
-        is_disrupted: impl FnOnce() -> bool,
+        is_disrupted: impl Fn() -> bool,
         now: Timestamp,
     ) -> Option<Impact> {
         let stays = old
@@ -107,9 +110,10 @@ impl Census {
             let was_last = was_ready && own.ready == 0;
             let pod = self.hasher.hash_one(old.map(|pod| &pod.metadata.uid));
             if was_last {
-                own.lost = (!stays || is_disrupted()).then_some((now, pod));
+                (own.lost, own.was_disrupted) = (Some((now, pod)), !stays || is_disrupted());
             }
             let lost = own.lost.take_if(|(_, lost)| !stays && *lost == pod);
+            let lost = lost.filter(|_| own.was_disrupted || is_disrupted());
             let has_failed = was_last && stays && after == Some((key, false));
             impact = Impact {
                 down_since: lost.map(|(since, _)| since).or(has_failed.then_some(now)),
