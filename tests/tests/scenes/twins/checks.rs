@@ -20,6 +20,8 @@ use crate::scenes::trial::{active_interceptor, node_of, serves};
 
 /// How long Drydock may take to react, and by how much the times of two twins may differ by chance.
 const SLACK: Duration = Duration::from_secs(3);
+/// A watch that works shows a change within this time.
+const INSTANT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
@@ -336,12 +338,25 @@ impl Judge<'_> {
                 .iter()
                 .any(|node| (1..plot.scene.targets).contains(node))
         };
-        let stays = !has_hook(app) && !app.awaits_replacements();
+        let stays = !has_hook(app) && !app.awaits_replacements() && !self.left_two_nodes_at_once(app);
         let mut others = plot.scene.apps.iter().filter(|other| other.name != app.name);
         !app.is_pinned()
             && others.any(|other| {
                 has_hook(other) || (other.awaits_replacements() && (!stays || is_on_second_target(other)))
             })
+    }
+
+    /// A limit: at the instant at which two drains begin, a replica on one node still counts on that on the other.
+    fn left_two_nodes_at_once(&self, app: &App) -> bool {
+        let (history, originals) = (&self.ours.trial.history, self.ours.trial.originals());
+        let members = originals.members(app).into_iter();
+        let left: Vec<_> = members
+            .filter_map(|pod| Some((node_of(pod), history.first(pod, Event::is_deletion)?.seen)))
+            .collect();
+        left.iter().any(|(node, at)| {
+            left.iter()
+                .any(|(other, then)| other != node && (*at..*at + INSTANT).contains(then))
+        })
     }
 
     /// A limit: a pinned pod stays for no pod on another node, although the drainer returns both nodes together.

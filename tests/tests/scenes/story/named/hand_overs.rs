@@ -101,3 +101,21 @@ pub(super) fn last_member_recovers_between_its_slot_and_its_call() -> Story {
     ];
     story(Room::Plenty, vec![db], acts)
 }
+
+/// No group binds the member on the node in service, and the watch shows its eviction only after the call.
+pub(super) fn member_in_service_is_evicted_as_another_is_called() -> Story {
+    let db = member("db", &[0, 1, 1], ends_readiness("db", Outcome::Succeeds));
+    let acts = vec![
+        (
+            1,
+            Act::Fault(Fault::Lag {
+                resource: "pods",
+                seconds: 3,
+            }),
+        ),
+        (2, Act::Evict { app: "db", node: 1 }),
+        (2, drain(Drainer::Patient, 0, 30, Ending::Returns)),
+        (25, Act::StayedUp("db")),
+    ];
+    story(Room::Plenty, vec![db], acts)
+}

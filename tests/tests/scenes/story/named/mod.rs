@@ -76,6 +76,7 @@ pub(crate) const NAMED: &[Named] = named![
     hand_overs::deploy_takes_over_a_missing_member,
     hand_overs::eviction_passes_while_a_slot_is_written,
     hand_overs::both_members_hand_over_under_a_notice,
+    hand_overs::member_in_service_is_evicted_as_another_is_called,
     hand_overs::peer_recovers_after_a_hand_over,
     hand_overs::last_member_recovers_between_its_slot_and_its_call,
     limits::replica_in_service_is_evicted_at_the_same_instant,
@@ -117,6 +118,7 @@ pub(crate) const NAMED: &[Named] = named![
     regressions::detached_last_replica_stays_after_its_surge_was_skipped,
     regressions::recorder_is_killed_when_it_sees_a_late_cordon,
     regressions::task_arrives_as_a_maintenance_begins,
+    regressions::node_is_removed_after_its_uncordon,
     regressions::eviction_yields_to_a_rolling_update,
     regressions::hook_yields_to_a_rolling_update,
 ];

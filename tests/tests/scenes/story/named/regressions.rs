@@ -507,3 +507,13 @@ pub(super) fn last_replica_stays_for_longer_than_a_surge_timeout() -> Story {
     ];
     story(Room::Plenty, vec![app("api", &[0]), app("web", &[0])], acts)
 }
+
+/// The drainer has asked for one app only. The other ends with its machine, which no ReplicaSet has chosen.
+pub(super) fn node_is_removed_after_its_uncordon() -> Story {
+    let acts = vec![
+        (0, drain(Drainer::Selective, 0, 60, Ending::Removes)),
+        (6, Act::Uncordon(vec![0])),
+        (30, Act::Has { node: 1, pods: 2 }),
+    ];
+    story(Room::Plenty, vec![slow_app("api", 20), app("web", &[0])], acts)
+}

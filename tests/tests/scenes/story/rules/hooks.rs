@@ -78,9 +78,9 @@ impl Judge<'_> {
             .at("Pod", revision(pod))
             .members(loss.app)
             .len();
-        // No group binds an eviction that the bridge passes by design, and the call had been made by then.
+        // No group binds an eviction that the bridge passes by design, and the call was made before a watch showed it.
         let passed = self
-            .lost_during(loss)
+            .lost_before(loss, self.instant_before(at))
             .filter(|one| self.unprotected(&one.change.object, one.change.seen).is_some());
         let holds = others + passed.count() + hook.slots(members.max(wanted + 1)) >= wanted;
         let excuse = || {

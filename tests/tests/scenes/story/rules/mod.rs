@@ -193,9 +193,9 @@ impl Judge<'_> {
         changes.rfind(|change| change.seen <= at && uid(&change.object) == uid(pod))
     }
 
-    /// What the same app lost between the call of a hook and its effect.
-    fn lost_during(&self, loss: &Loss<'_>) -> impl Iterator<Item = &Loss<'_>> {
-        let (app, time) = (loss.app.name, loss.began..loss.change.seen);
+    /// What the same app lost between that time and this loss.
+    fn lost_before(&self, loss: &Loss<'_>, since: Instant) -> impl Iterator<Item = &Loss<'_>> {
+        let (app, time) = (loss.app.name, since..loss.change.seen);
         self.losses
             .iter()
             .filter(move |one| one.app.name == app && time.contains(&one.change.seen))
@@ -204,7 +204,7 @@ impl Judge<'_> {
     /// Whether two replicas of the bridge each let a sibling go at the same instant, during the pod's hand-over.
     fn both_replicas_passed(&self, loss: &Loss<'_>) -> bool {
         let passes: Vec<_> = self
-            .lost_during(loss)
+            .lost_before(loss, loss.began)
             .filter_map(|one| {
                 Some((
                     one.change.seen,
@@ -292,6 +292,14 @@ impl Judge<'_> {
                     .filter(|one| !is_eviction(one))
                 {
                     let at = deletion.seen;
+                    if deletion.is_removal
+                        && self
+                            .states_of_node(pod, at + INSTANT)
+                            .pop()
+                            .is_some_and(|node| node.is_removal)
+                    {
+                        continue;
+                    }
                     let is_drained = self.asked_since(pod, at).is_some() || !self.marks(pod, at).is_empty();
                     let has_just_failed = |loss: &Loss<'_>| {
                         uid(&loss.change.object) == uid(pod)
