@@ -292,12 +292,8 @@ impl Judge<'_> {
                     .filter(|one| !is_eviction(one))
                 {
                     let at = deletion.seen;
-                    if deletion.is_removal
-                        && self
-                            .states_of_node(pod, at + INSTANT)
-                            .pop()
-                            .is_some_and(|node| node.is_removal)
-                    {
+                    let node = self.states_of_node(pod, at + INSTANT).pop();
+                    if node.is_some_and(|node| node.is_removal) {
                         continue;
                     }
                     let is_drained = self.asked_since(pod, at).is_some() || !self.marks(pod, at).is_empty();
