@@ -182,7 +182,7 @@ async fn a_deletion_counts_if_the_cordon_is_seen_just_after_it() {
 }
 
 #[tokio::test]
-async fn an_outage_is_its_departures_even_if_the_hand_over_is_seen_after_the_unready_pod() {
+async fn an_outage_is_blamed_on_the_drain_even_if_the_hand_over_is_seen_after_the_unready_pod() {
     for hand_over in [Some("2027-01-15T08:00:00Z"), None] {
         let mut world = World::new(&Value::Null);
         let (observer, clients) = (world.start(&["db"]), world.clients.clone());

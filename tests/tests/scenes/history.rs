@@ -19,6 +19,9 @@ use super::scene::Step;
 use super::summary::summary;
 use crate::fixture::{TIMEOUT, is_terminating, name};
 
+/// A watch that works shows a change within this time.
+pub(crate) const INSTANT: Duration = Duration::from_millis(250);
+
 pub(crate) fn uid(object: &Value) -> &str {
     object["metadata"]["uid"].as_str().unwrap_or_default()
 }

@@ -239,8 +239,8 @@ impl RequestWriter {
         current.is_ok_and(|current| current.uid() == pod.uid() && current.is_terminal())
     }
 
-    /// Deletes a pod that its hook has made unready, if its PDB would allow the eviction were the pod still ready. Admission
-    /// has accepted that eviction, since the PDB is asked last.
+    /// Deletes a pod that its hook has made unready, if [`Deletions::admit`] allows that. Admission
+    /// has accepted its eviction, since the PDB is asked last.
     async fn delete_handed_over(&self, request: &EvictionRequest, pod: &Pod) -> Result<bool, Error> {
         let api: Api<PodDisruptionBudget> =
             Api::namespaced(self.context.clients.host.clone(), pod.namespace());

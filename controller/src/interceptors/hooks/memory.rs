@@ -1,4 +1,5 @@
-//! What the leader remembers about a hook between reconciles. Losing it costs calls, and may repeat a POST.
+//! What the leader remembers about a hook between reconciles. Losing it costs calls, and may repeat a POST or start
+//! an action whose PDB was not confirmed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

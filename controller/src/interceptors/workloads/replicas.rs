@@ -172,6 +172,7 @@ fn desired<F: Facts>(cluster: &Cluster, set: &Slim<F>, replicas: usize) -> usize
     unraised(cluster, targets.iter().flatten(), replicas)
 }
 
+/// The replicas before a surge raised an autoscaler of these targets.
 fn unraised<'a>(cluster: &Cluster, targets: impl IntoIterator<Item = &'a Key>, replicas: usize) -> usize {
     let autoscalers = cluster.autoscalers.index.get(targets);
     let before = autoscalers

@@ -13,15 +13,13 @@ use super::drainer::RETRY;
 use super::outages::{length_in_hooks, length_without_scheduling};
 use super::twin::Twin;
 use crate::fixture::name;
-use crate::scenes::history::{Change as Event, Deed, State, revision, uid};
+use crate::scenes::history::{Change as Event, Deed, INSTANT, State, revision, uid};
 use crate::scenes::plot::{Change, Drainer, LIMIT, Notice};
 use crate::scenes::scene::{Action, App, Budget, Hook, Kind, Outcome, Place, Room};
 use crate::scenes::trial::{active_interceptor, node_of, serves};
 
 /// How long Drydock may take to react, and by how much the times of two twins may differ by chance.
 const SLACK: Duration = Duration::from_secs(3);
-/// A watch that works shows a change within this time.
-const INSTANT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
@@ -346,7 +344,7 @@ impl Judge<'_> {
             })
     }
 
-    /// A limit: at the instant at which two drains begin, a replica on one node still counts on that on the other.
+    /// A limit: at the instant at which two drains begin, each replica still sees the other on a node in service.
     fn left_two_nodes_at_once(&self, app: &App) -> bool {
         let (history, originals) = (&self.ours.trial.history, self.ours.trial.originals());
         let members = originals.members(app).into_iter();

@@ -19,7 +19,7 @@ use super::facts::Facts;
 use super::findings::{Findings, Rule, first_of};
 use super::waits::REACTION;
 use crate::fixture::{is_true, name};
-use crate::scenes::history::{Change, revision, uid};
+use crate::scenes::history::{Change, INSTANT, revision, uid};
 use crate::scenes::moves::is_marked;
 use crate::scenes::scene::{Action, App, Budget, Hook};
 use crate::scenes::trial::{Trial, has_unready_mark, serves};
@@ -27,8 +27,6 @@ use crate::scenes::twins::twin::is_detached;
 
 /// Nobody can know what has happened within this time.
 pub(super) const BLIND: Duration = Duration::from_secs(3);
-/// A watch that works shows a change within this time.
-const INSTANT: Duration = Duration::from_millis(250);
 /// The unready mark comes so long before the eviction.
 const MARK_DELAY: Duration = Duration::from_secs(2);
 
