@@ -52,7 +52,9 @@ async fn restored_orders_wait_until_they_are_confirmed() -> Result<()> {
     scope.becomes(&drain, "Drained").await?;
     scope.delete_and_wait(&drain).await?;
     confirm(&scope, &pool).await?;
-    scope.until(&node, is_cordoned).await?;
+    let is_acting = |pool: &Value| pool["status"]["nodes"][0]["phase"] == "Acting";
+    scope.until(&pool, is_acting).await?;
+    ensure!(is_cordoned(&scope.get(&node).await?));
     scope.remove().await
 }
 
