@@ -45,10 +45,11 @@ for alerts in alerts{,-etcd,-backup}.yaml; do
   generate "chart/files/$alerts" "monitoring/$alerts" cat "$deploy/monitoring/$alerts"
 done
 generate chart/README.md chart/values.yaml awk -f "$deploy/values-table.awk" "$deploy/chart/values.yaml"
-generate base/drydock.yaml chart render
+# The kustomization must also apply on GKE, which restricts FlowSchemas.
+generate base/drydock.yaml chart render --set flowSchema=false
 generate jobs/uninstall.yaml chart render --show-only templates/installer/uninstall.yaml --set uninstall.templateHooks=true
 plain storage.backend=rocksdb rbac/{apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
-  certificates/cert-manager network/policy
+  certificates/cert-manager network/policy flowcontrol/flowschema
 # The released quota: a larger database than the new one allows would stop taking writes.
 plain storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}
 plain bridge.enabled=true bridge/{cert-manager,rbac,service,webhook}

@@ -81,4 +81,5 @@ release=$(field serviceaccount/drydock-installer '.metadata.annotations.meta\.he
 [[ -z $release ]] || fail "Helm manages this installation: helm uninstall $release -n $namespace"
 start_job
 wait_for_job
+kubectl delete -f "$deploy/flowcontrol" --ignore-not-found
 kubectl delete -f - --ignore-not-found --timeout=5m <<<"$resources"

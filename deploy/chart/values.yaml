@@ -211,6 +211,8 @@ podAnnotations: {}
 priorityClassName: system-cluster-critical
 # Create the ResourceQuotas without which GKE admits no pod of a system priority class.
 priorityClassQuota: true
+# Create a FlowSchema, so that the server's access reviews do not queue behind a burst of requests. Left out on GKE.
+flowSchema: true
 # How long pods without a volume stay on a node that is not ready or unreachable. Kubernetes' default is 300.
 nodeFailureTolerationSeconds: 30
 

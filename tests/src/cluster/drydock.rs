@@ -138,7 +138,7 @@ impl<'a> Drydock<'a> {
 
         let admin = control_plane.admin();
         let deploy = repository().join("deploy");
-        let mut manifests = vec!["namespace.yaml", "rbac", "bridge/rbac.yaml"];
+        let mut manifests = vec!["namespace.yaml", "rbac", "flowcontrol", "bridge/rbac.yaml"];
         if control_plane.options().etcd_servers > 0 {
             manifests.push("etcd/rbac.yaml");
         }

@@ -50,7 +50,7 @@ pub(super) const USERS: LaneLimits = LaneLimits {
     in_flight: 64,
     in_flight_per_user: 16,
     per_user: 512,
-    // A burst of proxied requests can take all seats of the priority level that our reviews need at kube-apiserver, which
+    // Where proxied requests and our reviews share a priority level, a burst can take all its seats. kube-apiserver
     // redistributes its seats only every 10 s.
     queue_time: Duration::from_secs(15),
     per_second: 5000,

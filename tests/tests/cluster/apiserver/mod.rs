@@ -8,6 +8,7 @@ mod conformance;
 mod durability;
 mod encryption;
 mod etcd;
+mod flow_schema;
 mod hooks;
 mod host_controllers;
 mod host_outage;

@@ -97,6 +97,8 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     ("{installer: {standIn: false}, monitoring: {enabled: true}}", &[], &["name: drydock-stand-in", "--stand-in-port"]),
+    ("{flowSchema: null}", &["kind: FlowSchema"], &[]),
+    ("{flowSchema: false}", &[], &["kind: FlowSchema"]),
     ("{nodeAgent: null}", &[], &["hostPath"]),
     (
         "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true}}, admissionPolicies: {enabled: false}}",

@@ -187,6 +187,31 @@ async fn pods_start_and_hooks_run_where_priority_classes_need_a_quota() -> Resul
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn the_flow_schema_is_left_out_on_gke() -> Result<()> {
+    let release = Release::new("flows").await?;
+    release.upgrade("").await?;
+    let schema = release.get("flowschema drydock-apiserver").await?;
+    assert_eq!(
+        schema["spec"]["rules"][0]["subjects"][0]["serviceAccount"]["namespace"],
+        "flows"
+    );
+    let kind = (
+        "networking.gke.io",
+        "v1",
+        "managedcertificates",
+        "ManagedCertificate",
+    );
+    serve_kind(&release.plane.admin(), kind).await?;
+    release.upgrade("").await?;
+    let left = release
+        .get("flowschemas -l app.kubernetes.io/part-of=drydock")
+        .await?;
+    assert_eq!(left["items"], json!([]));
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn pods_start_under_the_security_context_constraints_of_openshift() -> Result<()> {
     let release = Release::new("scc").await?;
     let kubectl = release.plane.admin();
