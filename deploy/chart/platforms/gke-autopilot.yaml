@@ -12,3 +12,5 @@ apiserver:
 etcd:
   resources:
     requests: {cpu: 500m}
+# GKE restricts FlowSchemas. The chart detects GKE itself, but not under helm template.
+flowSchema: false
