@@ -15,8 +15,8 @@ use crate::http::body::{ResponseBody, Truncated};
 
 /// Bodies up to this many bytes are sent as they are.
 const THRESHOLD: usize = 128 * 1024;
-/// Compressed bytes are sent in buffers of about this size.
-const BUFFER_BYTES: usize = 64 * 1024;
+/// Compressed bytes are sent in buffers of about this size, that of a TLS record.
+const BUFFER_BYTES: usize = 16 * 1024;
 /// The fastest level, as the reference uses.
 const LEVEL: Compression = Compression::new(1);
 
@@ -89,6 +89,8 @@ fn gzip(head: Vec<Bytes>, rest: ResponseBody) -> impl Stream<Item = Result<Bytes
     let encoder = GzEncoder::new(BytesMut::new().writer(), LEVEL);
     stream::unfold(Some((encoder, plain)), |state| async {
         let (mut encoder, mut plain) = state?;
+        // A list from the cache is always ready. Let the connection send the last buffer, so that the client decompresses meanwhile.
+        tokio::task::yield_now().await;
         while let Some(bytes) = plain.next().await {
             let written =
                 bytes.and_then(|bytes| encoder.write_all(&bytes).map_err(|error| not_compressed(&error)));
@@ -172,6 +174,18 @@ mod tests {
         check(&[64 * KIB, 64 * KIB], false).await;
         check(&[128 * KIB, 1], true).await;
         check(&[64 * KIB; 40], true).await;
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_two_buffers() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut noise = || (0..THRESHOLD).map(|_| random.u8(..)).collect::<Bytes>();
+        let plain = ResponseBody::chunks(vec![noise(), noise(), noise()]);
+        let mut body = compress(Response::new(plain), true).await.into_body();
+        next(&mut body).await.unwrap().unwrap();
+        let connection = tokio::spawn(async {});
+        next(&mut body).await.unwrap().unwrap();
+        assert!(connection.is_finished());
     }
 
     #[tokio::test]
