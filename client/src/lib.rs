@@ -3,6 +3,7 @@
 //! The kinds of `coordination.k8s.io/v1alpha3` work with `kube::Api`. Your program chooses the version feature of
 //! `k8s-openapi`. Without the default feature `sdk`, this crate has only the types.
 
+pub mod cause;
 #[cfg(feature = "sdk")]
 mod error;
 #[cfg(feature = "v0_2")]
