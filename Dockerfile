@@ -1,7 +1,11 @@
 # Builds Drydock's images on any system with Docker. docker-bake.hcl has the command that builds and pushes all of them.
 #
 # Every command runs on the builder's own architecture and cross-compiles, so nothing is emulated.
-FROM --platform=$BUILDPLATFORM rust:1.95.0-bookworm AS source
+ARG RUST=1.95.0
+FROM --platform=$BUILDPLATFORM rust:$RUST-bookworm AS source
+ARG RUST
+# This overrides rust-toolchain.toml, which would make rustup download rustfmt and clippy.
+ENV RUSTUP_TOOLCHAIN=$RUST
 WORKDIR /src
 COPY . .
 
