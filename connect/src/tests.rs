@@ -45,10 +45,13 @@ impl Scene {
             [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
         let bundle: Vec<_> = identities.iter().map(|one| one.cert.der().clone()).collect();
         let key = identities[0].signing_key.serialize_der().try_into().unwrap();
-        let mut config = rustls::ServerConfig::builder()
-            .with_client_cert_verifier(tls::ClientVerifier::new(bundle.clone()).unwrap())
-            .with_single_cert(bundle, key)
-            .unwrap();
+        let mut config =
+            rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_client_cert_verifier(tls::ClientVerifier::new(bundle.clone()).unwrap())
+                .with_single_cert(bundle, key)
+                .unwrap();
         config.alpn_protocols = vec![b"h2".to_vec()];
         Arc::new(Self {
             directory: tempfile::tempdir().unwrap(),

@@ -139,9 +139,13 @@ async fn both_sides_must_have_the_key_of_their_certificate() {
             (&copied, &real, false),
             (&real, &copied, false),
         ] {
-            let server = rustls::ServerConfig::builder_with_protocol_versions(&[version])
-                .with_client_cert_verifier(ClientVerifier::new(real.cert.clone()).unwrap())
-                .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(server))));
+            let server = rustls::ServerConfig::builder_with_provider(
+                rustls::crypto::aws_lc_rs::default_provider().into(),
+            )
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_client_cert_verifier(ClientVerifier::new(real.cert.clone()).unwrap())
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(server))));
             let verifier = ServerVerifier::new(Some(own.pem().as_bytes())).unwrap();
             let client = verifier.client_config(Some(Arc::clone(client))).unwrap();
             let (near, far) = tokio::io::duplex(1 << 16);

@@ -53,6 +53,9 @@ pub enum ListenerError {
     /// The self-signed certificate could not be created.
     #[error("cannot create a self-signed certificate")]
     SelfSigned(#[source] rcgen::Error),
+    /// The TLS library supports none of its own default protocol versions.
+    #[error("cannot set up TLS")]
+    Protocols(#[source] rustls::Error),
     /// The certificate and key cannot be read, or were rejected.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -285,7 +288,9 @@ impl Tls {
 }
 
 fn server_config(certificates: &Certificates) -> Result<ServerConfig, ListenerError> {
-    let builder = ServerConfig::builder();
+    let builder = ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(ListenerError::Protocols)?;
     let builder = match certificates.client_authority() {
         Some((path, authority)) => {
             builder.with_client_cert_verifier(client_verifier(authority).map_err(|source| {

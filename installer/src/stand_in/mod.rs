@@ -49,9 +49,12 @@ impl<'a> StandIn<'a> {
             let socket = listener::listen(port)
                 .await
                 .map_err(|error| Error::System("listen on --stand-in-port", error))?;
-            let tls = ServerConfig::builder()
-                .with_no_client_auth()
-                .with_cert_resolver(Arc::new(Resolver(receiver)));
+            let tls =
+                ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+                    .with_safe_default_protocol_versions()
+                    .map_err(|error| Error::System("set up TLS", std::io::Error::other(error)))?
+                    .with_no_client_auth()
+                    .with_cert_resolver(Arc::new(Resolver(receiver)));
             tokio::spawn(listener::serve(
                 socket,
                 Some(Arc::new(tls).into()),

@@ -126,7 +126,10 @@ async fn dial(
     trusts: &Authority,
     identity: Option<(String, String)>,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let builder = ClientConfig::builder().with_root_certificates(trusts.roots());
+    let builder = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(trusts.roots());
     let mut config = match identity {
         Some((certificate, key)) => builder
             .with_client_auth_cert(

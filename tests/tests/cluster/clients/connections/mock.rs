@@ -37,9 +37,11 @@ impl Mock {
     pub(super) async fn start(serving: &Credential, client_ca: &str) -> Result<Self> {
         let serving = identity(serving.certificate.as_bytes(), serving.key.as_bytes())?;
         let clients = ClientVerifier::new(vec![CertificateDer::from_pem_slice(client_ca.as_bytes())?])?;
-        let mut config = rustls::ServerConfig::builder()
-            .with_client_cert_verifier(clients)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(serving)));
+        let mut config =
+            rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(clients)
+                .with_cert_resolver(Arc::new(SingleCertAndKey::from(serving)));
         config.alpn_protocols = vec![b"h2".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await?;
