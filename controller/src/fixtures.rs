@@ -5,6 +5,7 @@ pub(crate) mod obstacles;
 
 use std::sync::{Arc, Mutex};
 
+use drydock_drain::request_labels::RequestLabels;
 use drydock_machinery::clock::{Clock, ManualClock};
 use drydock_machinery::names::AllowedNames;
 use http::{Request, Response};
@@ -18,7 +19,6 @@ use tower::BoxError;
 
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::request_labels::RequestLabels;
 use crate::cache::stores::{Informers, Servers, Stores};
 use crate::registry::{Parts, Registry, SecurePort};
 use crate::runtime::access::Access;

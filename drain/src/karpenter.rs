@@ -108,6 +108,15 @@ pub fn unmark(pod: &ObjectMeta) -> Map<String, Value> {
     ])
 }
 
+/// Removes the `do-not-disrupt` annotation from a patch that the cluster has rejected with this HTTP status, and returns whether
+/// to send the patch again. Some clusters have a policy against that annotation, which must stop neither a surge nor its undo.
+pub fn retry_unmarked(patch: &mut Value, status: u16) -> bool {
+    let annotations = patch
+        .pointer_mut("/metadata/annotations")
+        .and_then(Value::as_object_mut);
+    matches!(status, 400 | 403 | 422) && annotations.is_some_and(|all| all.remove(DO_NOT_DISRUPT).is_some())
+}
+
 /// Adds annotations to a patch that has the member `metadata.annotations`.
 #[must_use]
 pub fn annotating(mut patch: Value, annotations: Map<String, Value>) -> Value {

@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser, ValueEnum};
+use drydock_drain::request_labels::RequestLabels;
 use drydock_machinery::field_error::FieldPath;
 use drydock_machinery::names::AllowedNames;
 
 use crate::app::controllers::Controllers;
-use crate::cache::request_labels::RequestLabels;
 use crate::registry::{GoDuration, InvalidFlag, Register};
 use crate::runtime::access::DEFAULT_OPEN_PATHS;
 use crate::runtime::leader::ElectionTiming;

@@ -4,12 +4,12 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::request_labels::RequestLabels;
 use drydock_machinery::clock::Clock;
 use kube::Resource;
 
 use crate::cache::pod::Pod;
 use crate::cache::request::requester_names;
-use crate::cache::request_labels::RequestLabels;
 use crate::cache::stores::Stores;
 use crate::runtime::action_log::{ActionLog, Subject};
 use crate::runtime::api::{Clients, Error};

@@ -18,7 +18,6 @@ pub mod pod_groups;
 mod probe;
 pub(crate) mod related;
 pub mod request;
-pub mod request_labels;
 pub(crate) mod returned_pods;
 pub mod scheduling;
 pub mod selectors;

@@ -12,12 +12,11 @@ use drydock_client::evictionrequest::{
 };
 use drydock_drain::node_drain::terms::GAVE_UP_ANNOTATION;
 use drydock_drain::preemption::PREEMPTION_ANNOTATION;
+use drydock_drain::request_labels;
 use drydock_drain::taints::TAINT_ANNOTATION;
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
-
-use crate::cache::request_labels;
 
 /// The annotation on the request of a successor: its origin as JSON.
 pub const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";

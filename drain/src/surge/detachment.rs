@@ -92,6 +92,18 @@ impl Detachment {
         patch(pod, &owners, Some(self))
     }
 
+    /// The [patch](Self::patch) that begins a surge. It also marks the pod for Karpenter, which must never count both the pod and
+    /// its replacement. `started` is the pod's `status.startTime`.
+    #[must_use]
+    pub fn first_patch(
+        &self,
+        pod: &ObjectMeta,
+        started: Option<Timestamp>,
+        owner: (Owner, &ObjectMeta),
+    ) -> Value {
+        karpenter::annotating(self.patch(pod, owner), karpenter::mark(pod, started, self.time))
+    }
+
     fn former_owner(self) -> OwnerReference {
         OwnerReference {
             api_version: "apps/v1".to_owned(),

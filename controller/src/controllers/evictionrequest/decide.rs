@@ -22,6 +22,7 @@ use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTIO
 use drydock_client::reason::Reason;
 use drydock_drain::ending::Ending;
 use drydock_drain::node_drain::terms::{GAVE_UP_ANNOTATION, delays_eviction};
+use drydock_drain::request_labels::LabelChanges;
 use jiff::Timestamp;
 
 use self::initialize::initialize;
@@ -31,7 +32,6 @@ use super::refusal::Refusal;
 use super::snapshot::{
     EvictionExemption, InterceptorState, Request, Snapshot, Suspension, Target, TargetPod,
 };
-use crate::cache::request_labels::LabelChanges;
 
 /// How often a suspended request is checked against its node, which does not queue it.
 const SUSPENSION_RETRY: Duration = Duration::from_secs(5);

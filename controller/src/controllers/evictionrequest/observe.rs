@@ -8,6 +8,7 @@ use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANC
 pub use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{Health, Verdict, exempts, verdict};
 use drydock_drain::node_drain::terms;
+use drydock_drain::request_labels::{self, LabelChanges};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -24,7 +25,6 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::Disruption;
 use crate::cache::request::{digest, label_digest};
-use crate::cache::request_labels::{self, LabelChanges};
 use crate::cache::stores::{Stores, is_ready};
 use crate::controllers::evictioninterceptor::rules::Rules;
 use crate::last_checks::caller::{awaits_caller, is_left_to_caller};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drydock_drain::request_labels::LabelChanges;
 use jiff::Timestamp;
 
 use super::budget::{Budget, Known};
 use super::interceptors::{InterceptorOrder, NoOrder};
 use super::refusal::Refusal;
 use crate::cache::pod_groups::Disruption;
-use crate::cache::request_labels::LabelChanges;
 use crate::runtime::conditions::whole_seconds;
 
 /// The input of a decision.

@@ -13,6 +13,7 @@ use drydock_client::evictionrequest::{
 use drydock_client::reason::Reason;
 use drydock_drain::ending::Ending;
 use drydock_drain::history::Account;
+use drydock_drain::request_labels::{self, LabelChanges};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
@@ -20,7 +21,6 @@ use super::blocked::Hold;
 use super::decide::{ActivationReason, FinishReason, Step};
 use super::refusal::Refusal;
 use super::snapshot::{Caller, InterceptorState, Request, StoredBlock};
-use crate::cache::request_labels::{self, LabelChanges};
 use crate::runtime::conditions::{set_condition, whole_seconds};
 
 /// The server rejects heartbeats that are closer together.

@@ -1,13 +1,13 @@
 use super::handlers::{add_handlers, concerns, on_budget_change, queue_deleted_pods_of};
 use super::*;
 use crate::cache::request::trim;
-use crate::cache::request_labels::{self, NO_BACKUP};
 use crate::cache::stores::{Informers, Stores};
 use crate::fixtures::{
     self, Received, ReceivedRequest, api_double, clock_at, context, empty_stores, failure, merge, typed,
 };
 use crate::runtime::informer::{Change, Store};
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_drain::request_labels::{self, NO_BACKUP};
 use drydock_machinery::clock::{Clock, ManualClock};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};

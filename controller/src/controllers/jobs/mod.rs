@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use drydock_drain::request_labels::{self, NO_BACKUP, RequestLabels};
 use drydock_drain::rollout::phrases::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
@@ -16,7 +17,6 @@ use kube::api::{DeleteParams, ListParams};
 use kube::{Api, Client};
 
 pub use self::admission::dry_run;
-use crate::cache::request_labels::{self, NO_BACKUP, RequestLabels};
 use crate::runtime::api::{self, Error, call};
 
 /// The name of a Job is the value of a label on its pods.

@@ -6,6 +6,7 @@ use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, DRAINED, NodeMainten
 use drydock_client::noderollout::{
     JOB_ANNOTATION, JobAction, MEMBER_UID_ANNOTATION, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
 };
+use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::rollout::subject;
 use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;
@@ -14,7 +15,6 @@ use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
 
-use crate::cache::request_labels::RequestLabels;
 use crate::controllers::jobs;
 
 /// The UID of an object.

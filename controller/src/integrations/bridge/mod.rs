@@ -53,6 +53,7 @@ use drydock_client::evictionrequest::{
 use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
+use drydock_drain::request_labels::BRIDGE_MANAGER;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -72,7 +73,6 @@ use self::server::Server;
 use self::verdict::{Pass, Verdict, Wait, by_last_checks, passes_anyway};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::request_labels::BRIDGE_MANAGER;
 use crate::cache::server_pods::{LONG_PATIENCE, PATIENCE};
 use crate::integrations::lookup::Lookup;
 use crate::integrations::shares::Shares;

@@ -71,7 +71,7 @@ pub(super) fn asked(
     let is_rejected = attempt == Attempt::Rejected;
     let (review, lifetime) = (eviction.review, options.lifetime_of(eviction.review));
     let request = eviction.request.filter(|request| !request.is_finished());
-    let stored = request.and_then(|request| Asked::of(request, PARTY));
+    let stored = request.and_then(|request| PARTY.asked(request));
     let mut asked = Asked::now(&review.user, now, lifetime);
     if let Some(stored) = &stored {
         asked.until = asked.until.max(stored.until);
@@ -239,7 +239,7 @@ impl Writer {
             temporary_requests::delete(&Api::namespaced(self.drydock.clone(), pod.namespace()), outdated)
                 .await?;
         }
-        let target = Target::of(pod, &self.context.labels);
+        let target = Target::of(&pod.metadata, &self.context.labels);
         PARTY.request(&self.drydock, &target, asked, request).await?;
         let write = match request {
             None if outdated.is_some() => "replaced",

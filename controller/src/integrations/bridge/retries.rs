@@ -63,7 +63,7 @@ impl Retries {
 }
 
 fn expected(request: &EvictionRequest) -> Option<Asked> {
-    let mut asked = Asked::of(request, PARTY)?;
+    let mut asked = PARTY.asked(request)?;
     if request.is_finished() {
         let mut conditions = request.status.as_ref()?.conditions.iter();
         let evicted = conditions.find(|one| one.type_ == EVICTED && one.status == "True")?;

@@ -635,7 +635,7 @@ fn patch_of(received: &Received, name: &str) -> Option<Value> {
 
 /// What was last written to the request of `web`.
 fn written(received: &Received) -> Option<Asked> {
-    Asked::of(&typed(patch_of(received, "uid-1")?), PARTY)
+    PARTY.asked(&typed(patch_of(received, "uid-1")?))
 }
 
 #[tokio::test(start_paused = true)]

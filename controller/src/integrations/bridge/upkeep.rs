@@ -18,7 +18,7 @@ use super::{Bridge, Mode, PARTY, is_bridged};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::integrations::temporary_requests::metrics::PartyMetrics;
-use crate::integrations::temporary_requests::{Asked, Target};
+use crate::integrations::temporary_requests::{Asked, Target, target_of};
 use crate::last_checks::called_off::is_called_off;
 use crate::last_checks::caller::{idle_since, is_in_the_way};
 use crate::registry::Registry;
@@ -92,11 +92,11 @@ impl Upkeep {
         else {
             return done;
         };
-        let target = Target::of_request(&self.context, &request);
+        let target = target_of(&self.context, &request);
         let pod = stores.pods.get(&target.namespace, &target.name);
         let pod = pod.filter(|pod| pod.uid() == target.uid && !pod.is_terminating());
         let node = pod.as_ref().and_then(|pod| stores.node_of(pod));
-        let (Some(asked), Some(pod), Some(node)) = (Asked::of(&request, PARTY), pod, node) else {
+        let (Some(asked), Some(pod), Some(node)) = (PARTY.asked(&request), pod, node) else {
             return done;
         };
         let now = self.context.clock.now();

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest};
+use drydock_drain::request_labels::NOMINATIONS_MANAGER;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -26,7 +27,6 @@ use super::plan::{Candidate, InFlight, Limits, Outcome, Place, plan};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::request::{NOMINATIONS_ANNOTATION, NOMINATIONS_REQUESTER};
-use crate::cache::request_labels::NOMINATIONS_MANAGER;
 use crate::integrations::descheduler::metrics::NominationMetrics;
 use crate::integrations::lookup::Lookup;
 use crate::integrations::temporary_requests::metrics::PartyMetrics;
@@ -318,7 +318,7 @@ impl Requester {
             self.options.lifetime,
         );
         let drydock = &self.context.clients.drydock;
-        let target = Target::of(pod, &self.context.labels);
+        let target = Target::of(&pod.metadata, &self.context.labels);
         match PARTY.request(drydock, &target, &asked, ended).await {
             Ok(()) => {
                 let mut memory = lock(&self.memory);

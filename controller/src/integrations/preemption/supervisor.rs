@@ -63,7 +63,7 @@ impl Supervisor {
         mut preemption: Preemption,
     ) -> Result<(), Error> {
         let (drydock, now) = (&self.context.clients.drydock, self.context.clock.now());
-        let target = Target::of(victim, &self.context.labels);
+        let target = Target::of(&victim.metadata, &self.context.labels);
         if preemption.is_withdrawn {
             // Under Forbid only the deadlines could be cleared.
             if !PARTY.is_requester(request) || request.is_cancellation_forbidden() {

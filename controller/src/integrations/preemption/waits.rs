@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{EvictionRequest, PREEMPTION_REQUESTER, Requester};
 use drydock_drain::preemption::{PREEMPTION_ANNOTATION, Preemption, WAIT_ANNOTATION};
+use drydock_drain::request_labels::PREEMPTION_MANAGER;
 use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -16,7 +17,6 @@ use serde_json::json;
 use super::decide::{InvalidWait, Nominee, may_be_repeated, nominated_node, parse_wait};
 use super::stall::Queues;
 use crate::cache::pod::Pod;
-use crate::cache::request_labels::PREEMPTION_MANAGER;
 use crate::cache::stores::{Cached, drop_bookkeeping};
 use crate::integrations::temporary_requests::{Party, Target};
 use crate::runtime::api::Error;

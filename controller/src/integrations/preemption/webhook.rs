@@ -199,7 +199,7 @@ impl Webhook {
             "the pod's interceptors run until {deadline} at the latest; pod {namespace}/{name} waits"
         );
         if !is_recorded {
-            let target = Target::of(pod, &self.context.labels);
+            let target = Target::of(&pod.metadata, &self.context.labels);
             match record(&self.clients.drydock, &target, preemption, request).await {
                 Ok(()) => {}
                 Err(error) if error.is_conflict() || error.is_invalid() => return None,

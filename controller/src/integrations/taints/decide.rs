@@ -97,7 +97,7 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
         return Step::Wait(None);
     }
     let joined = request.filter(|request| !request.is_finished() && PARTY.is_requester(request));
-    let stored = joined.and_then(|request| Asked::of(request, PARTY));
+    let stored = joined.and_then(|request| PARTY.asked(request));
     let asked = |notice: &Notice, deadline| Asked {
         deadline: Some(deadline),
         ..Asked::until(&notice.seen.taint.key, deadline)

@@ -96,7 +96,7 @@ impl Reconciler {
             ..
         } = &*self.context;
         let metrics = self.context.metrics.of::<TaintMetrics>();
-        let target = Target::of(pod, &self.context.labels);
+        let target = Target::of(&pod.metadata, &self.context.labels);
         match (step, request) {
             (Step::Wait(until), _) => return Ok(Outcome::Wait(until)),
             (Step::Join(asked), _) => {

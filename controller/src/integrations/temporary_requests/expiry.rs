@@ -6,7 +6,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
 
-use super::{Asked, Party, Target};
+use super::{Party, target_of};
 use crate::cache::context::Context;
 use crate::cache::stores::Informers;
 use crate::integrations::temporary_requests::metrics::PartyMetrics;
@@ -45,7 +45,7 @@ impl Controller {
         if now < until {
             return Outcome::Wait(Some(until));
         }
-        let target = Target::of_request(&self.context, &request);
+        let target = target_of(&self.context, &request);
         match self
             .party
             .withdraw(&self.context.clients.drydock, &request, &target)
@@ -83,7 +83,7 @@ fn expires_at(request: &EvictionRequest, party: Party, lifetime: Duration) -> Op
     if !is_own || request.is_finished() || request.is_cancellation_forbidden() {
         return None;
     }
-    Asked::of(request, party).map(|asked| asked.until).or_else(|| {
+    party.asked(request).map(|asked| asked.until).or_else(|| {
         let created = request.metadata.creation_timestamp.as_ref()?;
         created.0.checked_add(lifetime).ok()
     })

@@ -8,24 +8,15 @@ pub mod metrics;
 pub mod register;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use drydock_client::evictionrequest::{EvictionRequest, Requester};
-use drydock_drain::node_drain::terms::Terms;
-use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+pub use drydock_drain::temporary_requests::{Asked, Target, recorded_name};
 use kube::api::Preconditions;
-use kube::{Api, Client, Resource};
-use serde::{Deserialize, Serialize};
+use kube::{Api, Client};
 use serde_json::{Map, Value, json};
 
 use crate::cache::context::Context;
-use crate::cache::pod::Pod;
-use crate::cache::request_labels::{self, RequestLabels};
 use crate::runtime::api::{self, Error};
-
-/// The longest name of a user that is recorded, in bytes.
-const MAX_USER_BYTES: usize = 253;
 
 /// A party that asks for evictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,123 +29,20 @@ pub struct Party {
     pub annotation: &'static str,
 }
 
-/// The pod that is asked to leave.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// Its namespace.
-    pub namespace: String,
-    /// Its name.
-    pub name: String,
-    /// Its UID, which is the name of the request.
-    pub uid: String,
-    /// Its labels, as far as its request has them.
-    pub labels: BTreeMap<String, String>,
-}
-
-impl Target {
-    /// A pod.
-    #[must_use]
-    pub fn of(pod: &Pod, rules: &RequestLabels) -> Self {
-        Self {
-            labels: rules.of_pod(pod.labels()),
-            namespace: pod.namespace().to_owned(),
-            name: pod.name().to_owned(),
-            uid: pod.uid().to_owned(),
-        }
-    }
-
-    /// The pod of a request, which may be gone.
-    #[must_use]
-    pub fn of_request(context: &Context, request: &EvictionRequest) -> Self {
-        let namespace = request.metadata.namespace.clone().unwrap_or_default();
-        let pod = request.spec.target.pod.clone().unwrap_or_default();
-        let known = context.stores.pods.get(&namespace, &pod.name);
-        match known.filter(|known| known.uid() == pod.uid) {
-            Some(known) => Self::of(&known, &context.labels),
-            None => Self {
-                namespace,
-                name: pod.name,
-                uid: pod.uid,
-                labels: BTreeMap::new(),
-            },
-        }
-    }
-
-    /// What a request says about it.
-    fn reference(&self) -> Value {
-        json!({ "pod": { "name": self.name, "uid": self.uid } })
-    }
-}
-
-/// Who asked last for the eviction, and how long the request lives.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
-    /// The user.
-    #[serde(rename = "by")]
-    pub user: String,
-    /// When the request ends if nobody asks again.
-    pub until: Timestamp,
-    /// The users whose evictions name no UID, so that their retries can meet the next pod of this name.
-    #[serde(rename = "byName", default, skip_serializing_if = "Vec::is_empty")]
-    pub by_name: Vec<String>,
-    /// The terms of the bridge's caller.
-    #[serde(flatten)]
-    pub terms: Terms,
-    /// The grace period of the eviction. It is stored in the party's entry among the requesters.
-    #[serde(skip)]
-    pub grace_period_seconds: Option<i64>,
-    /// When the remaining interceptors are skipped. It is stored there too.
-    #[serde(skip)]
-    pub deadline: Option<Timestamp>,
-    /// From when PDBs are bypassed. It is stored there too.
-    #[serde(skip)]
-    pub ignore_budgets_after: Option<Timestamp>,
-}
-
-impl Asked {
-    /// A user asks now.
-    #[must_use]
-    pub fn now(user: &str, now: Timestamp, lifetime: Duration) -> Self {
-        Self::until(user, now.checked_add(lifetime).unwrap_or(Timestamp::MAX))
-    }
-
-    /// A user asks until this time.
-    #[must_use]
-    pub fn until(user: &str, until: Timestamp) -> Self {
-        Self {
-            user: recorded_name(user).to_owned(),
-            // Whole seconds are enough, and short.
-            until: Timestamp::from_second(until.as_second()).unwrap_or(until),
-            by_name: Vec::new(),
-            terms: Terms::default(),
-            grace_period_seconds: None,
-            deadline: None,
-            ignore_budgets_after: None,
-        }
-    }
-
-    /// What a request says about a party. `None` without its annotation, or when that is not its.
-    #[must_use]
-    pub fn of(request: &EvictionRequest, party: Party) -> Option<Self> {
-        let annotations = request.metadata.annotations.as_ref()?;
-        let entry = request
-            .spec
-            .requesters
-            .iter()
-            .find(|entry| entry.name == party.requester);
-        Some(Self {
-            grace_period_seconds: entry.and_then(|entry| entry.grace_period_seconds),
-            deadline: entry.and_then(|entry| Some(entry.deadline.as_ref()?.0)),
-            ignore_budgets_after: entry.and_then(|entry| Some(entry.ignore_budgets_after.as_ref()?.0)),
-            ..serde_json::from_str(annotations.get(party.annotation)?).ok()?
-        })
-    }
-
-    /// Whether the request lives almost as long with what it says already: at least two thirds of the lifetime, so that
-    /// asking again and again writes seldom.
-    #[must_use]
-    pub fn is_fresh(&self, now: Timestamp, lifetime: Duration) -> bool {
-        self.until.duration_since(now).as_secs_f64() * 3.0 >= lifetime.as_secs_f64() * 2.0
+/// The pod of a request, which may be gone.
+#[must_use]
+pub fn target_of(context: &Context, request: &EvictionRequest) -> Target {
+    let namespace = request.metadata.namespace.clone().unwrap_or_default();
+    let pod = request.spec.target.pod.clone().unwrap_or_default();
+    let known = context.stores.pods.get(&namespace, &pod.name);
+    match known.filter(|known| known.uid() == pod.uid) {
+        Some(known) => Target::of(&known.metadata, &context.labels),
+        None => Target {
+            namespace,
+            name: pod.name,
+            uid: pod.uid,
+            labels: BTreeMap::new(),
+        },
     }
 }
 
@@ -176,14 +64,24 @@ pub(crate) async fn delete(requests: &Api<EvictionRequest>, request: &EvictionRe
     }
 }
 
-/// The name of a user as far as it is recorded.
-#[must_use]
-pub fn recorded_name(user: &str) -> &str {
-    user.get(..user.floor_char_boundary(MAX_USER_BYTES))
-        .unwrap_or_default()
-}
-
 impl Party {
+    /// What a request records for this party. `None` if its annotation is missing or malformed.
+    #[must_use]
+    pub fn asked(self, request: &EvictionRequest) -> Option<Asked> {
+        let annotations = request.metadata.annotations.as_ref()?;
+        let entry = request
+            .spec
+            .requesters
+            .iter()
+            .find(|entry| entry.name == self.requester);
+        Some(Asked {
+            grace_period_seconds: entry.and_then(|entry| entry.grace_period_seconds),
+            deadline: entry.and_then(|entry| Some(entry.deadline.as_ref()?.0)),
+            ignore_budgets_after: entry.and_then(|entry| Some(entry.ignore_budgets_after.as_ref()?.0)),
+            ..serde_json::from_str(annotations.get(self.annotation)?).ok()?
+        })
+    }
+
     /// Whether it is among the requesters.
     #[must_use]
     pub fn is_requester(self, request: &EvictionRequest) -> bool {
@@ -210,12 +108,7 @@ impl Party {
         asked: &Asked,
         existing: Option<&EvictionRequest>,
     ) -> Result<(), Error> {
-        let entry = Requester {
-            grace_period_seconds: asked.grace_period_seconds,
-            deadline: asked.deadline.map(Time),
-            ignore_budgets_after: asked.ignore_budgets_after.map(Time),
-            ..Requester::named(self.requester)
-        };
+        let entry = asked.entry(self.requester);
         self.join(drydock, target, entry, json!(asked).to_string(), existing)
             .await
     }
@@ -233,13 +126,10 @@ impl Party {
         if let Some(ended) = existing.filter(|request| request.is_finished()) {
             delete(&requests, ended).await?;
         }
-        let who = (self.annotation.to_owned(), note);
-        let spec = if existing.is_some_and(|request| self.is_locked_out(request)) {
-            json!({ "target": target.reference() })
-        } else {
-            json!({ "target": target.reference(), "requesters": [entry] })
-        };
-        self.apply(&requests, target, Map::new(), Some(who), &spec).await
+        let is_locked_out = existing.is_some_and(|request| self.is_locked_out(request));
+        let entry = (!is_locked_out).then_some(&entry);
+        let manifest = target.manifest(Map::new(), entry, Some((self.annotation, &note)));
+        self.apply(&requests, target, &manifest).await
     }
 
     /// Withdraws from the request of a pod.
@@ -273,56 +163,44 @@ impl Party {
             "resourceVersion": request.metadata.resource_version,
         });
         let preconditions = preconditions.as_object().cloned().unwrap_or_default();
-        let spec = if request.is_cancellation_forbidden() && self.is_requester(request) {
-            json!({ "target": target.reference(), "requesters": [Requester::named(self.requester)] })
-        } else {
-            json!({ "target": target.reference() })
-        };
-        let who = note.map(|note| (self.annotation.to_owned(), note));
-        self.apply(&requests, target, preconditions, who, &spec).await
+        let must_stay = request.is_cancellation_forbidden() && self.is_requester(request);
+        let entry = must_stay.then(|| Requester::named(self.requester));
+        let annotation = note.as_deref().map(|note| (self.annotation, note));
+        let manifest = target.manifest(preconditions, entry.as_ref(), annotation);
+        self.apply(&requests, target, &manifest).await
     }
 
-    /// Applies a request with this spec. It has the labels of its pod from the beginning, which saves a write, unless somebody else
-    /// has given them other values.
+    /// Applies a request. It has the labels of its pod from the beginning, which saves a write, unless somebody else has given
+    /// them other values.
     async fn apply(
         self,
         requests: &Api<EvictionRequest>,
         target: &Target,
-        mut metadata: Map<String, Value>,
-        who: Option<(String, String)>,
-        spec: &Value,
+        manifest: &Value,
     ) -> Result<(), Error> {
-        metadata.insert("name".to_owned(), json!(target.uid));
-        metadata.insert("namespace".to_owned(), json!(target.namespace));
-        let config = |metadata: &Map<String, Value>| {
-            json!({
-                "apiVersion": EvictionRequest::api_version(&()),
-                "kind": EvictionRequest::kind(&()),
-                "metadata": metadata,
-                "spec": spec,
-            })
-        };
-        let mut described = metadata.clone();
-        let mut annotations = request_labels::annotations();
-        annotations.extend(who.clone());
-        described.insert("annotations".to_owned(), json!(annotations));
-        if !target.labels.is_empty() {
-            described.insert("labels".to_owned(), json!(target.labels));
-        }
-        match api::apply(requests, &target.uid, self.manager, &config(&described)).await {
+        match api::apply(
+            requests,
+            &target.uid,
+            self.manager,
+            &target.labeled(manifest.clone()),
+        )
+        .await
+        {
             Err(error) if error.is_field_conflict() => {}
             applied => return applied.map(drop),
         }
-        if let Some((annotation, who)) = who {
-            metadata.insert("annotations".to_owned(), json!({ annotation: who }));
-        }
-        api::apply(requests, &target.uid, self.manager, &config(&metadata)).await?;
+        api::apply(requests, &target.uid, self.manager, manifest).await?;
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use drydock_drain::request_labels::RequestLabels;
+    use jiff::Timestamp;
+
     use super::*;
     use crate::fixtures::{api_double, failure, pod, typed};
 
@@ -345,16 +223,16 @@ mod tests {
         let annotation = serde_json::to_string(&asked).unwrap();
         let mut request: EvictionRequest = typed(json!({"metadata": {"name": "uid-1"}}));
         request.metadata.annotations = Some([(PARTY.annotation.to_owned(), annotation)].into());
-        assert_eq!(Asked::of(&request, PARTY), Some(asked));
+        assert_eq!(PARTY.asked(&request), Some(asked));
         request.metadata.annotations = Some([(PARTY.annotation.to_owned(), "{".to_owned())].into());
-        assert_eq!(Asked::of(&request, PARTY), None);
+        assert_eq!(PARTY.asked(&request), None);
     }
 
     #[tokio::test]
     async fn requests_have_the_labels_of_their_pods_unless_somebody_gave_them_others() {
         let labels = json!({"app": "web", "argocd.argoproj.io/instance": "shop"});
         let web = pod(&json!({"metadata": {"labels": labels}}));
-        let target = Target::of(&web, &RequestLabels::default());
+        let target = Target::of(&web.metadata, &RequestLabels::default());
         let asked = Asked::now("admin", Timestamp::UNIX_EPOCH, Duration::from_mins(15));
         for is_taken in [false, true] {
             let (clients, received) = api_double(move |request| {

@@ -10,6 +10,7 @@ use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
 use drydock_drain::hooks;
 use drydock_drain::node_drain::is_drained_by_other;
 use drydock_drain::pods::UNSCHEDULABLE_TAINT;
+use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::surge::Constraints;
 use drydock_drain::work::Work;
 use drydock_machinery::excerpt::cut;
@@ -25,7 +26,6 @@ use kube::{Resource, ResourceExt};
 use super::model::Progress;
 use crate::cache::node_state::{is_unschedulable, record};
 use crate::cache::pod::Pod;
-use crate::cache::request_labels::RequestLabels;
 use crate::controllers::jobs;
 
 /// How long a finished Job is kept, unless it has succeeded and its slot is freed before.

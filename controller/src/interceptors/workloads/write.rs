@@ -1,6 +1,6 @@
 //! The writes of the workload interceptors. Each is conditional on the version that was decided from.
 
-use drydock_drain::karpenter::DO_NOT_DISRUPT;
+use drydock_drain::karpenter::retry_unmarked;
 use drydock_drain::surge::{Detachment, reattach};
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::{Api, Client};
@@ -90,11 +90,8 @@ impl Write {
         let pods = Api::<Pod>::namespaced(host.clone(), namespace);
         let params = PatchParams::default();
         let mut sent = api::write(&pods, pods.patch(name, &params, &Patch::Strategic(&patch))).await;
-        // Some clusters have a policy against this annotation. That must neither stop a surge nor its undo.
-        if sent.as_ref().is_err_and(is_permanent)
-            && let Some(Value::Object(annotations)) = patch.pointer_mut("/metadata/annotations")
-            && annotations.remove(DO_NOT_DISRUPT).is_some()
-        {
+        let rejection = sent.as_ref().err().and_then(Error::status);
+        if rejection.is_some_and(|status| retry_unmarked(&mut patch, status.code)) {
             sent = api::write(&pods, pods.patch(name, &params, &Patch::Strategic(&patch))).await;
         }
         Ok(sent?.metadata)

@@ -1,8 +1,8 @@
 //! The texts of the Events about maintenances and nodes.
 
+use drydock_drain::request_labels::MANAGER;
 use k8s_openapi::api::core::v1::Node;
 
-use crate::cache::request_labels::MANAGER;
 use crate::controllers::nodemaintenance::model::MaintenanceEvent;
 use crate::runtime::events::EventContent;
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use drydock_client::evictionrequest::{self, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
+use drydock_drain::request_labels::{self, RequestLabels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Preconditions;
 use kube::{Api, Resource};
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 
 use crate::cache::context::Context;
 use crate::cache::request::has_all_requesters;
-use crate::cache::request_labels::{self, RequestLabels};
 use crate::controllers::nodemaintenance::model::{Obstacle, PodFacts, RequestAction, RequestFacts, Terms};
 use crate::controllers::nodemaintenance::replacement::REPLACED_ANNOTATION;
 use crate::controllers::nodemaintenance::request_facts::entry_for_terms;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drydock_client::noderollout::GatePrometheus;
 use drydock_connect::{Options, Target};
+use drydock_drain::request_labels::MANAGER;
 use drydock_drain::rollout::alerts::with_current_exclusions;
 use http::HeaderMap;
 use jiff::SignedDuration;
@@ -14,7 +15,6 @@ use serde::Deserialize;
 
 use super::fetch::{Error, get};
 use super::pending::including_pending;
-use crate::cache::request_labels::MANAGER;
 use crate::controllers::nodemaintenance::plan::first_names;
 
 /// How long Prometheus may go without a sample, in seconds. It allows for a scrape interval of one minute.

@@ -47,7 +47,7 @@ async fn attempt(bridge: &Bridge, received: &Received, name: &str, uid: &str) ->
     let mut stored = json!(requests.get("shop", uid).as_deref().cloned().unwrap_or_default());
     merge(&mut stored, &patch_of(received, uid).unwrap_or(json!({})));
     requests.put(typed(stored.clone()));
-    Asked::of(&typed(stored), PARTY).unwrap()
+    PARTY.asked(&typed(stored)).unwrap()
 }
 
 #[tokio::test(start_paused = true)]

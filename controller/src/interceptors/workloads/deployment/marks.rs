@@ -1,4 +1,4 @@
-//! Sets and renews the mark that keeps Karpenter away from a detached pod.
+//! Renews the mark that keeps Karpenter away from a detached pod.
 
 use std::collections::HashSet;
 
@@ -10,14 +10,12 @@ use crate::cache::pod::Pod;
 use crate::interceptors::workloads::reconciler::{Plan, Workload};
 use crate::interceptors::workloads::write::{Change, Write};
 
-fn mark(pod: &Pod, now: Timestamp) -> Map<String, Value> {
-    let started = pod.status.start_time.as_ref().map(|time| time.0);
-    karpenter::mark(&pod.metadata, started, now)
+pub(super) fn started(pod: &Pod) -> Option<Timestamp> {
+    pod.status.start_time.as_ref().map(|time| time.0)
 }
 
-/// One patch detaches and marks, so that Karpenter never counts both the pod and its replacement.
-pub(super) fn detach(patch: Value, pod: &Pod, now: Timestamp) -> Change {
-    Change::Pod(karpenter::annotating(patch, mark(pod, now)))
+fn mark(pod: &Pod, now: Timestamp) -> Map<String, Value> {
+    karpenter::mark(&pod.metadata, started(pod), now)
 }
 
 /// Adds the renewals that are due to a plan. They also mark pods that an earlier release has detached.
@@ -105,7 +103,8 @@ mod tests {
         });
         let pod = detached(Map::new());
         let patch = json!({"metadata": {"annotations": {DETACHED_MARK: "record"}}});
-        let write = Write::new(&pod.metadata, detach(patch, &pod, at(0)), Vec::new());
+        let change = Change::Pod(karpenter::annotating(patch, mark(&pod, at(0))));
+        let write = Write::new(&pod.metadata, change, Vec::new());
         let after = Box::pin(write.send(&clients.host)).await.unwrap();
         assert_eq!(received.lock().unwrap().len(), 2);
         assert!(karpenter::mark(&after, Some(at(0)), at(1)).is_empty());

@@ -457,11 +457,8 @@ fn plan_of<'a>(
             lease: None,
             was_unmarked: member.was_unmarked,
         };
-        let change = marks::detach(
-            detachment.patch(&pod.metadata, identity(deployment)),
-            pod,
-            timer.now,
-        );
+        let change =
+            Change::Pod(detachment.first_patch(&pod.metadata, marks::started(pod), identity(deployment)));
         Some(Write::new(&pod.metadata, change, vec![member.uid.clone()]))
     }));
     Plan {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
+use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::rollout::{Marks, condition, entries};
 use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::rollout::{Gates, selector_of};
@@ -20,7 +21,6 @@ use serde_json::{Value, json};
 
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
-use crate::cache::request_labels::RequestLabels;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;

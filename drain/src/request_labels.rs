@@ -24,7 +24,7 @@ const ANNOTATIONS: [(&str, &str); 2] = [
     ("argocd.argoproj.io/sync-options", "Prune=false"),
     ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
 ];
-/// The field manager of this program, from its user agent.
+/// The field manager of the controller, from its user agent.
 pub const MANAGER: &str = "drydock-controller";
 /// That of the requests of the eviction bridge.
 pub const BRIDGE_MANAGER: &str = "drydock-eviction-bridge";
@@ -125,7 +125,7 @@ pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
         .any(|manager| PLUGIN_MANAGERS.contains(&manager) || MANAGERS.contains(&manager))
 }
 
-/// The keys of labels that this program has set and nobody else.
+/// The keys of labels that the controller has set and nobody else.
 #[must_use]
 pub fn set_by_us_alone(managers: &[ManagedFieldsEntry]) -> BTreeSet<String> {
     let keys = |is_ours: bool| -> BTreeSet<String> {
@@ -153,8 +153,11 @@ pub fn set_by_us_alone(managers: &[ManagedFieldsEntry]) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::typed;
     use serde_json::json;
+
+    fn typed<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
+        serde_json::from_value(value).unwrap()
+    }
 
     fn labels(keys: &[&str]) -> BTreeMap<String, String> {
         keys.iter()

@@ -1,0 +1,159 @@
+//! The content of an EvictionRequest that the controller writes for another program, such as `kubectl drain`, and that expires
+//! unless that program retries. `doctor` sends the same content as a dry run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drydock_client::evictionrequest::{EvictionRequest, Requester};
+use jiff::Timestamp;
+use k8s_openapi::Resource as _;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::node_drain::terms::Terms;
+use crate::request_labels::{self, RequestLabels};
+
+/// The longest name of a user that is recorded, in bytes.
+const MAX_USER_BYTES: usize = 253;
+
+/// The pod that is asked to leave.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its UID, which is the name of the request.
+    pub uid: String,
+    /// Its labels, as far as its request has them.
+    pub labels: BTreeMap<String, String>,
+}
+
+impl Target {
+    /// The pod with this metadata.
+    #[must_use]
+    pub fn of(pod: &ObjectMeta, rules: &RequestLabels) -> Self {
+        Self {
+            labels: rules.of_pod(pod.labels.as_ref().unwrap_or(&BTreeMap::new())),
+            namespace: pod.namespace.clone().unwrap_or_default(),
+            name: pod.name.clone().unwrap_or_default(),
+            uid: pod.uid.clone().unwrap_or_default(),
+        }
+    }
+
+    /// The pod's request, with only the fields that one requester owns. `metadata` has further fields, such as preconditions.
+    #[must_use]
+    pub fn manifest(
+        &self,
+        mut metadata: Map<String, Value>,
+        requester: Option<&Requester>,
+        annotation: Option<(&str, &str)>,
+    ) -> Value {
+        metadata.insert("name".to_owned(), json!(self.uid));
+        metadata.insert("namespace".to_owned(), json!(self.namespace));
+        if let Some((key, value)) = annotation {
+            metadata.insert("annotations".to_owned(), json!({ key: value }));
+        }
+        let target = json!({ "pod": { "name": self.name, "uid": self.uid } });
+        let spec = match requester {
+            Some(requester) => json!({ "target": target, "requesters": [requester] }),
+            None => json!({ "target": target }),
+        };
+        json!({
+            "apiVersion": EvictionRequest::API_VERSION,
+            "kind": EvictionRequest::KIND,
+            "metadata": metadata,
+            "spec": spec,
+        })
+    }
+
+    /// Adds the pod's labels to a [manifest](Self::manifest), and the annotations that keep deployment tools from pruning it.
+    #[must_use]
+    pub fn labeled(&self, mut manifest: Value) -> Value {
+        let Some(Value::Object(metadata)) = manifest.get_mut("metadata") else {
+            return manifest;
+        };
+        if let Value::Object(annotations) = metadata.entry("annotations").or_insert_with(|| json!({})) {
+            let common = request_labels::annotations().into_iter();
+            annotations.extend(common.map(|(key, value)| (key, Value::String(value))));
+        }
+        if !self.labels.is_empty() {
+            metadata.insert("labels".to_owned(), json!(self.labels));
+        }
+        manifest
+    }
+}
+
+/// Who asked last for the eviction, and how long the request lives.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Asked {
+    /// The user.
+    #[serde(rename = "by")]
+    pub user: String,
+    /// When the request ends if nobody asks again.
+    pub until: Timestamp,
+    /// The users whose evictions name no UID, so that their retries can meet the next pod of this name.
+    #[serde(rename = "byName", default, skip_serializing_if = "Vec::is_empty")]
+    pub by_name: Vec<String>,
+    /// The terms of the bridge's caller.
+    #[serde(flatten)]
+    pub terms: Terms,
+    /// The grace period of the eviction. It is stored in the party's entry among the requesters.
+    #[serde(skip)]
+    pub grace_period_seconds: Option<i64>,
+    /// When the remaining interceptors are skipped. It is stored there too.
+    #[serde(skip)]
+    pub deadline: Option<Timestamp>,
+    /// From when PDBs are bypassed. It is stored there too.
+    #[serde(skip)]
+    pub ignore_budgets_after: Option<Timestamp>,
+}
+
+impl Asked {
+    /// A user asks now.
+    #[must_use]
+    pub fn now(user: &str, now: Timestamp, lifetime: Duration) -> Self {
+        Self::until(user, now.checked_add(lifetime).unwrap_or(Timestamp::MAX))
+    }
+
+    /// A user asks until this time.
+    #[must_use]
+    pub fn until(user: &str, until: Timestamp) -> Self {
+        Self {
+            user: recorded_name(user).to_owned(),
+            // Whole seconds are enough, and short.
+            until: Timestamp::from_second(until.as_second()).unwrap_or(until),
+            by_name: Vec::new(),
+            terms: Terms::default(),
+            grace_period_seconds: None,
+            deadline: None,
+            ignore_budgets_after: None,
+        }
+    }
+
+    /// The entry among the request's requesters.
+    #[must_use]
+    pub fn entry(&self, requester: &str) -> Requester {
+        Requester {
+            grace_period_seconds: self.grace_period_seconds,
+            deadline: self.deadline.map(Time),
+            ignore_budgets_after: self.ignore_budgets_after.map(Time),
+            ..Requester::named(requester)
+        }
+    }
+
+    /// Whether the request lives almost as long with what it says already: at least two thirds of the lifetime, so that
+    /// asking again and again writes seldom.
+    #[must_use]
+    pub fn is_fresh(&self, now: Timestamp, lifetime: Duration) -> bool {
+        self.until.duration_since(now).as_secs_f64() * 3.0 >= lifetime.as_secs_f64() * 2.0
+    }
+}
+
+/// The name of a user as far as it is recorded.
+#[must_use]
+pub fn recorded_name(user: &str) -> &str {
+    user.get(..user.floor_char_boundary(MAX_USER_BYTES))
+        .unwrap_or_default()
+}
