@@ -33,6 +33,8 @@ use crate::{
 /// could overload the host.
 const REVIEWS_PER_ADDRESS: usize = 32;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+const NO_USER_HEADER: &str = "the front proxy's certificate is valid, but no known header names the user: \
+    start kube-apiserver with --requestheader-username-headers=X-Remote-User";
 const EXTRA_SPACE: &str =
     "the provided Authorization header contains extra space before the bearer token, and is ignored";
 
@@ -195,6 +197,10 @@ impl Authenticator {
         match self.by_certificate(config, connection) {
             Ok(Some(user)) => return found(user, false),
             Ok(None) => {}
+            // The front proxy's certificate is valid, so the error about the clients' CA would mislead.
+            Err(_) if causes.is_empty() && self.is_front_proxy(connection) => {
+                causes.push(NO_USER_HEADER.into());
+            }
             Err(cause) => causes.push(cause),
         }
         let carried = carried.unwrap_or_else(|cause| {
@@ -224,6 +230,11 @@ impl Authenticator {
             });
         }
         Err(causes)
+    }
+
+    fn is_front_proxy(&self, connection: &Connection) -> bool {
+        let mut certificates = connection.certificates.iter();
+        certificates.any(|certificates| matches!(self.peer(certificates), PeerKind::FrontProxy))
     }
 
     fn by_request_header(

@@ -431,7 +431,7 @@ async fn a_response_is_the_same_with_and_without_an_audit_log() {
 
 /// Log lines of a test.
 #[derive(Clone, Default)]
-struct Lines(Arc<std::sync::Mutex<Vec<u8>>>);
+pub(super) struct Lines(pub(super) Arc<std::sync::Mutex<Vec<u8>>>);
 
 impl std::io::Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {

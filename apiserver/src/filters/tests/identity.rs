@@ -35,6 +35,25 @@ async fn front_proxy_names_the_user() {
 }
 
 #[tokio::test]
+async fn a_front_proxy_that_names_no_user_is_not_blamed_for_its_certificate() {
+    let lines = super::audit::Lines::default();
+    let writer = lines.clone();
+    let subscriber = tracing_subscriber::fmt()
+        .with_writer(move || writer.clone())
+        .finish();
+    let _guard = tracing::subscriber::set_default(subscriber);
+    // With only one subscriber, tracing may have cached that another test wants no such line.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    let cluster = Cluster::new();
+    assert_eq!(cluster.who(Some(&cluster.proxy()), &[]).await, Err(401));
+    let log = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
+    assert!(
+        log.contains("--requestheader-username-headers") && !log.contains("x509"),
+        "{log}"
+    );
+}
+
+#[tokio::test]
 async fn identity_headers_need_the_front_proxy_certificate() {
     let cluster = Cluster::new();
     let forged = [("x-remote-user", "admin"), ("x-remote-group", "system:masters")];
