@@ -69,6 +69,8 @@ pub struct Session {
     client: Client,
     /// For headers that HTTP/2 forbids. Its calls have no deadline.
     pub(crate) http1: Client,
+    /// `None` in tests.
+    pub(crate) target: Option<drydock_connect::Target>,
     transport: Arc<Transport>,
     same_cluster: SameCluster,
     /// How many objects a page of a list has; 0 for all.
@@ -83,6 +85,7 @@ impl Session {
         Self {
             http1: client.clone(),
             client,
+            target: None,
             transport,
             same_cluster,
             chunk_size: PAGE,

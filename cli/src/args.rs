@@ -411,6 +411,10 @@ pub struct DoctorFlags {
     /// Print json, yaml, or unwrapped lines.
     #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
+    /// Do not rehearse a surge. The rehearsal sends dry runs as Drydock's controller and as Kubernetes' ReplicaSet controller,
+    /// which audit logs and policy engines see.
+    #[arg(long, switch())]
+    pub no_rehearsal: bool,
 }
 
 /// `evict`.

@@ -16,7 +16,7 @@ use crate::transport::Transport;
 
 /// How long one call may take when `--request-timeout` does not say it.
 const DEFAULT_CALL_DEADLINE: Duration = Duration::from_secs(30);
-const CLIENT: Options = Options {
+pub(crate) const CLIENT: Options = Options {
     protocol: Protocol::Http2 {
         ping: Duration::from_secs(15),
     },
@@ -143,6 +143,7 @@ impl ConnectionFlags {
         );
         let mut session = Session::new(transport, self.same_cluster());
         session.http1 = target.client(Options::new(CLIENT.agent));
+        session.target = Some(target);
         Ok(session)
     }
 

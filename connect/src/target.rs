@@ -123,6 +123,21 @@ impl Target {
         path.unwrap_or_else(root)
     }
 
+    /// The same server and credential, impersonating this user instead of any other.
+    ///
+    /// # Errors
+    /// The name has a control character.
+    pub fn impersonating(&self, name: &str) -> Result<Self, Error> {
+        let user = User {
+            r#as: Some(name.to_owned()),
+            ..User::default()
+        };
+        Ok(Self {
+            headers: headers(&self.dialer, &user)?,
+            ..self.clone()
+        })
+    }
+
     /// A client with connections of its own. Deadlines, and retries after 429 or 5xx, are up to the caller.
     #[must_use]
     pub fn client(&self, options: Options) -> kube::Client {

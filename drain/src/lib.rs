@@ -34,6 +34,7 @@ pub mod preemption;
 pub mod preflight;
 mod readiness;
 pub mod reboots;
+pub mod rehearsal;
 pub mod request_labels;
 pub mod returned_pods;
 mod role;

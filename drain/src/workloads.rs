@@ -344,9 +344,14 @@ impl Workloads {
     }
 
     pub(crate) fn of_metadata(&self, pod: &ObjectMeta) -> Option<&Workload> {
-        self.0.get(&(
-            pod.namespace.clone().unwrap_or_default(),
-            pod_fields::workload_of(pod)?,
-        ))
+        self.get(
+            pod.namespace.as_deref().unwrap_or_default(),
+            &pod_fields::workload_of(pod)?,
+        )
+    }
+
+    /// `name` is as kubectl has it: `deployment/web`.
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Workload> {
+        self.0.get(&(namespace.to_owned(), name.to_owned()))
     }
 }

@@ -1,6 +1,6 @@
 //! `doctor`: gathers the facts about an installation, and prints their diagnosis. It changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
@@ -11,8 +11,8 @@ use drydock_drain::surge::{DETACHED_MARK, Mode};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, PART_OF};
-use drydock_machinery::selector::Selector;
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
@@ -28,25 +28,30 @@ use serde_json::{Value, json};
 
 use super::partial::Partial;
 use super::read::list_nodes;
+use super::rehearsal::{self, SurgeSettings};
 use super::{installation, report};
 use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
-use crate::controller::CONTROLLER;
+use crate::controller::{CONTROLLER, Liveness};
 use crate::doctor::network::{self, Network, Probe};
 use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
+use crate::doctor::rehearsal::Rehearsal;
 use crate::doctor::scheduling::{GATE, PREEMPTION};
 use crate::doctor::{
-    API_SERVICES, Configuration, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, Feature, INSTALLER, Prerequisites,
-    Read, SERVER, Status, WEBHOOK, Workload, cordon_probe, diagnose, keep_causes, text,
+    API_SERVICES, AUTHENTICATION, Configuration, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, Feature, INSTALLER,
+    Prerequisites, Read, SERVER, Status, WEBHOOK, Workload, bridge, cordon_probe, diagnose, keep_causes,
+    rejected_login, text,
 };
 use crate::error::{Error, has_cause};
 use crate::output::{print, print_as};
 use crate::terminal::Terminal;
 
-/// The `ConfigMap` in `kube-system` by which an aggregated server authenticates kube-apiserver.
-const AUTHENTICATION: &str = "extension-apiserver-authentication";
 /// kube-apiserver itself waits much longer for a pod whose packets are dropped.
 const PROBE_DEADLINE: Duration = Duration::from_secs(10);
+/// The pauses before the three probes of the bridge. A new endpoint or caBundle takes a moment to reach kube-apiserver.
+const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(2), Duration::from_secs(4)];
+/// How many access reviews of one account are sent at a time.
+const CONCURRENT_REVIEWS: usize = 12;
 
 /// Standalone mode keeps it in another namespace.
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
@@ -64,8 +69,17 @@ pub(super) async fn run(
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     let given = namespace.filter(|name| !name.is_empty());
-    let facts = gather(session, given, clock).await?;
-    let mut report = diagnose(&facts);
+    let (facts, mut report) = match Box::pin(gather(session, given, clock)).await {
+        Ok(facts) => {
+            let facts = Box::pin(probe(session, facts, flags)).await;
+            let report = diagnose(&facts);
+            (Some(facts), report)
+        }
+        Err(error @ Error::Unauthorized(_)) => {
+            (None, rejected_login(given.unwrap_or(DEFAULT_NAMESPACE), &error))
+        }
+        Err(error) => return Err(error),
+    };
     let fixes = report.findings.iter_mut().flat_map(|finding| &mut finding.fix);
     for command in fixes.flat_map(|fix| &mut fix.command) {
         *command = session.for_same_cluster(command);
@@ -74,7 +88,9 @@ pub(super) async fn run(
         let columns = if flags.output == Some(Format::Wide) {
             usize::MAX
         } else {
-            keep_causes(&mut report, &facts);
+            if let Some(facts) = &facts {
+                keep_causes(&mut report, facts);
+            }
             Terminal::size().0
         };
         print(&text::render(&report, columns, Terminal::detect().colour))?;
@@ -86,107 +102,188 @@ pub(super) async fn run(
     }
 }
 
+/// Reads what does not depend on other facts. It stops with [`Error::Unauthorized`] if the cluster rejects the login.
 async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Result<Facts, Error> {
-    let host_version = match session.get_path("/version").await {
-        Err(error @ Error::Unreachable(_)) => return Err(error),
-        // kube-apiserver itself is silent, so the advice on an outage of Drydock does not apply.
-        Err(error @ Error::NoResponse(_)) => return Err(Error::Unreachable(error.to_string())),
-        read => read.map(|version| text_at(&version, "/gitVersion").unwrap_or_default()),
-    };
-    let found = namespace(session, given).await;
-    let controller = match &found {
-        Some(namespace) => installation::controller_in(session, namespace, clock).await,
-        None => installation::controller(session, clock).await,
-    };
+    let host_version = host_version(session).await?;
+    let found = namespace(session, given).await?;
     let namespace = found.as_deref().unwrap_or(DEFAULT_NAMESPACE);
-    let mut api_services = Vec::new();
-    for name in API_SERVICES {
-        api_services.push((name, session.find(None, name).await));
-    }
-    // Concurrently, since each waits for its deadline when the server's node is off.
-    let (api, maintenances, rollouts) =
-        tokio::join!(session.discovery(), session.all(None), session.all(None));
-    let hooks = match &api {
-        Ok(discovery) if is_served::<EvictionHook>(discovery) => session.all(None).await,
-        _ => Ok(Vec::new()),
-    };
-    let workloads = workloads(session, namespace).await;
-    let secrets = secrets(session, namespace, &workloads).await;
-    let user = session.create::<SelfSubjectReview>(&json!({})).await;
-    let all = ListParams::default();
-    let facts = Facts {
+    let (all, nobody) = (ListParams::default(), json!({}));
+    let with_mark = all.clone().labels(DETACHED_MARK);
+    // The calls of each group run concurrently. Drydock's own each wait for their deadline when the server's node is off.
+    let ((api, hooks, hook_failures), maintenances, rollouts, api_services, workloads, controller, history) = tokio::join!(
+        Box::pin(api_and_hooks(session)),
+        session.all(None),
+        session.all(None),
+        join_all(API_SERVICES.map(async |name| (name, session.find(None, name).await))),
+        Box::pin(workloads(session, namespace)),
+        Box::pin(liveness(session, found.as_deref(), clock)),
+        Box::pin(history(session, namespace)),
+    );
+    let (secrets, has_etcd_client, pods, claims, volumes, webhook, scheduling, controller_endpoints) = tokio::join!(
+        secrets(session, namespace, &workloads),
+        Box::pin(has_etcd_client(session, namespace)),
+        Box::pin(labeled::<Pod, _>(session, namespace)),
+        session.all(Some(namespace)),
+        session.list_trimmed(None, &all, |one| Some(trim::volume(one))),
+        Box::pin(session.find(None, WEBHOOK)),
+        Box::pin(scheduling(session)),
+        controller_endpoints(session, namespace),
+    );
+    let (user, denied_to_user, nodes, namespaces, pod_count, detached, server_events, authentication) = tokio::join!(
+        session.create::<SelfSubjectReview>(&nobody),
+        denied(session, None, reviews(OF_USER, namespace)),
+        list_nodes(session, &all),
+        session.list_trimmed(None, &all, Some),
+        session.count::<Pod>(),
+        session.list_trimmed(None, &with_mark, |pod| Some(trim::pod(&pod))),
+        server_events(session),
+        Box::pin(session.find(Some("kube-system"), AUTHENTICATION)),
+    );
+    Ok(Facts {
+        user: match user {
+            // The login has expired meanwhile.
+            Err(error @ Error::Unauthorized(_)) => return Err(error),
+            review => review
+                .ok()
+                .and_then(|review| text_at(&review, "/status/userInfo/username")),
+        },
         now: session.cluster_time(clock),
         namespace: namespace.to_owned(),
         // `deploy/release/compile.sh` sets it.
         release_url: option_env!("DRYDOCK_RELEASE_URL").filter(|url| !url.is_empty()),
         host_version,
         api_services,
-        api: api.map(drop),
+        api,
         workloads,
-        pods: labeled::<Pod, _>(session, namespace).await,
-        claims: session.all(Some(namespace)).await,
-        volumes: session
-            .list_trimmed(None, &all, |one| Some(trim::volume(one)))
-            .await,
+        pods,
+        claims,
+        volumes,
         secrets,
-        has_etcd_client: Box::pin(has_etcd_client(session, namespace)).await,
+        has_etcd_client,
         controller,
-        webhook: session.find(None, WEBHOOK).await,
-        scheduling: scheduling(session).await,
-        controller_endpoints: controller_endpoints(session, namespace).await,
-        user: user
-            .ok()
-            .and_then(|review| text_at(&review, "/status/userInfo/username")),
-        denied_to_user: denied(session, None, reviews(OF_USER, namespace)).await,
+        webhook,
+        scheduling,
+        controller_endpoints,
+        denied_to_user,
         denied: Vec::new(),
-        nodes: list_nodes(session, &all).await,
-        pod_count: session.count::<Pod>().await.ok().flatten(),
-        detached: session
-            .list_trimmed(None, &all.labels(DETACHED_MARK), |pod| Some(trim::pod(&pod)))
-            .await
-            .unwrap_or_default(),
+        nodes,
+        namespaces,
+        authentication,
+        pod_count: pod_count.ok().flatten(),
+        detached: detached.unwrap_or_default(),
         maintenances,
         rollouts,
-        hook_failures: Box::pin(hook_failures(session, hooks.as_deref().unwrap_or_default())).await,
+        hook_failures,
         hooks,
-        history: history(session, namespace).await,
-        server_events: server_events(session).await,
-        is_bridge_reached: Ok(false),
+        history,
+        server_events,
+        is_bridge_reached: Ok(None),
         network: Ok(None),
+        rehearsal: None,
         cordon_denial: None,
         prerequisites: None,
+    })
+}
+
+/// The first call. The outer error means that no further call is worth making.
+async fn host_version(session: &Session) -> Result<Read<String>, Error> {
+    match session.get_path("/version").await {
+        Err(error @ (Error::Unreachable(_) | Error::Unauthorized(_))) => Err(error),
+        // kube-apiserver itself is silent, so the advice on an outage of Drydock does not apply.
+        Err(error @ Error::NoResponse(_)) => Err(Error::Unreachable(error.to_string())),
+        read => Ok(read.map(|version| text_at(&version, "/gitVersion").unwrap_or_default())),
+    }
+}
+
+async fn liveness(session: &Session, namespace: Option<&str>, clock: &dyn Clock) -> Liveness {
+    match namespace {
+        Some(namespace) => installation::controller_in(session, namespace, clock).await,
+        None => installation::controller(session, clock).await,
+    }
+}
+
+async fn api_and_hooks(session: &Session) -> (Read<()>, Read<Vec<EvictionHook>>, Read<Vec<HookFailure>>) {
+    let api = session.discovery().await;
+    let hooks = match &api {
+        Ok(discovery) if is_served::<EvictionHook>(discovery) => session.all(None).await,
+        _ => Ok(Vec::new()),
     };
-    Ok(Box::pin(probe(session, facts)).await)
+    let failures = hook_failures(session, hooks.as_deref().unwrap_or_default()).await;
+    (api.map(drop), hooks, failures)
 }
 
 /// Adds the facts whose calls depend on the others.
-async fn probe(session: &Session, mut facts: Facts) -> Facts {
-    if let Ok(nodes) = &facts.nodes {
-        facts.cordon_denial = Box::pin(probe_cordon(session, nodes)).await;
-    }
+async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Facts {
     if facts.is_absent() {
-        facts.prerequisites = Some(Box::pin(prerequisites(session)).await);
+        let (denial, found) = tokio::join!(
+            Box::pin(probe_cordon(session, &facts)),
+            Box::pin(prerequisites(session, &facts.namespace))
+        );
+        (facts.cordon_denial, facts.prerequisites) = (denial, Some(found));
         return facts;
     }
-    if let Ok(Some(webhook)) = &facts.webhook {
-        facts.is_bridge_reached = probe_bridge(session, bridged_namespace(webhook)).await;
+    let for_surges = async {
+        let (mode, _, surges_rollouts) = Partial::new(session).controller_settings().await;
+        let settings = (mode, surges_rollouts);
+        tokio::join!(
+            Box::pin(review_components(session, &facts, settings)),
+            Box::pin(rehearse(session, &facts, flags, settings)),
+        )
+    };
+    let (cordon_denial, is_bridge_reached, network, (denied, rehearsal)) = tokio::join!(
+        Box::pin(probe_cordon(session, &facts)),
+        Box::pin(probe_bridge(session, &facts)),
+        Box::pin(probe_network(session, &facts)),
+        Box::pin(for_surges),
+    );
+    Facts {
+        is_bridge_reached,
+        rehearsal,
+        network,
+        denied,
+        cordon_denial,
+        ..facts
     }
-    facts.network = Box::pin(probe_network(session, &facts)).await;
-    Box::pin(review_components(session, &mut facts)).await;
-    facts
+}
+
+async fn rehearse(
+    session: &Session,
+    facts: &Facts,
+    flags: &DoctorFlags,
+    settings: SurgeSettings,
+) -> Option<Rehearsal> {
+    if flags.no_rehearsal {
+        return Some(Rehearsal {
+            skipped: Some("you passed --no-rehearsal".to_owned()),
+            ..Rehearsal::default()
+        });
+    }
+    facts.api.as_ref().ok()?;
+    if facts.is_standalone() {
+        return Some(
+            rehearsal::only_store(session, facts, "standalone mode has no admission policies").await,
+        );
+    }
+    Some(Box::pin(rehearsal::run(session, facts, settings)).await)
 }
 
 async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<Network>> {
-    let policies = optional(session.all(Some(&facts.namespace)).await)?.unwrap_or_default();
-    if policies.is_empty() {
+    let policies = match session.all(Some(&facts.namespace)).await {
+        Err(error) if error.is_forbidden() || error.is_not_found() => Vec::new(),
+        read => read?,
+    };
+    // Without a policy, the probes look for a fault that a working API hides. An outage has findings of its own.
+    if policies.is_empty() && (facts.api.is_err() || network::targets(facts).next().is_none()) {
         return Ok(None);
     }
     let probes =
         network::targets(facts).map(async |(pod, path)| Probe::new(pod, connect_anew(session, &path).await));
+    let (probes, host_endpoints) =
+        tokio::join!(join_all(probes), session.find(Some("default"), "kubernetes"));
     Ok(Some(Network {
         policies,
-        probes: join_all(probes).await,
-        host_endpoints: session.find(Some("default"), "kubernetes").await,
+        probes,
+        host_endpoints,
     }))
 }
 
@@ -215,14 +312,19 @@ async fn secrets<T: DeserializeOwned>(
     namespace: &str,
     workloads: &Read<Vec<Workload>>,
 ) -> BTreeMap<String, Read<Option<T>>> {
-    let mut secrets = BTreeMap::new();
-    for (_, name) in workloads.iter().flatten().flat_map(Workload::secrets) {
-        secrets.insert(
+    let names: BTreeSet<&str> = workloads
+        .iter()
+        .flatten()
+        .flat_map(Workload::secrets)
+        .map(|(_, name)| name)
+        .collect();
+    let read = async |name: &str| {
+        (
             name.to_owned(),
             optional(session.get_as::<Secret, _>(Some(namespace), name).await),
-        );
-    }
-    secrets
+        )
+    };
+    join_all(names.into_iter().map(&read)).await.into_iter().collect()
 }
 
 async fn has_etcd_client(session: &Session, namespace: &str) -> Read<bool> {
@@ -230,53 +332,63 @@ async fn has_etcd_client(session: &Session, namespace: &str) -> Read<bool> {
     Ok(optional(secret.await)?.is_some())
 }
 
-async fn review_components(session: &Session, facts: &mut Facts) {
+async fn review_components(
+    session: &Session,
+    facts: &Facts,
+    settings: SurgeSettings,
+) -> Vec<(&'static str, Read<Vec<String>>)> {
     let namespace = facts.namespace.as_str();
-    for (component, rules) in OF_COMPONENTS {
-        let workload = facts.workload(component);
-        if component == INSTALLER && workload.is_none() {
-            continue;
-        }
-        let account = workload.and_then(Workload::service_account).unwrap_or(component);
+    let present = OF_COMPONENTS
+        .into_iter()
+        .filter(|(name, _)| *name != INSTALLER || facts.workload(name).is_some());
+    let all = present.map(async |(component, rules)| {
+        let account = facts
+            .workload(component)
+            .and_then(Workload::service_account)
+            .unwrap_or(component);
         let mut wanted = reviews(rules, namespace);
         if component == CONTROLLER {
             wanted.extend(OPTIONAL.iter().flat_map(|(_, rules)| reviews(rules, namespace)));
-            wanted.extend(Box::pin(surge_reviews(session, namespace)).await);
+            let for_surges = match settings {
+                (Mode::Off, _) => Vec::new(),
+                (_, false) => FOR_SURGE.to_vec(),
+                (_, true) => [FOR_SURGE, FOR_ARGO].concat(),
+            };
+            wanted.extend(reviews(&for_surges, namespace));
         }
-        let read = denied(session, Some((namespace, account)), wanted).await;
-        facts.denied.push((component, read));
-    }
+        (
+            component,
+            denied(session, Some((namespace, account)), wanted).await,
+        )
+    });
+    join_all(all).await
 }
 
-async fn prerequisites(session: &Session) -> Prerequisites {
+async fn prerequisites(session: &Session, namespace: &str) -> Prerequisites {
     let everything = json!({"verb": "*", "group": "*", "resource": "*"});
-    let denied = denied(session, None, vec![(String::new(), everything)]).await;
+    let (denied, limit_ranges, quotas, classes, drivers, daemon_sets) = tokio::join!(
+        denied(session, None, vec![(String::new(), everything)]),
+        session.all(Some(namespace)),
+        session.all(Some(namespace)),
+        session.all(None),
+        session.all(None),
+        session.all(None),
+    );
     Prerequisites {
         is_administrator: denied.map(|denied| denied.is_empty()),
-        authentication: session.find(Some("kube-system"), AUTHENTICATION).await,
-        classes: session.all(None).await,
-        drivers: session.all(None).await,
-        daemon_sets: session.all(None).await,
+        limit_ranges,
+        quotas,
+        classes,
+        drivers,
+        daemon_sets,
     }
-}
-
-/// What the leader's settings for surges need.
-async fn surge_reviews(session: &Session, namespace: &str) -> Vec<(String, Value)> {
-    let rules = match Partial::new(session).controller_settings().await {
-        (Mode::Off, ..) => Vec::new(),
-        (_, _, false) => FOR_SURGE.to_vec(),
-        (_, _, true) => [FOR_SURGE, FOR_ARGO].concat(),
-    };
-    reviews(&rules, namespace)
 }
 
 async fn scheduling(session: &Session) -> Vec<(Feature, Read<Option<Configuration>>)> {
-    let preemption = session
-        .get_as::<ValidatingWebhookConfiguration, Configuration>(None, PREEMPTION.name)
-        .await;
-    let gate = session
-        .get_as::<MutatingWebhookConfiguration, Configuration>(None, GATE.name)
-        .await;
+    let (preemption, gate) = tokio::join!(
+        session.get_as::<ValidatingWebhookConfiguration, Configuration>(None, PREEMPTION.name),
+        session.get_as::<MutatingWebhookConfiguration, Configuration>(None, GATE.name),
+    );
     vec![(PREEMPTION, optional(preemption)), (GATE, optional(gate))]
 }
 
@@ -295,35 +407,36 @@ async fn server_events(session: &Session) -> Read<Vec<Event>> {
         .await
 }
 
-/// A namespace that every cluster has, and if possible one that the webhook does not leave out.
-fn bridged_namespace(configuration: &ValidatingWebhookConfiguration) -> &'static str {
-    let mut webhooks = configuration.webhooks.iter().flatten();
-    let selector = webhooks.find_map(|one| Selector::try_from(one.namespace_selector.as_ref()?).ok());
-    let is_selected = |name: &&str| {
-        let label = |key: &str| (key == installation::NAMESPACE_LABEL).then_some(*name);
-        selector.as_ref().is_none_or(|selector| selector.matches(label))
+/// Whether a dry run of the eviction of a pod that does not exist reaches the bridge, in one of three attempts.
+async fn probe_bridge(session: &Session, facts: &Facts) -> Read<Option<bool>> {
+    let (Ok(Some(_)), Some(namespace)) = (&facts.webhook, bridge::probe_namespace(facts)) else {
+        return Ok(None);
     };
-    let mut namespaces = ["default", "kube-public", "kube-node-lease"].into_iter();
-    namespaces.find(is_selected).unwrap_or("default")
-}
-
-/// Whether a dry run of the eviction of a pod that does not exist reaches the bridge.
-async fn probe_bridge(session: &Session, namespace: &str) -> Read<bool> {
     let eviction =
         json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD}});
     let path = format!("/api/v1/namespaces/{namespace}/pods/{BRIDGE_PROBE_POD}/eviction?dryRun=All");
-    match session.post_path(&path, &eviction).await {
-        Ok(_) => Ok(false),
-        Err(kube::Error::Api(status)) if status.code == 404 => {
-            Ok(has_cause(&status, BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY))
+    for pause in BRIDGE_PROBE_PAUSES {
+        tokio::time::sleep(pause).await;
+        match session.post_path(&path, &eviction).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                if has_cause(&status, BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY) {
+                    return Ok(Some(true));
+                }
+            }
+            Err(error) => return Err(Error::of_call(&error, false)),
+            Ok(_) => {}
         }
-        Err(error) => Err(Error::of_call(&error, false)),
+        // Without a ready controller, the report does not depend on further probes.
+        if !facts.has_ready_controller() {
+            break;
+        }
     }
+    Ok(Some(false))
 }
 
 /// The message of an admission policy that denies the dry run of a maintenance's cordon. A user who may not patch nodes learns nothing.
-async fn probe_cordon(session: &Session, nodes: &[Node]) -> Option<String> {
-    let (name, patch) = cordon_probe(nodes)?;
+async fn probe_cordon(session: &Session, facts: &Facts) -> Option<String> {
+    let (name, patch) = cordon_probe(facts.nodes.as_ref().ok()?)?;
     let attributes = json!({"verb": "patch", "resource": "nodes", "name": name});
     let lacking = denied(session, None, vec![(String::new(), attributes)]).await;
     lacking.ok().filter(Vec::is_empty)?;
@@ -334,29 +447,25 @@ async fn probe_cordon(session: &Session, nodes: &[Node]) -> Option<String> {
 }
 
 /// Drydock's namespace, from objects that no tenant can write.
-async fn namespace(session: &Session, given: Option<&str>) -> Option<String> {
-    if let Ok(Some((namespace, _))) = installation::service(session).await {
-        return Some(namespace);
+async fn namespace(session: &Session, given: Option<&str>) -> Read<Option<String>> {
+    match (installation::service(session).await, given) {
+        (Ok(Some((namespace, _))), _) => Ok(Some(namespace)),
+        (Err(error @ Error::Unauthorized(_)), _) => Err(error),
+        (_, Some(given)) => Ok(Some(given.to_owned())),
+        (_, None) => {
+            let binding = session.get_as::<ClusterRoleBinding, _>(None, SERVER).await.ok();
+            Ok(binding.and_then(|binding| text_at(&binding, "/subjects/0/namespace")))
+        }
     }
-    if let Some(given) = given {
-        return Some(given.to_owned());
-    }
-    let binding = session.get_as::<ClusterRoleBinding, _>(None, SERVER).await.ok()?;
-    text_at(&binding, "/subjects/0/namespace")
 }
 
 async fn workloads(session: &Session, namespace: &str) -> Read<Vec<Workload>> {
+    let (deployments, sets) = tokio::join!(
+        labeled::<Deployment, Workload>(session, namespace),
+        labeled::<StatefulSet, Workload>(session, namespace),
+    );
     let mut all = Vec::new();
-    for (found, kind) in [
-        (
-            labeled::<Deployment, Workload>(session, namespace).await?,
-            "deployment",
-        ),
-        (
-            labeled::<StatefulSet, Workload>(session, namespace).await?,
-            "statefulset",
-        ),
-    ] {
+    for (found, kind) in [(deployments?, "deployment"), (sets?, "statefulset")] {
         for mut workload in found {
             kind.clone_into(&mut workload.kind);
             all.push(workload);
@@ -383,25 +492,57 @@ async fn denied(
     account: Option<(&str, &str)>,
     reviews: Vec<(String, Value)>,
 ) -> Read<Vec<String>> {
-    let mut denied = Vec::new();
-    for (words, attributes) in reviews {
-        let review = match account {
-            None => {
-                let review = json!({"spec": {"resourceAttributes": attributes}});
-                session.create::<SelfSubjectAccessReview>(&review).await?
-            }
-            Some((namespace, name)) => {
-                let review = installation::account_review(namespace, name, &attributes);
-                session.create::<SubjectAccessReview>(&review).await?
-            }
-        };
-        if review.pointer("/status/allowed") != Some(&Value::Bool(true)) {
-            denied.push(words);
-        }
-    }
-    Ok(denied)
+    let all = reviews
+        .into_iter()
+        .map(async |(words, attributes)| -> Read<Option<String>> {
+            let review = match account {
+                None => {
+                    let review = json!({"spec": {"resourceAttributes": attributes}});
+                    session.create::<SelfSubjectAccessReview>(&review).await?
+                }
+                Some((namespace, name)) => {
+                    let review = installation::account_review(namespace, name, &attributes);
+                    session.create::<SubjectAccessReview>(&review).await?
+                }
+            };
+            Ok((review.pointer("/status/allowed") != Some(&Value::Bool(true))).then_some(words))
+        });
+    let results: Vec<_> = stream::iter(all)
+        .buffered(CONCURRENT_REVIEWS)
+        .try_collect()
+        .await?;
+    Ok(results.into_iter().flatten().collect())
 }
 
 fn text_at(object: &Value, pointer: &str) -> Option<String> {
     object.pointer(pointer)?.as_str().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use drydock_machinery::clock::SystemClock;
+
+    use super::*;
+    use crate::mock;
+
+    #[tokio::test]
+    async fn a_rejected_login_ends_the_checks_at_the_first_401() {
+        for is_version_public in [false, true] {
+            let rejections = Arc::new(AtomicUsize::new(0));
+            let counted = Arc::clone(&rejections);
+            let session = mock::session(move |path| {
+                if is_version_public && path == "/version" {
+                    return (200, json!({}));
+                }
+                counted.fetch_add(1, Ordering::Relaxed);
+                (401, json!({"code": 401, "message": "Unauthorized"}))
+            });
+            let result = Box::pin(gather(&session, None, &SystemClock)).await;
+            assert!(matches!(result, Err(Error::Unauthorized(_))));
+            assert_eq!(rejections.load(Ordering::Relaxed), 1);
+        }
+    }
 }

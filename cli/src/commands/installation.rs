@@ -16,12 +16,10 @@ use serde_json::{Value, json};
 
 use crate::api::Session;
 use crate::controller::{CONTROLLER, Liveness};
+use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::{components, other_drains};
-
-/// Every namespace has this label, with its name.
-pub(super) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// The namespace and name of the servers' Service, by the `APIService`.
 pub(super) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {

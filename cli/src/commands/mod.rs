@@ -20,6 +20,7 @@ mod past;
 mod pause;
 mod preflight;
 mod read;
+mod rehearsal;
 mod release;
 mod repeat;
 mod report;

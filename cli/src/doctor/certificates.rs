@@ -72,14 +72,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         }
     }
     findings.extend(stand_in_name(facts));
-    if let Ok(Some(bridge)) = &facts.webhook {
-        let object = format!("validatingwebhookconfiguration/{WEBHOOK}");
-        findings.extend(of_webhooks(
-            facts,
-            &object,
-            bridge.webhooks.as_deref().unwrap_or_default(),
-        ));
-    }
+    findings.extend(of_bridge(facts));
     for (feature, read) in &facts.scheduling {
         if let Ok(Some(configuration)) = read {
             let object = format!("{}/{}", feature.kind, feature.name);
@@ -87,6 +80,14 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         }
     }
     findings
+}
+
+pub(super) fn of_bridge(facts: &Facts) -> Vec<Finding> {
+    let Ok(Some(bridge)) = &facts.webhook else {
+        return Vec::new();
+    };
+    let object = format!("validatingwebhookconfiguration/{WEBHOOK}");
+    of_webhooks(facts, &object, bridge.webhooks.as_deref().unwrap_or_default())
 }
 
 fn of_webhooks(facts: &Facts, object: &str, webhooks: &[ValidatingWebhook]) -> Vec<Finding> {

@@ -1,4 +1,4 @@
-//! The hooks that cannot work, or that fail for a pod. They belong to tenants, so Drydock itself is healthy.
+//! The hooks that cannot work, or that fail for a pod. They belong to tenants, so they are only warnings.
 
 use std::collections::BTreeSet;
 
@@ -30,18 +30,24 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             let (namespace, name) = (hooks::namespace(hook), hooks::name(hook));
             let message = format!("EvictionHook {namespace}/{name} has no status: the controller does not run it.");
             let fix = Fix::advice("The controller needs the version and the permissions of this release: see docs/install/upgrade.md.");
-            return Some(CHECK.warning(message, fix));
+            return Some(CHECK.warning(message, fix).leaves_unprotected(true));
         }
         let command = hooks::describe_command(hooks::namespace(hook), hooks::name(hook));
         let fix = Fix::new("Its owner has to fix this before its pods are drained:", command);
-        Some(CHECK.warning(hooks::fault(hook)?, fix))
+        Some(CHECK.warning(hooks::fault(hook)?, fix).leaves_unprotected(true))
     });
     let mut faulty = failing(facts).into_iter().chain(unusable);
     let mut findings: Vec<Finding> = faulty.by_ref().take(MOST_HOOKS).collect();
-    let more = faulty.count();
+    let rest: Vec<Finding> = faulty.collect();
+    let more = rest.len();
     if more > 0 {
         let fix = Fix::new("See all hooks:", "kubectl get evictionhooks -A".to_owned());
-        findings.push(CHECK.warning(format!("Not shown: {}.", counted(more, "more fault")), fix));
+        let message = format!("Not shown: {}.", counted(more, "more fault"));
+        findings.push(
+            CHECK
+                .warning(message, fix)
+                .leaves_unprotected(rest.iter().any(|one| one.is_unprotected)),
+        );
     } else if findings.is_empty() && !all.is_empty() {
         findings.push(CHECK.ok(format!(
             "No fault is reported for {}.",

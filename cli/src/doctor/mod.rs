@@ -1,6 +1,8 @@
 //! Diagnoses an installation. Pure functions over [`Facts`], which `commands::doctor` gathers.
 
+mod aggregation;
 mod backups;
+pub(crate) mod bridge;
 mod causes;
 mod certificates;
 mod chart;
@@ -14,6 +16,8 @@ pub(crate) mod permissions;
 mod pods;
 mod prerequisites;
 mod registration;
+pub(crate) mod rehearsal;
+mod resources;
 pub(crate) mod scheduling;
 mod store;
 pub(crate) mod text;
@@ -33,13 +37,17 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Event, LimitRange, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
+    ResourceQuota,
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::aggregation::AUTHENTICATION;
 pub(crate) use self::causes::keep_causes;
 pub(crate) use self::nodes::cordon_probe;
 use crate::components;
@@ -56,6 +64,7 @@ pub(crate) const INSTALLER: &str = "drydock-installer";
 const ETCD: &str = "drydock-etcd";
 /// The Secret with which servers authenticate to etcd.
 pub(crate) const ETCD_CLIENT: &str = "drydock-etcd-client";
+const LOGIN: Check = Check("Login");
 /// The fix for installers and controllers, which are unready by design during an outage.
 const FOLLOWS_THE_API: &str = "Fix the findings above. These pods are ready only while the API is available.";
 
@@ -83,9 +92,14 @@ pub(crate) struct Facts {
     pub(crate) has_etcd_client: Read<bool>,
     pub(crate) controller: Liveness,
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
-    /// Whether a dry run of an eviction has reached the bridge.
-    pub(crate) is_bridge_reached: Read<bool>,
-    /// `None` if Drydock's namespace has no `NetworkPolicy`.
+    /// Whether a dry run of an eviction has reached the bridge; `None` if there is no namespace to send one in.
+    pub(crate) is_bridge_reached: Read<Option<bool>>,
+    pub(crate) namespaces: Read<Vec<Namespace>>,
+    /// `None` if the API is unavailable.
+    pub(crate) rehearsal: Option<rehearsal::Rehearsal>,
+    /// The `ConfigMap` [`AUTHENTICATION`].
+    pub(crate) authentication: Read<Option<ConfigMap>>,
+    /// `None` if there is nothing to probe.
     pub(crate) network: Read<Option<network::Network>>,
     /// The webhooks for preemption and for the DaemonSet gate.
     pub(crate) scheduling: Vec<(Feature, Read<Option<Configuration>>)>,
@@ -120,7 +134,8 @@ pub(crate) struct Facts {
 pub(crate) struct Prerequisites {
     /// Whether the user may do everything, which creating Drydock's roles takes.
     pub(crate) is_administrator: Read<bool>,
-    pub(crate) authentication: Read<Option<ConfigMap>>,
+    pub(crate) limit_ranges: Read<Vec<LimitRange>>,
+    pub(crate) quotas: Read<Vec<ResourceQuota>>,
     pub(crate) classes: Read<Vec<StorageClass>>,
     pub(crate) drivers: Read<Vec<CSIDriver>>,
     /// Those of all namespaces. They show the network plugin.
@@ -243,6 +258,10 @@ impl Facts {
             && matches!(self.webhook, Ok(None))
     }
 
+    pub(crate) fn has_ready_controller(&self) -> bool {
+        registration::ready(self, CONTROLLER).next().is_some()
+    }
+
     /// The name of the Helm release.
     fn release(&self) -> Option<&String> {
         let mut workloads = self.workloads.iter().flatten();
@@ -362,6 +381,9 @@ pub(crate) struct Finding {
     pub(crate) fix: Option<Fix>,
     #[serde(skip)]
     origin: Origin,
+    /// Whether it is a warning about pods that a drain can evict without their surge or hooks, or wait for in vain.
+    #[serde(skip)]
+    is_unprotected: bool,
 }
 
 /// How a finding relates to those before it.
@@ -375,6 +397,11 @@ enum Origin {
 }
 
 impl Finding {
+    fn leaves_unprotected(mut self, is_unprotected: bool) -> Self {
+        self.is_unprotected = is_unprotected;
+        self
+    }
+
     fn follows_outage(mut self, follows: bool) -> Self {
         if follows {
             self.origin = Origin::Outage;
@@ -395,6 +422,7 @@ impl Check {
             message,
             fix,
             origin: Origin::Own,
+            is_unprotected: false,
         }
     }
 
@@ -428,6 +456,27 @@ pub(crate) struct Report {
     /// The worst status of a prerequisite, if Drydock is not installed.
     #[serde(skip_serializing_if = "Option::is_none")]
     prerequisites: Option<Status>,
+    #[serde(skip)]
+    is_bridge_off: bool,
+}
+
+/// The whole report for a user whom the cluster does not accept. Every further call would only run the login again.
+pub(crate) fn rejected_login(namespace: &str, error: &Error) -> Report {
+    let fix = Fix::advice(
+        "Log in to the cluster again, or choose another user with --context. Then repeat this command.",
+    );
+    let finding = LOGIN.finding(
+        Status::NotChecked,
+        format!("Nothing was checked: {error}"),
+        Some(fix),
+    );
+    Report {
+        namespace: namespace.to_owned(),
+        status: Status::NotChecked,
+        findings: vec![finding],
+        prerequisites: None,
+        is_bridge_off: false,
+    }
 }
 
 /// Runs every check, causes before their effects.
@@ -443,6 +492,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
     } else {
         findings.extend(versions::check(facts));
         findings.extend(permissions::check(facts));
+        findings.extend(aggregation::check(facts));
         findings.extend(store::check(facts));
         findings.extend(minikube::check(facts));
         findings.extend(network::check(facts));
@@ -475,8 +525,8 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         ));
         findings.push(workloads::leader(facts));
         findings.extend(memory::check(facts));
-        findings.push(registration::bridge(facts));
-        findings.extend(registration::pinned_server(facts));
+        findings.extend(bridge::check(facts));
+        findings.extend(rehearsal::check(facts));
         findings.extend(scheduling::check(facts));
         // A restore comes before the release of nodes.
         findings.extend(history::check(facts));
@@ -489,6 +539,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         status: worst(&findings),
         findings,
         prerequisites,
+        is_bridge_off: bridge::is_off(facts),
     }
 }
 

@@ -1,6 +1,6 @@
-//! Whether network policies allow new connections between kube-apiserver and Drydock.
+//! Whether firewalls and network policies allow new connections between kube-apiserver and Drydock.
 //!
-//! Open connections survive a wrong policy, so a working API proves nothing. The proxy of a pod also reuses connections, except
+//! Open connections survive a wrong rule, so a working API proves nothing. The proxy of a pod also reuses connections, except
 //! for a request with `Connection: Upgrade`. Such a request names no protocol here, so the pod responds with 200, which
 //! kube-apiserver reports as an invalid upgrade. See `tryUpgrade` in
 //! <https://github.com/kubernetes/apimachinery/blob/v0.34.3/pkg/util/proxy/upgradeaware.go>.
@@ -22,8 +22,9 @@ use crate::error::Error;
 pub(super) const CHECK: Check = Check("Network");
 const QUESTION: &str = "Whether NetworkPolicies admit new connections from kube-apiserver (Helm: networkPolicy.controlPlane.cidrs)";
 
-/// The facts about a namespace that has policies.
+/// What the probes have found.
 pub(crate) struct Network {
+    /// Those of Drydock's namespace, if the user may list them.
     pub(crate) policies: Vec<NetworkPolicy>,
     pub(crate) probes: Vec<Probe>,
     /// The endpoints of the Service `kubernetes`.
@@ -134,8 +135,6 @@ pub(super) fn blocks_server(facts: &Facts) -> bool {
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     match &facts.network {
         Ok(None) => Vec::new(),
-        // Most installations have no policy, so this permission is not needed for the exit code 0.
-        Err(error) if error.is_forbidden() => vec![CHECK.skipped(format!("{QUESTION}: {error}"))],
         Err(error) => vec![CHECK.unread(QUESTION, error)],
         Ok(Some(network)) => [ingress(facts, network)]
             .into_iter()
@@ -153,6 +152,10 @@ fn ingress(facts: &Facts, network: &Network) -> Finding {
         _ => None,
     });
     match unknown {
+        // Without a policy, the permission for this probe is not needed for the exit code 0.
+        Some(why) if network.policies.is_empty() => CHECK.skipped(format!(
+            "Whether kube-apiserver can open new connections to Drydock's pods: {why}"
+        )),
         Some(why) => CHECK.unread(QUESTION, why),
         None if network.probes.is_empty() => {
             CHECK.skipped(format!("{QUESTION}: no pod was found to connect to."))
@@ -169,6 +172,14 @@ fn blocked(facts: &Facts, network: &Network, why: &str) -> Finding {
         pods.join(", ")
     )];
     sentences.extend(suspect_node(facts).map(|node| format!("Check first whether the node {node} is down.")));
+    if network.policies.is_empty() {
+        sentences.push("Open connections to other pods can hide this. Once a pod moves, drains may get no surges or hooks.".to_owned());
+        let fix = Fix::advice(
+            "Let the control plane reach Drydock's ports on every node (firewall, security group): see docs/install/requirements.md#network.",
+        );
+        // Only a warning: the control plane may route the proxy of a pod differently from a webhook.
+        return CHECK.warning(sentences.join(" "), fix).leaves_unprotected(true);
+    }
     let rules = specs(network).flat_map(|spec| spec.ingress.iter().flatten());
     let cidrs: BTreeSet<_> = rules
         .flat_map(|rule| rule.from.iter().flatten())
@@ -215,7 +226,7 @@ fn egress(network: &Network) -> Option<Finding> {
                 "No NetworkPolicy lets Drydock's pods open a new connection to kube-apiserver's port {port}."
             ),
             Fix::advice("Allow that port before a pod is replaced (Helm: networkPolicy.controlPlane.ports)."),
-        )
+        ).leaves_unprotected(true)
     })
 }
 

@@ -91,8 +91,9 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
 /// What else the controller needs, and for what. Older manifests lack it, and drains work without it.
 pub(crate) const OPTIONAL: [(&str, &[Rule]); 2] = [
     ("to protect Drydock's own pods in a drain", FOR_OWN_PODS),
-    ("to run rollouts", FOR_ROLLOUTS),
+    (TO_RUN_ROLLOUTS, FOR_ROLLOUTS),
 ];
+const TO_RUN_ROLLOUTS: &str = "to run rollouts";
 
 /// With `--surge-argo-rollouts`.
 pub(crate) const FOR_ARGO: &[Rule] = &[("list watch", "rollouts.argoproj.io", "", "")];
@@ -168,8 +169,11 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             Ok(denied) if denied.iter().all(is_optional) => {
                 let mut purposes: Vec<_> = denied.iter().filter_map(|one| purpose(one)).collect();
                 purposes.dedup();
+                let affects_drains = purposes != [TO_RUN_ROLLOUTS];
                 let (purposes, denied) = (purposes.join(" and "), denied.join(", "));
-                CHECK.warning(format!("{component} needs these {purposes}: {denied}."), fix)
+                CHECK
+                    .warning(format!("{component} needs these {purposes}: {denied}."), fix)
+                    .leaves_unprotected(affects_drains)
             }
             Ok(denied) => CHECK.failed(format!("{component} may not {}.", denied.join(", ")), fix),
         });

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use drydock_drain::node_drain::is_being_drained;
 use drydock_machinery::placement::is_node_ready;
-use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt as _;
 
-use super::{Check, Facts, Finding, Fix, Prerequisites, chart, minikube, versions};
+use super::{Check, Facts, Finding, Fix, Prerequisites, aggregation, chart, minikube, resources, versions};
 use crate::terminal::quoted;
 
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
@@ -23,10 +23,11 @@ pub(super) fn check(facts: &Facts, found: &Prerequisites) -> (Vec<Finding>, Fix)
     let mut findings = vec![
         versions::host(facts),
         permissions(found),
-        aggregation(found),
+        aggregation::before_install(facts),
         nodes(facts),
         storage,
     ];
+    findings.extend(resources::check(facts, found));
     findings.extend(super::nodes::denied_cordon(facts));
     (findings, chart::install(facts, flags))
 }
@@ -40,23 +41,6 @@ fn permissions(found: &Prerequisites) -> Finding {
             Fix::advice("Ask an administrator to install it. kubectl drydock check needs no installation."),
         ),
         Err(error) => check.unread("Your own", error),
-    }
-}
-
-fn aggregation(found: &Prerequisites) -> Finding {
-    let check = Check("Aggregation");
-    let has_proxy = |map: &ConfigMap| {
-        map.data
-            .iter()
-            .any(|all| all.contains_key("requestheader-client-ca-file"))
-    };
-    match &found.authentication {
-        Ok(Some(map)) if has_proxy(map) => check.ok("The aggregation layer is configured."),
-        Ok(_) => check.failed(
-            "kube-apiserver has no front-proxy CA, so it cannot forward requests to Drydock's server.",
-            Fix::advice("Configure the aggregation layer: --requestheader-client-ca-file and --proxy-client-cert-file."),
-        ),
-        Err(error) => check.unread("The aggregation layer", error),
     }
 }
 

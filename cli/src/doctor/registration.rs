@@ -1,13 +1,11 @@
-//! What is registered with kube-apiserver: the `APIService` objects, and the webhook of the eviction bridge.
+//! Whether kube-apiserver forwards requests to the server: the `APIService` objects, and a call of the API.
 
 use drydock_drain::{pod_fields, stand_in};
-use drydock_machinery::placement::{Pinned, Placement, Volumes};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceCondition};
 
-use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, Status, WEBHOOK, chart, workloads};
+use super::{API_SERVICES, Check, Facts, Finding, Fix, INSTALLER, SERVER, Status, aggregation, workloads};
 use crate::components;
-use crate::controller::CONTROLLER;
 use crate::error::Error;
 
 pub(super) const CHECK: Check = Check("APIService");
@@ -42,6 +40,11 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     // The condition lags, and older hosts set it without verifying the certificate.
     findings.push(match &facts.api {
         Ok(()) => CHECK.ok("The API responds."),
+        // kube-apiserver has accepted the user's credential, so this 401 is the server's.
+        Err(Error::Unauthorized(_)) => CHECK.failed(
+            "The server rejects kube-apiserver's credential (401).",
+            repair(facts),
+        ),
         Err(error) if error.is_forbidden() => CHECK.unread("The API", error),
         Err(Error::NotInstalled) => CHECK.failed("The API is not served.", register()),
         Err(Error::NotAvailable(why)) => {
@@ -59,15 +62,32 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     findings.into_iter().map(marked).collect()
 }
 
-/// Whether requests would miss even a healthy server: its Service is gone, or no installer hands back from the stand-in.
+/// Whether the server responds to kube-apiserver with 401, or must do so with kube-apiserver's flags.
+fn rejects_front_proxy(facts: &Facts) -> bool {
+    let mut registered = facts
+        .api_services
+        .iter()
+        .flat_map(|(_, read)| read.iter().flatten());
+    // The condition quotes the status of kube-apiserver's own call: `bad status from URL: 401`.
+    registered.any(|service| {
+        available(service)
+            .message
+            .is_some_and(|why| why.ends_with(": 401"))
+    }) || matches!(facts.api, Err(Error::Unauthorized(_)))
+        || aggregation::lacks_user_header(facts)
+}
+
+/// Whether requests would fail even with a healthy server: its Service is gone, no installer hands back from the stand-in, or
+/// kube-apiserver cannot authenticate.
 pub(super) fn misses_server(facts: &Facts) -> bool {
     let registered = facts.api_services.iter();
-    registered
-        .flat_map(|(_, read)| read.iter().flatten())
-        .any(|service| {
-            available(service).reason.as_deref() == Some(SERVICE_NOT_FOUND)
-                || (is_stand_in(service) && !workloads::is_running(facts, INSTALLER))
-        })
+    rejects_front_proxy(facts)
+        || registered
+            .flat_map(|(_, read)| read.iter().flatten())
+            .any(|service| {
+                available(service).reason.as_deref() == Some(SERVICE_NOT_FOUND)
+                    || (is_stand_in(service) && !workloads::is_running(facts, INSTALLER))
+            })
 }
 
 pub(super) fn ready<'a>(facts: &'a Facts, component: &'a str) -> impl Iterator<Item = &'a Pod> {
@@ -88,6 +108,15 @@ fn repair(facts: &Facts) -> Fix {
             "Start the server. Only if Drydock was removed for good, unregister it. Its objects are then unreachable until you install it again:",
             command,
         );
+    }
+    if rejects_front_proxy(facts) {
+        return Fix {
+            text: format!(
+                "Drydock's server cannot authenticate the requests that kube-apiserver forwards. {} The server's log has the cause:",
+                aggregation::REMEDY
+            ),
+            ..facts.logs(SERVER)
+        };
     }
     facts.kubectl(
         "Fix the findings above. Only if the server and its node run, let kube-apiserver reach these endpoints (firewall, NetworkPolicy):",
@@ -162,89 +191,4 @@ fn standing_in(facts: &Facts, name: &str, is_available: bool, why: &str) -> Find
         format!("The stand-in for {name} is unavailable, so no namespace can be deleted: {why}"),
         fix,
     )
-}
-
-pub(super) fn bridge(facts: &Facts) -> Finding {
-    let check = Check("Bridge");
-    let is_registered = match facts
-        .workloads
-        .as_ref()
-        .and(facts.pods.as_ref())
-        .and(facts.webhook.as_ref())
-    {
-        Ok(webhook) => webhook.is_some(),
-        Err(error) => return check.unread(WEBHOOK, error),
-    };
-    let controller = facts.workload(CONTROLLER);
-    let is_enabled = controller
-        .is_some_and(|one| components::flag(&one.spec.template, "--eviction-bridge") == Some("true"));
-    match (is_registered, is_enabled) {
-        (false, false) => bridge_is_off(facts, check),
-        (false, true) => check.failed(
-            format!("The webhook {WEBHOOK} is missing: evictions by other programs bypass interceptors."),
-            facts.reapply(Some("bridge/webhook.yaml")),
-        ),
-        // A warning only: the flag can also come from a file or the environment.
-        (true, false) => check.warning(
-            format!("The webhook {WEBHOOK} exists, and no controller has the argument --eviction-bridge."),
-            Fix::new(
-                "Enable the bridge. Or delete the webhook, so that other programs evict without surge and hooks until you apply it again:",
-                format!("kubectl delete validatingwebhookconfiguration {WEBHOOK}"),
-            ),
-        ),
-        (true, true) if ready(facts, CONTROLLER).next().is_none() => check.failed(
-            format!("No controller is ready to serve the webhook {WEBHOOK}."),
-            facts.unready_controller(),
-        ).follows_outage(true),
-        (true, true) => match &facts.is_bridge_reached {
-            Ok(true) => check.ok(format!("kube-apiserver reaches the webhook {WEBHOOK}.")),
-            // A warning only: a controller of an earlier release does not know the probe.
-            Ok(false) => check.warning(
-                format!(
-                    "A dry run of an eviction did not reach the webhook {WEBHOOK}. Unless the controller is older than \
-                     this plugin, evictions by other programs bypass interceptors and surge."
-                ),
-                Fix::advice(
-                    "Let the control plane reach the controller's port, or change that port (Helm: controller.port): \
-                     see docs/install/managed-clusters.md.",
-                ),
-            ),
-            Err(error) => check.unread(&format!("Whether kube-apiserver reaches {WEBHOOK}"), error),
-        },
-    }
-}
-
-fn bridge_is_off(facts: &Facts, check: Check) -> Finding {
-    let fix = facts
-        .release()
-        .map(|release| chart::turn_bridge_on(facts, release));
-    let message = "The bridge is off: drains by other programs get no surge or hooks.";
-    check.finding(Status::Skipped, message.to_owned(), fix)
-}
-
-/// A warning if the bridge is on, and depends on one server whose volume cannot move. Other programs evict that server anyway.
-pub(super) fn pinned_server(facts: &Facts) -> Option<Finding> {
-    let is_single = facts.workload(SERVER)?.spec.replicas == 1;
-    if !is_single || !matches!(facts.webhook, Ok(Some(_))) {
-        return None;
-    }
-    let mut pods = facts.pods.iter().flatten();
-    let server = pods.find(|pod| components::component(pod) == Some(SERVER))?;
-    let mut volumes = Volumes::new();
-    for volume in facts.volumes.as_ref().ok()? {
-        let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-        let key = claim.and_then(|claim| claim.namespace.clone().zip(claim.name.clone()));
-        volumes.extend(key.map(|key| (key, volume.clone())));
-    }
-    let nodes: Vec<_> = facts.nodes.iter().flatten().collect();
-    let placement = Placement::new(&nodes, &[], &[], &volumes);
-    let cause = placement.elsewhere(server).err();
-    let cause = cause.filter(|cause| matches!(cause, Pinned::Volume(_) | Pinned::HostPath))?;
-    Some(Check("Bridge").warning(
-        format!(
-            "The only server cannot move: {cause}. Once another program has drained its node, further drains get no surge \
-             or hooks until that node returns."
-        ),
-        Fix::advice("Use a volume that can move, or several servers: see docs/install/high-availability.md."),
-    ))
 }

@@ -2,6 +2,8 @@
 //!
 //! Unlike the bridge, they are not probed: only a scheduler's deletion or a new pod of a DaemonSet would reach them.
 
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+
 use super::{Check, Configuration, Facts, Feature, Finding, Fix, Read};
 use crate::components;
 use crate::controller::CONTROLLER;
@@ -69,9 +71,7 @@ fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Fi
         Ok(slices) => slices,
         Err(error) => return check.unread(&format!("The endpoints of the webhook {name}"), error),
     };
-    let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-    // Kubernetes takes an endpoint without this condition for ready.
-    if endpoints.any(|one| one.conditions.as_ref().and_then(|all| all.ready) != Some(false)) {
+    if has_ready_endpoint(slices) {
         let scope = schedulers(configuration).map(|users| {
             format!(
                 " It applies only to schedulers with these user names: {users} (Helm: preemption.schedulers)."
@@ -94,6 +94,12 @@ fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Fi
             fix,
         )
         .follows_outage(!slices.is_empty())
+}
+
+pub(super) fn has_ready_endpoint(slices: &[EndpointSlice]) -> bool {
+    let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    // Kubernetes takes an endpoint without this condition for ready.
+    endpoints.any(|one| one.conditions.as_ref().and_then(|all| all.ready) != Some(false))
 }
 
 /// The users that a match condition of the chart lists.

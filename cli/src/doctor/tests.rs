@@ -1,9 +1,11 @@
 mod before_install;
+mod bridge;
 mod causes;
 mod hooks;
 mod memory;
 mod minikube;
 mod policies;
+mod rehearsal;
 mod released;
 mod stores;
 
@@ -18,6 +20,8 @@ use crate::golden;
 use crate::terminal::Colour;
 
 const SECRET: &str = "drydock-apiserver-serving";
+/// The last line of a report without a warning or a failure. The fixture has no bridge.
+const NO_ALARM: &str = "Drydock runs.";
 const HOST: &str = "drydock-apiserver.ops.svc";
 
 fn typed<T: DeserializeOwned>(value: Value) -> T {
@@ -58,6 +62,16 @@ fn pod(component: &str) -> Value {
     })
 }
 
+/// What kube-apiserver publishes if it has all flags of the aggregation layer.
+fn front_proxy() -> ConfigMap {
+    typed(json!({"data": {
+        "requestheader-client-ca-file": "ca",
+        "requestheader-username-headers": r#"["X-Remote-User"]"#,
+        "requestheader-group-headers": r#"["x-remote-group"]"#,
+        "requestheader-extra-headers-prefix": r#"["X-Remote-Extra-"]"#,
+    }}))
+}
+
 /// A Helm release in the namespace `ops`.
 fn installed(data: Certificates) -> Facts {
     let service = json!({
@@ -88,7 +102,10 @@ fn installed(data: Certificates) -> Facts {
         has_etcd_client: Ok(false),
         controller: Liveness::Running("c is the leader.".to_owned()),
         webhook: Ok(None),
-        is_bridge_reached: Ok(false),
+        is_bridge_reached: Ok(None),
+        namespaces: Ok(Vec::new()),
+        rehearsal: None,
+        authentication: Ok(Some(front_proxy())),
         network: Ok(None),
         cordon_denial: None,
         scheduling: vec![(PREEMPTION, Ok(None)), (GATE, Ok(None))],
@@ -145,8 +162,8 @@ fn unregister(facts: &mut Facts) {
 
 #[test]
 fn working_installations_are_healthy_with_or_without_an_installer() {
-    check(Status::Ok, "is healthy.", |_| {});
-    check(Status::Ok, "is healthy.", |facts| {
+    check(Status::Ok, NO_ALARM, |_| {});
+    check(Status::Ok, NO_ALARM, |facts| {
         facts.workloads.as_mut().unwrap().pop();
         for service in facts.api_services.iter_mut().flat_map(|(_, read)| read).flatten() {
             service.metadata.owner_references = None;
@@ -185,8 +202,8 @@ fn a_backup_that_fails_is_a_warning_until_one_succeeds_or_the_server_restarts() 
     check(Warning, "backup failed 2m ago: disk full", |facts| {
         reported(facts, 10, &failing);
     });
-    check(Status::Ok, "is healthy", |facts| reported(facts, 59, &failing));
-    check(Status::Ok, "is healthy", |facts| {
+    check(Status::Ok, NO_ALARM, |facts| reported(facts, 59, &failing));
+    check(Status::Ok, NO_ALARM, |facts| {
         reported(facts, 10, &[("BackupTaken", 59), ("BackupFailed", 58)]);
     });
     // Without a pod, the server runs outside the cluster or is down.
@@ -220,18 +237,15 @@ fn events_that_cannot_be_read_matter_only_if_backups_are_scheduled() {
 fn a_hook_that_is_not_accepted_is_a_warning() {
     for (status, expected, words) in [
         ("False", Warning, "shop/db is not accepted (PortNotFound)"),
-        ("True", Status::Ok, "is healthy."),
+        ("True", Status::Ok, NO_ALARM),
     ] {
         let accepted = json!({"type": "Accepted", "status": status, "reason": "PortNotFound", "message": "m", "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let hook =
             json!({"metadata": {"namespace": "shop", "name": "db"}, "status": {"conditions": [accepted]}});
         check(expected, words, |facts| facts.hooks = Ok(vec![typed(hook)]));
     }
-    check(Status::Ok, "is healthy.", |facts| facts.hooks = forbidden());
-    for (age, expected, words) in [
-        (61, Warning, "shop/db has no status"),
-        (5, Status::Ok, "is healthy."),
-    ] {
+    check(Status::Ok, NO_ALARM, |facts| facts.hooks = forbidden());
+    for (age, expected, words) in [(61, Warning, "shop/db has no status"), (5, Status::Ok, NO_ALARM)] {
         check(expected, words, |facts| {
             let created = facts.now - jiff::SignedDuration::from_secs(age);
             let metadata = json!({"namespace": "shop", "name": "db", "creationTimestamp": created});
@@ -522,7 +536,7 @@ fn a_certificate_without_the_name_of_the_stand_in_is_a_warning() {
         installer.unwrap().containers[0].args = Some(vec!["--stand-in-port=8443".to_owned()]);
     };
     check(Warning, "lacks the DNS name drydock-stand-in.ops.svc", enable);
-    check(Status::Ok, "is healthy.", |facts| {
+    check(Status::Ok, NO_ALARM, |facts| {
         *facts = installed(issue("*.ops.svc", 2036));
         enable(facts);
     });
@@ -589,18 +603,36 @@ fn a_denied_cordon_is_a_warning_with_the_words_of_the_policy() {
 }
 
 #[test]
-fn a_bridge_is_healthy_only_if_the_probe_reaches_it() {
-    for (is_reached, status, words) in [
-        (Ok(true), Status::Ok, "is healthy."),
-        (Ok(false), Warning, "controller.port"),
-        (forbidden(), NotChecked, "forbidden"),
-    ] {
-        check(status, words, |facts| {
-            let spec = json!({"containers": [{"args": ["--eviction-bridge"]}]});
-            facts.workloads.as_mut().unwrap()[1].spec.template.spec = typed(spec);
-            (facts.webhook, facts.is_bridge_reached) = (Ok(typed(json!({}))), is_reached);
-        });
+fn a_401_of_the_server_is_blamed_on_neither_a_firewall_nor_the_login() {
+    let faults: [fn(&mut Facts); 3] = [
+        |facts| facts.api = Err(Error::Unauthorized("Unauthorized".to_owned())),
+        |facts| {
+            let condition =
+                json!({"type": "Available", "status": "False", "message": "bad status from https://a: 401"});
+            facts.api_services[0].1.as_mut().unwrap().as_mut().unwrap().status =
+                typed(json!({"conditions": [condition]}));
+        },
+        |facts| facts.authentication = Ok(typed(json!({"data": {"requestheader-username-headers": "null"}}))),
+    ];
+    for fault in faults {
+        let mut facts = installed(issue(HOST, 2036));
+        facts.api = Err(Error::NotAvailable("service unavailable".to_owned()));
+        fault(&mut facts);
+        let (checks, text) = causes::alarms(&facts);
+        assert_eq!(diagnose(&facts).status, Failed);
+        assert!(
+            !checks.contains(&"Server") && text.contains("--requestheader-username-headers"),
+            "{text}"
+        );
+        assert!(!text.contains("firewall") && !text.contains("Log in"), "{text}");
     }
+}
+
+#[test]
+fn a_rejected_login_is_one_finding() {
+    let report = rejected_login("ops", &Error::Unauthorized("Unauthorized".to_owned()));
+    assert_eq!((report.status, report.findings.len()), (NotChecked, 1));
+    assert!(!text::render(&report, 999, Colour::Off).contains("No check failed"));
 }
 
 #[test]
@@ -613,13 +645,13 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
         (true, on(json!(["a"])), Warning, "cannot move"),
         (true, on(json!(["a", "b"])), Status::Ok, "is healthy."),
         (true, Value::Null, Status::Ok, "is healthy."),
-        (false, on(json!(["a"])), Status::Ok, "is healthy."),
+        (false, on(json!(["a"])), Status::Ok, NO_ALARM),
     ] {
         check(status, words, |facts| {
             if is_bridged {
                 let spec = json!({"containers": [{"args": ["--eviction-bridge"]}]});
                 facts.workloads.as_mut().unwrap()[1].spec.template.spec = typed(spec);
-                (facts.webhook, facts.is_bridge_reached) = (Ok(typed(json!({}))), Ok(true));
+                (facts.webhook, facts.is_bridge_reached) = (Ok(typed(json!({}))), Ok(Some(true)));
             }
             server(facts).metadata.namespace = Some("ops".to_owned());
             server(facts).metadata.owner_references = typed(json!([{"kind": "StatefulSet"}]));

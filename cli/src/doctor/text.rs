@@ -2,7 +2,7 @@
 
 use super::history::DATA;
 use super::store::STORE;
-use super::{Check, Report, Status, registration};
+use super::{Check, LOGIN, Report, Status, aggregation, registration, resources};
 use crate::terminal::{Colour, Meaning, printable, wrap_marked};
 
 /// The width of the columns for status and check.
@@ -37,34 +37,59 @@ pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String 
         let label = colour.paint(meaning, &format!("{label:COLUMN$}"));
         entries.push(format!("{label}{:COLUMN$}{}", finding.check, lines.join(&indent)));
     }
-    let warns = |check: Check| {
+    format!("{}\n{}\n", entries.join("\n"), summary(report))
+}
+
+/// The last line. It says "healthy" only if nothing was found that leaves a drain unprotected.
+fn summary(report: &Report) -> String {
+    let has = |check: Check, status: Status| {
         let mut findings = report.findings.iter();
-        findings.any(|one| one.check == check.0 && one.status == Status::Warning)
+        findings.any(|one| one.check == check.0 && one.status == status)
     };
     let failures = report
         .findings
         .iter()
         .filter(|one| one.status == Status::Failed)
         .count();
-    let summary = match report.status {
-        _ if report.prerequisites == Some(Status::Failed) => {
-            "Drydock is not installed, and cannot be yet. Fix the failures first."
-        }
-        _ if report.prerequisites == Some(Status::NotChecked) => {
+    let is_unprotected = report.findings.iter().any(|one| one.is_unprotected);
+    let verdict = match (report.prerequisites, report.status) {
+        (Some(Status::Failed), _) => "Drydock is not installed, and cannot be yet. Fix the failures first.",
+        (Some(Status::NotChecked), _) => {
             "Drydock is not installed yet. No prerequisite failed, but not all were checked."
         }
-        _ if report.prerequisites.is_some() => "Drydock is not installed yet, and can be installed.",
-        Status::Skipped | Status::Ok => "Drydock is healthy.",
-        Status::Warning if warns(STORE) => "Drydock runs, but a change of its store is unfinished.",
-        Status::Warning if warns(DATA) => "Drydock runs, but has lost data.",
-        Status::Warning => "Drydock is healthy, with warnings.",
-        Status::NotChecked => {
-            "No check failed, but not everything was checked. A cluster administrator can check all."
+        (Some(_), _)
+            if has(resources::CHECK, Status::Warning) || has(aggregation::CHECK, Status::Warning) =>
+        {
+            "Drydock is not installed yet, and may not start. Fix the warnings first."
         }
-        Status::Failed if failures == 1 => "Drydock is not healthy.",
-        Status::Failed => {
+        (Some(_), _) => "Drydock is not installed yet, and can be installed.",
+        (_, Status::Failed) if failures == 1 => "Drydock is not healthy.",
+        (_, Status::Failed) => {
             "Drydock is not healthy. Start with the first failure: later ones often follow from it."
         }
+        _ if has(LOGIN, Status::NotChecked) => {
+            "Nothing was checked, because the cluster does not accept your login."
+        }
+        (_, Status::Warning) if has(STORE, Status::Warning) => {
+            "Drydock runs, but a change of its store is unfinished."
+        }
+        (_, Status::Warning) if has(DATA, Status::Warning) => "Drydock runs, but has lost data.",
+        (_, Status::NotChecked) if is_unprotected => {
+            "Drydock does not protect every drain: see the warnings. A cluster administrator can make the checks that are missing."
+        }
+        (_, Status::NotChecked) => {
+            "No check failed, but not everything was checked. A cluster administrator can check all."
+        }
+        _ if is_unprotected => "Drydock runs, but does not protect every drain: see the warnings.",
+        (_, Status::Warning) if report.is_bridge_off => "Drydock runs, with warnings.",
+        (_, Status::Warning) => "Drydock is healthy, with warnings.",
+        _ if report.is_bridge_off => "Drydock runs.",
+        _ => "Drydock is healthy.",
     };
-    format!("{}\n{summary}\n", entries.join("\n"))
+    if report.is_bridge_off && report.prerequisites.is_none() {
+        return format!(
+            "{verdict} The bridge is off, so drains by other programs, such as kubectl drain, are not protected."
+        );
+    }
+    verdict.to_owned()
 }

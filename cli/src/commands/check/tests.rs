@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::DRYDOCK;
 use crate::args::{Command, Program};
-use crate::commands::installation::NAMESPACE_LABEL;
+use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::error::ExitStatus;
 use crate::{golden, mock};
 

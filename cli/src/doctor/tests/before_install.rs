@@ -30,7 +30,8 @@ fn diagnosed(change: impl FnOnce(&mut Facts, &mut Prerequisites)) -> (String, St
     assert!(facts.is_absent());
     let mut found = Prerequisites {
         is_administrator: Ok(true),
-        authentication: Ok(typed(json!({"data": {"requestheader-client-ca-file": "ca"}}))),
+        limit_ranges: Ok(Vec::new()),
+        quotas: Ok(Vec::new()),
         classes: Ok(typed(json!([class("disks", "pd.csi.storage.gke.io", true)]))),
         drivers: Ok(Vec::new()),
         daemon_sets: Ok(Vec::new()),
@@ -70,9 +71,9 @@ fn each_missing_prerequisite_is_named() {
             "not a cluster administrator",
         ),
         (
-            |_, found| found.authentication = Ok(None),
+            |facts, _| facts.authentication = Ok(None),
             Failed,
-            "aggregation layer",
+            "--proxy-client-key-file",
         ),
         (|_, found| found.classes = Ok(Vec::new()), Failed, "cannot be yet"),
         (
@@ -195,5 +196,85 @@ fn on_minikube_with_several_nodes_the_command_keeps_the_server_on_the_first() {
             (flag, flag == pin),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn all_missing_flags_of_the_aggregation_layer_are_named() {
+    let (text, status, _) = diagnosed(|facts, _| {
+        let data = json!({"requestheader-client-ca-file": "ca", "requestheader-username-headers": "null", "requestheader-group-headers": r#"["X-Remote-Group"]"#});
+        facts.authentication = Ok(typed(json!({"data": data})));
+    });
+    let missing = "lacks --requestheader-username-headers=X-Remote-User, --requestheader-extra-headers-prefix=X-Remote-Extra-,";
+    assert!(
+        status == Warning && text.contains(missing) && !text.contains("can be installed"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_limit_range_or_a_quota_that_rejects_a_default_pod_is_a_warning() {
+    let container = |field: &str, list: Value| json!({"limits": [{"type": "Container", field: list}]});
+    for (spec, words) in [
+        (
+            container("max", json!({"memory": "4Gi"})),
+            Some("drydock-controller asks for 6Gi"),
+        ),
+        (container("max", json!({"memory": "6Gi"})), None),
+        (
+            container("min", json!({"cpu": "50m"})),
+            Some("drydock-installer requests 10m"),
+        ),
+        (
+            container("default", json!({"cpu": "100m"})),
+            Some("drydock-apiserver requests 200m"),
+        ),
+        (container("default", json!({"cpu": "1", "memory": "1Mi"})), None),
+        (
+            container("maxLimitRequestRatio", json!({"memory": "20"})),
+            Some("drydock-controller has 6Gi"),
+        ),
+        (
+            json!({"limits": [{"type": "Pod", "max": {"cpu": "8"}}]}),
+            Some("requires a cpu limit"),
+        ),
+        (
+            json!({"limits": [{"type": "PersistentVolumeClaim", "max": {"storage": "5Gi"}}]}),
+            Some("10Gi"),
+        ),
+        (
+            json!({"hard": {"limits.memory": "25Gi"}}),
+            Some("25Gi of limits.memory"),
+        ),
+        (json!({"hard": {"limits.memory": "26Gi", "pods": "7"}}), None),
+        (
+            json!({"hard": {"limits.cpu": "99"}}),
+            Some("requires a CPU limit"),
+        ),
+        (json!({"hard": {"pods": "0"}, "scopes": ["BestEffort"]}), None),
+    ] {
+        let (text, status, _) = diagnosed(|_, found| {
+            let objects = json!([{"metadata": {"name": "n"}, "spec": spec}]);
+            if spec["hard"].is_null() {
+                found.limit_ranges = Ok(typed(objects));
+            } else {
+                found.quotas = Ok(typed(objects));
+            }
+        });
+        assert_eq!(status == Warning, words.is_some(), "{text}");
+        assert!(text.contains(words.unwrap_or("can be installed")), "{text}");
+    }
+}
+
+#[test]
+fn the_default_resources_are_those_of_the_chart() {
+    let values: Value = serde_saphyr::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
+    assert_eq!(values["storage"]["size"], resources::CLAIM_SIZE);
+    for one in &resources::DEFAULTS {
+        let component = &values[one.name.trim_start_matches("drydock-")];
+        let expected = json!({"requests": {"cpu": one.cpu_request, "memory": one.memory_request}, "limits": {"memory": one.memory_limit}});
+        assert_eq!(component["resources"], expected);
+        let replicas = component["replicas"].as_i64().unwrap_or(1);
+        assert_eq!(i128::from(replicas) + i128::from(one.name != SERVER), one.pods);
     }
 }

@@ -13,7 +13,7 @@ fn only_a_request_far_below_the_use_is_a_warning() {
         let words = if status == Warning {
             "150000 pods"
         } else {
-            "is healthy."
+            NO_ALARM
         };
         check(status, words, |facts| {
             facts.pod_count = pods;

@@ -34,7 +34,7 @@ fn probed(facts: &mut Facts, server: Read<()>, stand_in: Read<()>) {
 #[test]
 fn a_working_api_is_healthy_only_if_new_connections_succeed() {
     for (server, stand_in, status, words) in [
-        (says(CONNECTED), says(CONNECTED), Status::Ok, "is healthy."),
+        (says(CONNECTED), says(CONNECTED), Status::Ok, NO_ALARM),
         (says(REFUSED), says(REFUSED), Failed, "192.0.2.0/24"),
         (dropped(), dropped(), Failed, "controlPlane.cidrs"),
         (says(CONNECTED), dropped(), Failed, "to drydock-installer-0:"),
@@ -44,7 +44,25 @@ fn a_working_api_is_healthy_only_if_new_connections_succeed() {
     ] {
         check(status, words, |facts| probed(facts, server, stand_in));
     }
-    check(Status::Ok, "is healthy.", |facts| facts.network = forbidden());
+}
+
+#[test]
+fn without_a_policy_a_failed_connection_is_a_warning_and_an_impossible_probe_is_skipped() {
+    for (response, expected) in [
+        (says(CONNECTED), Status::Ok),
+        (dropped(), Warning),
+        (forbidden(), Status::Skipped),
+    ] {
+        let mut facts = bridge::protected();
+        facts.network = Ok(Some(Network {
+            policies: Vec::new(),
+            probes: vec![Probe::new(&facts.pods.as_ref().unwrap()[1], response)],
+            host_endpoints: forbidden(),
+        }));
+        let statuses: Vec<_> = network::check(&facts).iter().map(|one| one.status).collect();
+        assert_eq!(statuses, [expected]);
+        assert_eq!(bridge::last_line(&facts).contains("healthy"), expected != Warning);
+    }
 }
 
 #[test]

@@ -29,9 +29,9 @@ fn serve(facts: &mut Facts, workloads: &[Server], pods: &[Server]) {
 #[test]
 fn two_stores_fail_and_the_steps_of_a_migration_do_not() {
     let rows: [(&[Server], &[Server], Status, &str); 6] = [
-        (&[EMBEDDED], &[EMBEDDED], Status::Ok, "is healthy."),
-        (&[MIGRATED], &[EMBEDDED], Status::Ok, "is healthy."),
-        (&[STATELESS], &[STATELESS], Status::Ok, "is healthy."),
+        (&[EMBEDDED], &[EMBEDDED], Status::Ok, NO_ALARM),
+        (&[MIGRATED], &[EMBEDDED], Status::Ok, NO_ALARM),
+        (&[STATELESS], &[STATELESS], Status::Ok, NO_ALARM),
         (&[STATELESS, MIGRATED], &[STATELESS, MIGRATED], Warning, "step 3"),
         (&[STATELESS, EMBEDDED], &[STATELESS], Failed, "Two stores"),
         (&[EMBEDDED], &[STATELESS, EMBEDDED], Failed, "Two stores"),
@@ -39,7 +39,7 @@ fn two_stores_fail_and_the_steps_of_a_migration_do_not() {
     for (workloads, pods, status, words) in rows {
         check(status, words, |facts| serve(facts, workloads, pods));
     }
-    check(Status::Ok, "is healthy.", |facts| {
+    check(Status::Ok, NO_ALARM, |facts| {
         serve(facts, &[STATELESS, EMBEDDED], &[EMBEDDED, STATELESS]);
         facts.workloads.as_mut().unwrap()[1].spec.replicas = 0;
         server(facts).metadata.deletion_timestamp = typed(json!(facts.now));
@@ -72,9 +72,9 @@ fn an_embedded_store_is_reported_while_traces_of_etcd_exist() {
             json!([{"metadata": {}}]),
             forbidden(),
             Status::Ok,
-            "is healthy.",
+            NO_ALARM,
         ),
-        (MIGRATED, json!([claim]), Ok(true), Status::Ok, "is healthy."),
+        (MIGRATED, json!([claim]), Ok(true), Status::Ok, NO_ALARM),
     ] {
         check(status, words, |facts| {
             serve(facts, &[server], &[server]);

@@ -11,6 +11,7 @@ mod other_drains;
 mod page;
 mod prediction;
 mod recovery;
+mod rehearsal;
 mod rollout;
 mod triggers;
 mod ui;

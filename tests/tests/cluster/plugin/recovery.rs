@@ -192,7 +192,7 @@ async fn a_node_is_released_by_force_while_the_server_is_down() -> Result<()> {
             "kubectl drydock complete drain-plugin-force",
         )
         .await?;
-    plugin.prints("doctor", 0, "Drydock is healthy").await?;
+    plugin.prints("doctor", 0, "Drydock runs").await?;
     cluster.drydock.stop_part(Part::ApiServer).await?;
     plugin
         .prints("release plugin-force", 5, "release NODE --force")

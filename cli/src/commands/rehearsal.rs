@@ -1,0 +1,300 @@
+//! Sends the three writes of a surge as dry runs, for `doctor`. Each write impersonates the account that makes it in a drain,
+//! since policies often exempt that account.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drydock_client::evictionrequest::EvictionRequest;
+use drydock_drain::karpenter::retry_unmarked;
+use drydock_drain::rehearsal::{self, Candidate, NO_UID, SurgeRules};
+use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
+use drydock_drain::surge::{self, ArgoRollout, Mode};
+use drydock_drain::workloads::{Workload, Workloads};
+use drydock_drain::{pod_fields, trim};
+use futures_util::{StreamExt as _, stream};
+use http::Method;
+use http::header::CONTENT_TYPE;
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::authentication::v1::SelfSubjectReview;
+use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::ListParams;
+use kube::{Api, Client, Resource as _, ResourceExt as _};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use crate::api::Session;
+use crate::connection::CLIENT;
+use crate::controller::CONTROLLER;
+use crate::doctor::rehearsal::{Attempt, Outcome, Rehearsal, Step};
+use crate::doctor::{Facts, Workload as Component, bridge};
+
+const MAX_NAMESPACES: usize = 100;
+/// How many namespaces are tried at a time.
+const CONCURRENCY: usize = 5;
+/// How many workloads of a namespace are searched for a ready pod.
+const MAX_WORKLOADS: usize = 3;
+/// How many pods of a workload are read.
+const MAX_PODS: u32 = 10;
+/// The deadline of a dry run. It outlasts the 30 s for which a server may wait for a webhook, so that the server's error arrives.
+const CALL_DEADLINE: Duration = Duration::from_secs(35);
+/// No further namespace is begun after this time, since an unreachable webhook delays every dry run.
+const TIME_LIMIT: Duration = Duration::from_secs(20);
+
+/// The leader's `--surge` and `--surge-argo-rollouts`.
+pub(super) type SurgeSettings = (Mode, bool);
+
+/// What the dry runs need.
+struct Rehearser<'a> {
+    session: &'a Session,
+    facts: &'a Facts,
+    controller: Client,
+    replica_set_controller: Client,
+}
+
+pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSettings) -> Rehearsal {
+    let account = facts.workload(CONTROLLER).and_then(Component::service_account);
+    let (controller, replica_set_controller, namespaces) = tokio::join!(
+        impersonate(session, &facts.namespace, account.unwrap_or(CONTROLLER)),
+        impersonate(session, "kube-system", "replicaset-controller"),
+        Box::pin(plan(session, facts, settings)),
+    );
+    let Some((controller, replica_set_controller)) = controller.zip(replica_set_controller) else {
+        let why = "you may not impersonate the service accounts drydock-controller and kube-system/replicaset-controller";
+        return only_store(session, facts, why).await;
+    };
+    let rehearser = Rehearser {
+        session,
+        facts,
+        controller,
+        replica_set_controller,
+    };
+    let end = Instant::now() + TIME_LIMIT;
+    let tries = namespaces
+        .iter()
+        .take(MAX_NAMESPACES)
+        .map(async |(namespace, candidates)| {
+            if Instant::now() > end {
+                return None;
+            }
+            Some(Box::pin(rehearser.namespace(namespace, candidates)).await)
+        });
+    let results: Vec<_> = stream::iter(tries).buffered(CONCURRENCY).collect().await;
+    let untried = namespaces.len() - results.iter().flatten().count();
+    let mut attempts: Vec<_> = results.into_iter().flatten().flatten().collect();
+    if attempts.is_empty() {
+        attempts.push(request(&rehearser.controller, facts, &absent_pod(&facts.namespace)).await);
+    }
+    Rehearsal {
+        skipped: None,
+        attempts,
+        untried,
+    }
+}
+
+/// Tries one request as the user. A policy may treat the user and the controller differently, but a full store rejects both.
+pub(super) async fn only_store(session: &Session, facts: &Facts, why: &str) -> Rehearsal {
+    let client = session.client();
+    Rehearsal {
+        skipped: Some(why.to_owned()),
+        attempts: vec![request(&client, facts, &absent_pod(session.namespace())).await],
+        untried: 0,
+    }
+}
+
+/// A client that acts as this service account, if the user may have one.
+async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<Client> {
+    // The client replaces an identity that `--as` gives, so ask whether that identity may impersonate.
+    let attributes =
+        json!({"verb": "impersonate", "resource": "serviceaccounts", "namespace": namespace, "name": name});
+    let review = json!({"spec": {"resourceAttributes": attributes}});
+    let review = session.create::<SelfSubjectAccessReview>(&review).await.ok()?;
+    review.pointer("/status/allowed")?.as_bool()?.then_some(())?;
+    // A proxy in front of kube-apiserver may drop or reject the impersonation.
+    let user = format!("system:serviceaccount:{namespace}:{name}");
+    let client = session.target.as_ref()?.impersonating(&user).ok()?.client(CLIENT);
+    let path = SelfSubjectReview::url_path(&(), None);
+    let identity = send(&client, Method::POST, &path, &json!({})).await?.ok()?;
+    (identity.pointer("/status/userInfo/username")?.as_str()? == user).then_some(client)
+}
+
+/// The namespaces in the order in which to try them, each with its workloads that would be surged, the smallest first.
+async fn plan(session: &Session, facts: &Facts, settings: SurgeSettings) -> Vec<(String, Vec<Candidate>)> {
+    let (rules, candidates) = Box::pin(candidates(session, settings)).await;
+    let live = facts
+        .namespaces
+        .iter()
+        .flatten()
+        .filter(|one| one.metadata.deletion_timestamp.is_none());
+    let mut by_name: BTreeMap<String, (&Namespace, Vec<Candidate>)> =
+        live.map(|one| (one.name_any(), (one, Vec::new()))).collect();
+    for candidate in candidates {
+        if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
+            && rules.surges(&candidate, namespace)
+        {
+            surged.push(candidate);
+        }
+    }
+    let mut namespaces: Vec<_> = by_name
+        .into_iter()
+        .map(|(name, (_, surged))| (name, surged))
+        .collect();
+    for (_, surged) in &mut namespaces {
+        surged.sort_by_key(|one| one.replicas);
+    }
+    namespaces.sort_by_cached_key(|(name, surged)| (surged.is_empty(), bridge::excludes(facts, name)));
+    namespaces
+}
+
+/// If one of the lists fails there are no candidates, since a pod that is never surged must cause no warning.
+async fn candidates(
+    session: &Session,
+    (mode, surges_rollouts): SurgeSettings,
+) -> (SurgeRules, Vec<Candidate>) {
+    let all = ListParams::default();
+    let rollouts = async {
+        if surges_rollouts {
+            session.all::<ArgoRollout>(None).await.unwrap_or_default()
+        } else {
+            Vec::new()
+        }
+    };
+    let (deployments, rollouts, claims, budgets) = tokio::join!(
+        session.list_trimmed(None, &all, |one: Deployment| Some((
+            Workload::from(&one),
+            Candidate::of_deployment(&one)?
+        ))),
+        rollouts,
+        session.list_trimmed(None, &all, |one| surge::is_exclusive(&one)
+            .then(|| trim::claim(one))),
+        session.list_trimmed(None, &all, |one| surge::never_allows(&one).then_some(one)),
+    );
+    let is_complete = claims.is_ok() && budgets.is_ok();
+    let (workloads, mut candidates): (Vec<_>, Vec<_>) = deployments.into_iter().flatten().unzip();
+    candidates.extend(rollouts.iter().filter_map(Candidate::of_rollout));
+    candidates.retain(|_| is_complete);
+    let rules = SurgeRules {
+        mode,
+        workloads: Workloads::join(workloads, &rollouts, &[]),
+        claims: claims.unwrap_or_default(),
+        budgets: budgets.unwrap_or_default(),
+    };
+    (rules, candidates)
+}
+
+impl Rehearser<'_> {
+    /// Rehearses a surge. Without a pod that would be surged, it tries the request of another pod, whose hooks need one too.
+    async fn namespace(&self, namespace: &str, candidates: &[Candidate]) -> Vec<Attempt> {
+        for candidate in candidates.iter().take(MAX_WORKLOADS) {
+            let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
+            if let Some((pod, set)) = pods
+                .iter()
+                .find_map(|pod| Some((pod, candidate.replica_set_of(pod)?)))
+                && let Ok(read) = self.session.get_as::<ReplicaSet, _>(Some(namespace), set).await
+            {
+                let mut attempts = Box::pin(self.surge(pod, &read, candidate)).await;
+                for attempt in &mut attempts {
+                    attempt.names.push(set.to_owned());
+                }
+                return attempts;
+            }
+        }
+        match self.running_pods(namespace, "", 1).await.first() {
+            Some(pod) => vec![request(&self.controller, self.facts, &pod.metadata).await],
+            None => Vec::new(),
+        }
+    }
+
+    /// One page, so that a large workload costs no more than a small one.
+    async fn running_pods(&self, namespace: &str, selector: &str, limit: u32) -> Vec<Pod> {
+        let params = ListParams::default()
+            .labels(selector)
+            .fields("status.phase=Running")
+            .limit(limit);
+        let pods = Api::<Pod>::namespaced(self.session.client(), namespace);
+        pods.list(&params)
+            .await
+            .map(|page| page.items)
+            .unwrap_or_default()
+    }
+
+    async fn surge(&self, pod: &Pod, set: &rehearsal::ReplicaSet, owner: &Candidate) -> Vec<Attempt> {
+        let pods = Pod::url_path(&(), Some(pod_fields::namespace(pod)));
+        let detach = async {
+            let path = format!(
+                "{pods}/{}?dryRun=All&fieldManager={MANAGER}",
+                pod_fields::name(pod)
+            );
+            let mut body = rehearsal::detach(pod, set, owner, self.facts.now);
+            let response = send(&self.controller, Method::PATCH, &path, &body).await;
+            if matches!(&response, Some(Err(kube::Error::Api(status))) if retry_unmarked(&mut body, status.code))
+            {
+                return send(&self.controller, Method::PATCH, &path, &body).await;
+            }
+            response
+        };
+        let (path, replacement) = (
+            format!("{pods}?dryRun=All&fieldManager=kube-controller-manager"),
+            rehearsal::replacement(set),
+        );
+        let (requested, detached, replaced) = tokio::join!(
+            request(&self.controller, self.facts, &pod.metadata),
+            detach,
+            send(&self.replica_set_controller, Method::POST, &path, &replacement),
+        );
+        vec![
+            requested,
+            attempt(Step::Detach, &pod.metadata, detached),
+            attempt(Step::Replacement, &pod.metadata, replaced),
+        ]
+    }
+}
+
+/// The server does not look up the pod of a request.
+fn absent_pod(namespace: &str) -> ObjectMeta {
+    ObjectMeta {
+        namespace: Some(namespace.to_owned()),
+        name: Some(drydock_drain::hints::BRIDGE_PROBE_POD.to_owned()),
+        uid: Some(NO_UID.to_owned()),
+        ..ObjectMeta::default()
+    }
+}
+
+/// The controller applies its request. A create is the same to admission, and cannot be rejected as a change of an older request.
+async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> Attempt {
+    let requests = EvictionRequest::url_path(&(), pod.namespace.as_deref());
+    let path = format!("{requests}?dryRun=All&fieldManager={BRIDGE_MANAGER}");
+    let body = rehearsal::request(pod, facts.user.as_deref().unwrap_or_default(), facts.now);
+    attempt(Step::Request, pod, send(client, Method::POST, &path, &body).await)
+}
+
+/// `None` if there is no response in time.
+async fn send(client: &Client, method: Method, path: &str, body: &Value) -> Option<kube::Result<Value>> {
+    let content_type = if method == Method::PATCH {
+        "application/strategic-merge-patch+json"
+    } else {
+        "application/json"
+    };
+    let request = http::Request::builder()
+        .method(method)
+        .uri(path)
+        .header(CONTENT_TYPE, content_type);
+    let request = request.body(body.to_string().into_bytes()).ok()?;
+    timeout(CALL_DEADLINE, Box::pin(client.request(request)))
+        .await
+        .ok()
+}
+
+fn attempt(step: Step, pod: &ObjectMeta, response: Option<kube::Result<Value>>) -> Attempt {
+    Attempt {
+        namespace: pod.namespace.clone().unwrap_or_default(),
+        step,
+        names: pod.name.iter().chain(&pod.uid).cloned().collect(),
+        outcome: match response {
+            Some(Ok(_)) => Outcome::Allowed,
+            Some(Err(kube::Error::Api(status))) => Outcome::of_rejection(step, &status),
+            Some(Err(_)) | None => Outcome::Inconclusive,
+        },
+    }
+}

@@ -1,0 +1,287 @@
+//! Whether evictions by other programs reach the bridge. Its webhook fails open, so only a probe shows that it is broken.
+
+use std::collections::BTreeMap;
+
+use drydock_drain::pod_fields;
+use drydock_machinery::placement::{Pinned, Placement, Volumes};
+use drydock_machinery::selector::Selector;
+use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use kube::ResourceExt as _;
+
+use super::registration::ready;
+use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling, versions};
+use crate::components;
+use crate::controller::CONTROLLER;
+use crate::output::abridged;
+
+pub(super) const CHECK: Check = Check("Bridge");
+/// Every namespace has this label, with its name.
+pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
+/// Every cluster has these namespaces, and no tenant sets their policies.
+const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
+/// The first release whose controller replies to the probe.
+const KNOWS_PROBE: (u32, u32) = (0, 2);
+const UNPROTECTED: &str = "Other programs, such as kubectl drain, evict pods without surges and hooks.";
+
+fn webhook(facts: &Facts) -> Option<&ValidatingWebhook> {
+    facts.webhook.as_ref().ok()?.as_ref()?.webhooks.as_ref()?.first()
+}
+
+fn selector(facts: &Facts) -> Selector {
+    let selector =
+        webhook(facts).and_then(|webhook| Selector::try_from(webhook.namespace_selector.as_ref()?).ok());
+    selector.unwrap_or(Selector::everything())
+}
+
+fn selects(selector: &Selector, labels: &BTreeMap<String, String>) -> bool {
+    selector.matches(|key| labels.get(key).map(String::as_str))
+}
+
+/// Whether the webhook's selector is known to leave this namespace out.
+pub(crate) fn excludes(facts: &Facts, name: &str) -> bool {
+    let mut namespaces = facts.namespaces.iter().flatten();
+    let found = namespaces.find(|one| one.metadata.name.as_deref() == Some(name));
+    found.is_some_and(|namespace| !selects(&selector(facts), namespace.labels()))
+}
+
+/// A namespace that the webhook's selector matches, in which to probe the bridge.
+pub(crate) fn probe_namespace(facts: &Facts) -> Option<&str> {
+    let selector = selector(facts);
+    let Ok(namespaces) = &facts.namespaces else {
+        // Without their labels, only a selector of names can be evaluated.
+        let is_by_name = selector
+            .requirements()
+            .iter()
+            .all(|one| one.key() == NAMESPACE_LABEL);
+        let mut names = BUILT_IN_NAMESPACES.into_iter();
+        return names.find(|name| is_by_name && selector.matches(|_| Some(*name)));
+    };
+    let is_usable =
+        |one: &&Namespace| one.metadata.deletion_timestamp.is_none() && selects(&selector, one.labels());
+    let names = namespaces
+        .iter()
+        .filter(is_usable)
+        .filter_map(|one| one.metadata.name.as_deref());
+    names.min_by_key(|name| !BUILT_IN_NAMESPACES.contains(name))
+}
+
+pub(super) fn check(facts: &Facts) -> Vec<Finding> {
+    let mut findings = vec![reachability(facts)];
+    findings.extend(exclusions(facts));
+    findings.extend(pinned_server(facts));
+    findings
+}
+
+fn is_enabled(facts: &Facts) -> bool {
+    let controller = facts.workload(CONTROLLER);
+    controller.is_some_and(|one| components::flag(&one.spec.template, "--eviction-bridge") == Some("true"))
+}
+
+pub(super) fn is_off(facts: &Facts) -> bool {
+    matches!(facts.webhook, Ok(None)) && !is_enabled(facts)
+}
+
+fn reachability(facts: &Facts) -> Finding {
+    let is_registered = match facts
+        .workloads
+        .as_ref()
+        .and(facts.pods.as_ref())
+        .and(facts.webhook.as_ref())
+    {
+        Ok(webhook) => webhook.is_some(),
+        Err(error) => return CHECK.unread(WEBHOOK, error),
+    };
+    match (is_registered, is_enabled(facts)) {
+        (false, false) => {
+            let fix = facts.release().map(|release| chart::turn_bridge_on(facts, release));
+            let message = "The bridge is off: drains by other programs get no surge or hooks.";
+            CHECK.finding(Status::Skipped, message.to_owned(), fix)
+        }
+        (false, true) => CHECK.failed(format!("The webhook {WEBHOOK} is missing. {UNPROTECTED}"), reapply(facts)),
+        // The flag can also come from a file or the environment.
+        (true, false) if matches!(facts.is_bridge_reached, Ok(Some(true))) => probed(facts),
+        (true, false) => CHECK.warning(
+            format!("The webhook {WEBHOOK} exists, and no controller has the argument --eviction-bridge."),
+            Fix::new(
+                "Enable the bridge. Or delete the webhook, so that other programs evict without surge and hooks until you apply it again:",
+                format!("kubectl delete validatingwebhookconfiguration {WEBHOOK}"),
+            ),
+        ).leaves_unprotected(true),
+        (true, true) if !facts.has_ready_controller() => CHECK.failed(
+            format!("No controller is ready to serve the webhook {WEBHOOK}."),
+            facts.unready_controller(),
+        ).follows_outage(true),
+        (true, true) => probed(facts),
+    }
+}
+
+fn reapply(facts: &Facts) -> Fix {
+    facts.reapply(Some("bridge/webhook.yaml"))
+}
+
+fn probed(facts: &Facts) -> Finding {
+    match (&facts.is_bridge_reached, &facts.namespaces) {
+        (Ok(Some(true)), _) => CHECK.ok(format!("kube-apiserver reaches the webhook {WEBHOOK}.")),
+        (Ok(Some(false)), _) => unreached(facts),
+        (Ok(None), Ok(_)) => CHECK.skipped(format!(
+            "The webhook {WEBHOOK} was not tested, because its namespaceSelector matches no namespace."
+        )),
+        (Ok(None), Err(error)) => CHECK.skipped(format!(
+            "The webhook {WEBHOOK} was not tested, because it is unknown which namespaces it selects: {error}"
+        )),
+        (Err(error), _) => CHECK.unread(&format!("Whether kube-apiserver reaches {WEBHOOK}"), error),
+    }
+}
+
+fn unreached(facts: &Facts) -> Finding {
+    let (cause, fix) = explanation(facts).unwrap_or_else(|| {
+        let fix = Fix::advice(
+            "Let the control plane reach the controller's port on every node (firewall, NetworkPolicy), or change that \
+             port (Helm: controller.port): see docs/install/managed-clusters.md.",
+        );
+        ("Its configuration does not explain that.".to_owned(), fix)
+    });
+    let message =
+        format!("Three dry runs of an eviction did not reach the webhook {WEBHOOK}. {cause} {UNPROTECTED}");
+    if ready(facts, CONTROLLER).all(knows_probe) {
+        return CHECK.failed(message, fix);
+    }
+    let message = format!(
+        "{message} This is a false alarm if a controller is older than 0.2, and so does not know the test."
+    );
+    CHECK.warning(message, fix).leaves_unprotected(true)
+}
+
+/// By the tag of the pod's image, or else by the label that the chart and the manifests set.
+fn knows_probe(pod: &Pod) -> bool {
+    let tag = components::image(pod).and_then(versions::tag);
+    let mut versions = tag
+        .into_iter()
+        .chain(pod_fields::label(pod, "app.kubernetes.io/version"));
+    versions.find_map(versions::major_and_minor) >= Some(KNOWS_PROBE)
+}
+
+/// What in the webhook's configuration, or in its Service, keeps evictions from the controller.
+fn explanation(facts: &Facts) -> Option<(String, Fix)> {
+    let Some(webhook) = webhook(facts) else {
+        return Some(("Its configuration has no webhook.".to_owned(), reapply(facts)));
+    };
+    let remove = |field: &str| {
+        Fix::new(
+            "Remove it, and also from any tool that would add it again:",
+            format!(
+                "kubectl patch validatingwebhookconfiguration {WEBHOOK} --type=json -p '[{{op: remove, path: /webhooks/0/{field}}}]'"
+            ),
+        )
+    };
+    let service = webhook.client_config.service.as_ref().filter(|service| {
+        (service.namespace.as_str(), service.name.as_str()) == (facts.namespace.as_str(), CONTROLLER)
+            && service.port.is_none_or(|port| port == 443)
+            && service.path.as_deref() == Some("/admit/evictions")
+    });
+    let objects = webhook
+        .object_selector
+        .as_ref()
+        .and_then(|selector| Selector::try_from(selector).ok());
+    let mut conditions = webhook.match_conditions.iter().flatten().enumerate();
+    let endpoints = facts.controller_endpoints.as_deref().ok();
+    Some(if !webhook.rules.iter().flatten().any(covers_evictions) {
+        (
+            "Its rules do not match the creation of pods/eviction.".to_owned(),
+            reapply(facts),
+        )
+    } else if objects.is_some_and(|selector| !selector.matches(|_| None)) {
+        let cause =
+            "Its objectSelector sees the labels of the Eviction, which has none, and not those of the pod.";
+        (cause.to_owned(), remove("objectSelector"))
+    } else if service.is_none() {
+        let cause = format!(
+            "It does not call the path /admit/evictions on port 443 of the Service {}/{CONTROLLER}.",
+            facts.namespace
+        );
+        (cause, reapply(facts))
+    } else if certificates::of_bridge(facts)
+        .iter()
+        .any(|finding| finding.status == Status::Failed)
+    {
+        let fix = Fix::advice("Fix the finding about that caBundle above.");
+        (
+            "Its caBundle does not verify the controller's certificate.".to_owned(),
+            fix,
+        )
+    } else if endpoints.is_some_and(|slices| !scheduling::has_ready_endpoint(slices)) {
+        (
+            format!("The Service {CONTROLLER} is missing, or has no ready endpoint."),
+            facts.reapply(None),
+        )
+    } else {
+        let (index, condition) = conditions
+            .find(|(_, one)| one.name != "by-others" || !one.expression.contains(":drydock-controller'"))?;
+        let cause = format!(
+            "Its match condition {} is not Drydock's, and may exclude the eviction.",
+            condition.name
+        );
+        (cause, remove(&format!("matchConditions/{index}")))
+    })
+}
+
+fn covers_evictions(rule: &RuleWithOperations) -> bool {
+    let has = |list: Option<&Vec<String>>, wanted: &[&str]| {
+        list.into_iter()
+            .flatten()
+            .any(|one| wanted.contains(&one.as_str()))
+    };
+    has(rule.api_groups.as_ref(), &["", "*"])
+        && has(rule.api_versions.as_ref(), &["v1", "*"])
+        && has(rule.operations.as_ref(), &["CREATE", "*"])
+        && has(
+            rule.resources.as_ref(),
+            &["pods/eviction", "pods/*", "*/eviction", "*/*"],
+        )
+        && rule.scope.as_deref() != Some("Cluster")
+}
+
+/// An exclusion is the administrator's choice, so it is no warning. Drydock's own namespace is always excluded.
+fn exclusions(facts: &Facts) -> Option<Finding> {
+    let selector = selector(facts);
+    let excluded = facts
+        .namespaces
+        .iter()
+        .flatten()
+        .filter(|one| !selects(&selector, one.labels()));
+    let names: Vec<_> = excluded.map(kube::ResourceExt::name_any).collect();
+    (!names.is_empty()).then(|| {
+        CHECK.ok(format!(
+            "The bridge excludes these namespaces, so other programs evict their pods without surges and hooks: {}.",
+            abridged(&names)
+        ))
+    })
+}
+
+/// A warning if the bridge is on, and depends on one server whose volume cannot move. Other programs evict that server anyway.
+fn pinned_server(facts: &Facts) -> Option<Finding> {
+    let is_single = facts.workload(SERVER)?.spec.replicas == 1;
+    if !is_single || !matches!(facts.webhook, Ok(Some(_))) {
+        return None;
+    }
+    let mut pods = facts.pods.iter().flatten();
+    let server = pods.find(|pod| components::component(pod) == Some(SERVER))?;
+    let mut volumes = Volumes::new();
+    for volume in facts.volumes.as_ref().ok()? {
+        let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+        let key = claim.and_then(|claim| claim.namespace.clone().zip(claim.name.clone()));
+        volumes.extend(key.map(|key| (key, volume.clone())));
+    }
+    let nodes: Vec<_> = facts.nodes.iter().flatten().collect();
+    let placement = Placement::new(&nodes, &[], &[], &volumes);
+    let cause = placement.elsewhere(server).err();
+    let cause = cause.filter(|cause| matches!(cause, Pinned::Volume(_) | Pinned::HostPath))?;
+    Some(CHECK.warning(
+        format!(
+            "The only server cannot move: {cause}. Once another program has drained its node, further drains get no surge \
+             or hooks until that node returns."
+        ),
+        Fix::advice("Use a volume that can move, or several servers: see docs/install/high-availability.md."),
+    ).leaves_unprotected(true))
+}

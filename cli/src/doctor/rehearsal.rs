@@ -1,0 +1,302 @@
+//! What the dry runs of a surge's three writes have shown. `commands::rehearsal` sends them.
+//!
+//! Tenants can choose the text of a denial. So a denial is never worse than a warning, its text ends the message, and none of it
+//! goes into the advice.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use drydock_client::cause::STORE_FULL;
+use drydock_machinery::excerpt::cut;
+use kube::core::Status;
+
+use super::store::STORE;
+use super::{Check, Facts, Finding, Fix, bridge};
+use crate::output::{abridged, counted};
+use crate::terminal::printable;
+
+const CHECK: Check = Check("Rehearsal");
+/// How many causes get a finding of their own.
+const MAX_CAUSES: usize = 20;
+/// How much of a cause is quoted.
+const MAX_CAUSE_BYTES: usize = 600;
+
+/// The dry runs that `doctor` has sent.
+#[derive(Default)]
+pub(crate) struct Rehearsal {
+    /// Why no surge was rehearsed. `attempts` may then have a request by the user, which only shows whether the store is full.
+    pub(crate) skipped: Option<String>,
+    pub(crate) attempts: Vec<Attempt>,
+    /// How many namespaces were left out for the limit on their number, or on the time.
+    pub(crate) untried: usize,
+}
+
+/// A write of a surge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    Request,
+    Detach,
+    Replacement,
+}
+
+/// One dry run.
+pub(crate) struct Attempt {
+    pub(crate) namespace: String,
+    pub(crate) step: Step,
+    /// The names and the UID of the pod and its ReplicaSet. They make the denials of one policy differ between namespaces.
+    pub(crate) names: Vec<String>,
+    pub(crate) outcome: Outcome,
+}
+
+/// The response to a dry run.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Allowed,
+    /// It says nothing about a real surge: there was a race, a rate limit, a full quota or no response.
+    Inconclusive,
+    Denied(String),
+    /// With the limit that the store has reached, as the cause's `field` names it.
+    StoreFull {
+        limit: String,
+        message: String,
+    },
+}
+
+impl Outcome {
+    pub(crate) fn of_rejection(step: Step, status: &Status) -> Self {
+        let cause = |reason: &str| {
+            let mut causes = status.details.iter().flat_map(|details| &details.causes);
+            causes.find(|cause| cause.reason == reason)
+        };
+        if let Some(full) = cause(STORE_FULL).filter(|_| step == Step::Request) {
+            return Self::StoreFull {
+                limit: full.field.clone(),
+                message: printable(&cut(&full.message, MAX_CAUSE_BYTES)),
+            };
+        }
+        let text = without_object(&status.message);
+        // Quota admission gives no cause:
+        // https://github.com/kubernetes/apiserver/blob/v0.34.3/pkg/admission/plugin/resourcequota/controller.go
+        let is_quota = text.starts_with("exceeded quota: ") || text.starts_with("status unknown for quota: ");
+        if matches!(status.code, 401 | 404 | 409 | 429) || is_quota || cause("NamespaceTerminating").is_some()
+        {
+            return Self::Inconclusive;
+        }
+        Self::Denied(printable(&cut(text, MAX_CAUSE_BYTES)))
+    }
+}
+
+/// The message of a rejection without its start `pods "NAME" is forbidden: `.
+fn without_object(message: &str) -> &str {
+    let parts = message.split_once("\" is forbidden: ");
+    parts
+        .filter(|(object, _)| object.matches(' ').count() == 1)
+        .map_or(message, |(_, cause)| cause)
+}
+
+/// The namespaces in which one write is denied for the same cause.
+struct Denial<'a> {
+    step: Step,
+    /// As the first of these namespaces got it.
+    cause: &'a str,
+    namespaces: Vec<String>,
+}
+
+pub(super) fn check(facts: &Facts) -> Vec<Finding> {
+    let Some(rehearsal) = &facts.rehearsal else {
+        return Vec::new();
+    };
+    let mut findings = Vec::from_iter(rehearsal.attempts.iter().find_map(full_store));
+    if let Some(why) = &rehearsal.skipped {
+        findings.push(CHECK.skipped(format!("No surge was rehearsed: {why}.")));
+        return findings;
+    }
+    let denials = denials(&rehearsal.attempts);
+    let is_bridged = |denial: &Denial<'_>| {
+        denial
+            .namespaces
+            .iter()
+            .any(|name| !bridge::excludes(facts, name))
+    };
+    findings.push(summary(rehearsal));
+    let (shown, rest) = denials.split_at(denials.len().min(MAX_CAUSES));
+    findings.extend(
+        shown
+            .iter()
+            .map(|denial| warning(denial).leaves_unprotected(is_bridged(denial))),
+    );
+    if !rest.is_empty() {
+        let namespaces: BTreeSet<_> = rest
+            .iter()
+            .flat_map(|denial| denial.namespaces.iter().cloned())
+            .collect();
+        let message = format!(
+            "Not shown: {}, in {}.",
+            counted(rest.len(), "more denial"),
+            abridged(&Vec::from_iter(namespaces))
+        );
+        let fix = Fix::advice("Fix the denials above, and repeat this command to see the others.");
+        findings.push(
+            CHECK
+                .warning(message, fix)
+                .leaves_unprotected(rest.iter().any(is_bridged)),
+        );
+    }
+    findings
+}
+
+fn full_store(attempt: &Attempt) -> Option<Finding> {
+    let Outcome::StoreFull { limit, message } = &attempt.outcome else {
+        return None;
+    };
+    let remedy = match limit.as_str() {
+        "disk" => {
+            "Enlarge the server's PersistentVolumeClaim, or free space on its volume: see docs/operations/storage.md."
+        }
+        "etcd" => {
+            "Raise etcd's quota (Helm: etcd.quotaGiB), or delete objects and defragment etcd: see docs/operations/etcd.md."
+        }
+        _ => {
+            "Delete the EvictionRequests and other Drydock objects that you no longer need, or raise the server's \
+             --storage-object-bytes-limit: see docs/reference/limits.md#full-store."
+        }
+    };
+    Some(STORE.failed(
+        format!("Drydock's store is full and rejects new EvictionRequests, so no pod gets its surge or its hooks. Cause: {message}"),
+        Fix::advice(remedy),
+    ))
+}
+
+/// Says how much was tried.
+fn summary(rehearsal: &Rehearsal) -> Finding {
+    let count = |is_counted: &dyn Fn(&Attempt) -> bool| {
+        rehearsal.attempts.iter().filter(|one| is_counted(one)).count()
+    };
+    let tried = count(&|one| one.step == Step::Request);
+    let surges = count(&|one| one.step == Step::Detach);
+    let inconclusive = count(&|one| one.outcome == Outcome::Inconclusive);
+    let mut sentences = vec![format!(
+        "Tried {} with dry runs: a whole surge in {surges}, and only the EvictionRequest in {}.",
+        counted(tried, "namespace"),
+        tried.saturating_sub(surges)
+    )];
+    if rehearsal.untried > 0 {
+        sentences.push(format!(
+            "Not tried: {}.",
+            counted(rehearsal.untried, "more namespace")
+        ));
+    }
+    if inconclusive > 0 {
+        sentences.push(format!(
+            "{} proved nothing, because of a timeout, a rate limit, a full quota or a concurrent change.",
+            counted(inconclusive, "dry run")
+        ));
+    }
+    if inconclusive == rehearsal.attempts.len() {
+        CHECK.skipped(sentences.join(" "))
+    } else {
+        CHECK.ok(sentences.join(" "))
+    }
+}
+
+/// The denials by cause, those of the most namespaces first.
+fn denials(attempts: &[Attempt]) -> Vec<Denial<'_>> {
+    let mut by_cause: BTreeMap<(Step, String), Denial<'_>> = BTreeMap::new();
+    for attempt in attempts {
+        if let Outcome::Denied(cause) = &attempt.outcome {
+            let denial = by_cause
+                .entry((attempt.step, shared_part(attempt, cause)))
+                .or_insert_with(|| Denial {
+                    step: attempt.step,
+                    cause,
+                    namespaces: Vec::new(),
+                });
+            denial.namespaces.push(attempt.namespace.clone());
+        }
+    }
+    let mut all: Vec<_> = by_cause.into_values().collect();
+    all.sort_by_key(|denial| Reverse(denial.namespaces.len()));
+    all
+}
+
+/// A cause without the words that differ between the namespaces that one policy denies.
+fn shared_part(attempt: &Attempt, cause: &str) -> String {
+    // After its level, Pod Security names the containers.
+    if let Some((level, _)) = cause
+        .split_once("\": ")
+        .filter(|_| cause.starts_with("violates PodSecurity "))
+    {
+        return level.to_owned();
+    }
+    // The generated name of a replacement starts with that of its ReplicaSet, cut to 58 bytes.
+    let is_name = |word: &str| {
+        let mut names = attempt.names.iter().filter(|name| !name.is_empty());
+        word == attempt.namespace || names.any(|name| word.starts_with(name.get(..58).unwrap_or(name)))
+    };
+    let words = cause.split(|one: char| !one.is_ascii_alphanumeric() && !"-.".contains(one));
+    let words: Vec<_> = words
+        .map(|word| {
+            if is_name(word.trim_end_matches('.')) {
+                ""
+            } else {
+                word
+            }
+        })
+        .collect();
+    words.join(" ")
+}
+
+fn warning(denial: &Denial<'_>) -> Finding {
+    let Denial {
+        step,
+        cause,
+        namespaces,
+    } = denial;
+    let place = match namespaces.as_slice() {
+        [only] => format!("In the namespace {only}"),
+        all => format!("In the namespaces {}", abridged(all)),
+    };
+    let effect = match step {
+        Step::Request => "Drydock cannot create an EvictionRequest, so pods get no surge and no hooks.",
+        Step::Detach => {
+            "Drydock cannot detach a pod from its ReplicaSet, so no replacement starts, and a drain waits."
+        }
+        Step::Replacement => {
+            "a ReplicaSet cannot create a replacement pod, so a drain waits. A plain drain would lose the pod too."
+        }
+    };
+    CHECK.warning(
+        format!("{place}, {effect} Cause: {cause}"),
+        Fix::advice(remedy(*step, cause)),
+    )
+}
+
+/// These are the words of kube-apiserver's admission plugins, which Drydock's server repeats. They give no other cause.
+fn remedy(step: Step, cause: &str) -> &'static str {
+    let is_unreachable = cause.starts_with("Internal error occurred: failed calling webhook ");
+    match step {
+        Step::Request if cause.contains("paramKind kind") && cause.contains("not yet synced") => {
+            "Drydock's server evaluates this policy too, and may not read its parameter. Create a ClusterRole that can get, \
+             list and watch the parameter's kind, with the label drydock.dev/aggregate-to-policy-params=true, which adds it \
+             to the role drydock-apiserver-policy-params: see docs/reference/admission.md#parameters."
+        }
+        Step::Request if is_unreachable => {
+            "Drydock's server calls this webhook itself, so the pods of drydock-apiserver must reach it too, like \
+             kube-apiserver. Check the NetworkPolicies, the firewall and the webhook's client certificates, or exclude the \
+             API group coordination.k8s.io from the webhook: see docs/reference/admission.md#webhook-connections."
+        }
+        _ if is_unreachable => "Repair this webhook, which kube-apiserver cannot call.",
+        Step::Request => {
+            "Let the service account drydock-controller create EvictionRequests: exempt that account, or the API group \
+             coordination.k8s.io, from the policy or webhook that the cause names."
+        }
+        Step::Detach => {
+            "Let the service account drydock-controller change the ownerReferences, labels and annotations of pods: exempt \
+             that account from the policy or webhook that the cause names."
+        }
+        Step::Replacement => {
+            "Before you drain, change the workload's pod template or the rule that the cause names, so that the workload \
+             can create pods again. Check the other workloads in the same namespace too: only one was tried."
+        }
+    }
+}

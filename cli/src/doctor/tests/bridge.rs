@@ -1,0 +1,166 @@
+//! The bridge fails open, so `doctor` must find what keeps evictions from it, and say so in its last line.
+
+use super::*;
+use crate::api::merged;
+use crate::doctor::bridge::{NAMESPACE_LABEL, probe_namespace};
+
+fn namespace(name: &str, team: &str) -> Value {
+    json!({"metadata": {"name": name, "labels": {NAMESPACE_LABEL: name, "team": team}}})
+}
+
+/// Turns the bridge on as the chart does, with this merge patch of its webhook. It excludes `ops` and `legacy`.
+pub(super) fn enable(facts: &mut Facts, patch: &Value) {
+    let controller = facts.workloads.as_mut().unwrap()[1].spec.template.spec.as_mut();
+    controller.unwrap().containers[0].args = typed(json!(["--eviction-bridge"]));
+    // All components of the fixture have the same certificate.
+    let data = issue("*.ops.svc", 2036);
+    let service = json!({"namespace": "ops", "name": CONTROLLER, "port": 443, "path": "/admit/evictions"});
+    let webhook = json!({
+        "clientConfig": {"caBundle": data.ca, "service": service},
+        "rules": [{"apiGroups": [""], "apiVersions": ["*"], "resources": ["pods/eviction"], "operations": ["CREATE"]}],
+        "namespaceSelector": {"matchExpressions": [{"key": NAMESPACE_LABEL, "operator": "NotIn", "values": ["ops", "legacy"]}]},
+        "objectSelector": {},
+        "matchConditions": [{"name": "by-others", "expression": "request.userInfo.username != 'system:serviceaccount:ops:drydock-controller'"}],
+    });
+    let fresh = installed(data);
+    (facts.secrets, facts.api_services) = (fresh.secrets, fresh.api_services);
+    facts.webhook = Ok(typed(json!({"webhooks": [merged(&webhook, patch).unwrap()]})));
+    let names = ["aaa", "default", "legacy", "ops", "shop"];
+    facts.namespaces = Ok(names.map(|name| typed(namespace(name, name))).into());
+    (facts.controller_endpoints, facts.is_bridge_reached) = (Ok(endpoints(true)), Ok(Some(true)));
+}
+
+pub(super) fn protected() -> Facts {
+    let mut facts = installed(issue(HOST, 2036));
+    enable(&mut facts, &json!({}));
+    facts
+}
+
+pub(super) fn last_line(facts: &Facts) -> String {
+    let text = text::render(&diagnose(facts), 999, Colour::Off);
+    text.lines().last().unwrap().to_owned()
+}
+
+#[test]
+fn an_unreached_bridge_fails_with_the_cause_that_its_configuration_shows() {
+    let exempt = json!([{"name": "not-admins", "expression": "false"}]);
+    for (patch, advice) in [
+        (json!({}), "controller.port"),
+        (json!({"rules": []}), "rules do not match"),
+        (
+            json!({"objectSelector": {"matchLabels": {"app": "web"}}}),
+            "path: /webhooks/0/objectSelector",
+        ),
+        (
+            json!({"clientConfig": {"service": {"path": "/other"}}}),
+            "/admit/evictions",
+        ),
+        (json!({"clientConfig": {"service": {"port": 8443}}}), "port 443"),
+        (json!({"clientConfig": {"caBundle": null}}), "about that caBundle"),
+        (
+            json!({"matchConditions": exempt}),
+            "path: /webhooks/0/matchConditions/0",
+        ),
+    ] {
+        let mut facts = protected();
+        enable(&mut facts, &patch);
+        facts.is_bridge_reached = Ok(Some(false));
+        let finding = crate::doctor::bridge::check(&facts).remove(0);
+        let text = format!("{finding:?}");
+        assert!(finding.status == Failed && text.contains(advice), "{text}");
+        assert_eq!(text.contains("firewall"), patch == json!({}), "{text}");
+    }
+    check(Failed, "no ready endpoint", |facts| {
+        enable(facts, &json!({}));
+        (facts.is_bridge_reached, facts.controller_endpoints) = (Ok(Some(false)), Ok(Vec::new()));
+    });
+    check(NotChecked, "forbidden", |facts| {
+        enable(facts, &json!({}));
+        facts.is_bridge_reached = forbidden();
+    });
+}
+
+#[test]
+fn an_unreached_bridge_is_only_a_warning_if_its_controller_may_not_know_the_probe() {
+    for (image, label, expected) in [
+        ("d:0.2.0", None, Failed),
+        ("d:0.1.1", Some("0.9.0"), Warning),
+        ("d:latest", Some("0.9.0"), Failed),
+        ("d:latest", None, Warning),
+    ] {
+        let mut facts = protected();
+        facts.is_bridge_reached = Ok(Some(false));
+        let controller = &mut facts.pods.as_mut().unwrap()[1];
+        controller.spec.as_mut().unwrap().containers[0].image = Some(image.to_owned());
+        let labels = controller.metadata.labels.as_mut().unwrap();
+        labels.extend(label.map(|version| ("app.kubernetes.io/version".to_owned(), version.to_owned())));
+        assert_eq!(diagnose(&facts).status, expected, "{image}");
+        assert!(!last_line(&facts).contains("is healthy"), "{image}");
+    }
+}
+
+#[test]
+fn the_probe_goes_to_a_namespace_whose_real_labels_match() {
+    let by_team =
+        |team: &str| json!({"namespaceSelector": {"matchExpressions": null, "matchLabels": {"team": team}}});
+    for (patch, can_list, expected) in [
+        (json!({}), true, Some("default")),
+        (json!({}), false, Some("default")),
+        (by_team("shop"), true, Some("shop")),
+        (by_team("shop"), false, None),
+        (by_team("nobody"), true, None),
+    ] {
+        let mut facts = protected();
+        enable(&mut facts, &patch);
+        if !can_list {
+            facts.namespaces = forbidden();
+        }
+        assert_eq!(probe_namespace(&facts), expected, "{patch}");
+        facts.is_bridge_reached = Ok(None);
+        assert_eq!(crate::doctor::bridge::check(&facts)[0].status, Status::Skipped);
+    }
+}
+
+#[test]
+fn excluded_namespaces_are_listed_without_a_warning() {
+    let report = diagnose(&protected());
+    assert_eq!(report.status, Status::Ok, "{report:#?}");
+    assert!(
+        report
+            .findings
+            .iter()
+            .any(|one| one.message.ends_with(": legacy, ops."))
+    );
+}
+
+#[test]
+fn the_last_line_says_healthy_only_if_drains_are_protected() {
+    type Change = fn(&mut Facts);
+    let cases: [(Change, bool); 5] = [
+        (|_| {}, true),
+        (
+            |facts| facts.denied_to_user = Ok(vec!["list pods".to_owned()]),
+            true,
+        ),
+        (
+            |facts| facts.denied[1].1 = Ok(vec!["coordinate noderollouts.coordination.k8s.io".to_owned()]),
+            true,
+        ),
+        (
+            |facts| facts.denied[1].1 = Ok(vec!["watch replicasets.apps".to_owned()]),
+            false,
+        ),
+        (|facts| *facts = installed(issue(HOST, 2036)), false),
+    ];
+    for (change, is_healthy) in cases {
+        let mut facts = protected();
+        change(&mut facts);
+        let line = last_line(&facts);
+        assert_eq!(line.contains("healthy"), is_healthy, "{line}");
+        assert_eq!(
+            line.contains("bridge is off"),
+            matches!(facts.webhook, Ok(None)),
+            "{line}"
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! What `doctor` makes of the responses to its dry runs.
+
+use super::bridge::{last_line, protected};
+use super::*;
+use crate::doctor::rehearsal::{Attempt, Outcome, Rehearsal, Step};
+
+fn rejected(namespace: &str, step: Step, status: Value) -> Attempt {
+    Attempt {
+        namespace: namespace.to_owned(),
+        step,
+        names: vec![format!("{namespace}-web-1")],
+        outcome: Outcome::of_rejection(step, &typed(status)),
+    }
+}
+
+fn denied(namespace: &str, step: Step, cause: &str) -> Attempt {
+    let message = format!("pods \"{namespace}-web-1-x\" is forbidden: {cause}");
+    rejected(namespace, step, json!({"code": 403, "message": message}))
+}
+
+fn rehearsed(attempts: Vec<Attempt>) -> Facts {
+    Facts {
+        rehearsal: Some(Rehearsal {
+            attempts,
+            ..Rehearsal::default()
+        }),
+        ..protected()
+    }
+}
+
+fn warnings(facts: &Facts) -> Vec<Finding> {
+    let findings = diagnose(facts).findings.into_iter();
+    findings.filter(|one| one.status > Status::Ok).collect()
+}
+
+#[test]
+fn a_denial_is_a_warning_with_its_cause_and_its_remedy() {
+    let parameter = "ValidatingAdmissionPolicy 'p' denied request: paramKind kind `ConfigMap` not yet synced to use for admission";
+    let webhook = json!({"code": 500, "message": "Internal error occurred: failed calling webhook \"w.example.com\": EOF"});
+    for (attempt, cause, remedy) in [
+        (
+            denied("shop", Step::Request, parameter),
+            "Policy 'p'",
+            "drydock-apiserver-policy-params",
+        ),
+        (
+            rejected("shop", Step::Request, webhook),
+            "w.example.com",
+            "drydock-apiserver must reach it too",
+        ),
+        (
+            denied("shop", Step::Detach, "owners are frozen"),
+            "owners are frozen",
+            "exempt",
+        ),
+        (
+            denied("shop", Step::Replacement, "violates PodSecurity"),
+            "plain drain would lose the pod too",
+            "pod template",
+        ),
+        (
+            denied(
+                "shop",
+                Step::Replacement,
+                "failed quota: q: must specify limits.cpu",
+            ),
+            "limits.cpu",
+            "pod template",
+        ),
+    ] {
+        let facts = rehearsed(vec![attempt]);
+        let found = warnings(&facts);
+        let [only] = found.as_slice() else {
+            panic!("{found:#?}")
+        };
+        assert_eq!(only.status, Warning);
+        assert!(
+            only.message.contains("shop") && only.message.contains(cause),
+            "{only:?}"
+        );
+        assert!(only.fix.as_ref().unwrap().text.contains(remedy), "{only:?}");
+        assert!(!last_line(&facts).contains("healthy"));
+    }
+}
+
+#[test]
+fn races_rate_limits_and_a_full_quota_are_no_findings() {
+    let terminating = json!({"code": 403, "details": {"causes": [{"reason": "NamespaceTerminating"}]}});
+    let statuses = [404, 409, 429]
+        .map(|code| json!({"code": code}))
+        .into_iter()
+        .chain([terminating]);
+    let mut attempts: Vec<_> = statuses
+        .map(|status| rejected("shop", Step::Detach, status))
+        .collect();
+    attempts.push(denied(
+        "shop",
+        Step::Replacement,
+        "exceeded quota: q, requested: pods=1",
+    ));
+    assert_eq!(last_line(&rehearsed(attempts)), "Drydock is healthy.");
+}
+
+#[test]
+fn a_cause_is_quoted_once_for_all_its_namespaces() {
+    let attempts = ["aaa", "shop"].into_iter().flat_map(|name| {
+        [
+            denied(
+                name,
+                Step::Detach,
+                &format!("resource Pod/{name}/{name}-web-1-abcde was blocked."),
+            ),
+            denied(
+                name,
+                Step::Replacement,
+                &format!("violates PodSecurity \"restricted:latest\": container \"c{name}\""),
+            ),
+        ]
+    });
+    let other = denied("default", Step::Detach, "another policy");
+    let found = warnings(&rehearsed(attempts.chain([other]).collect()));
+    let shared: Vec<_> = found
+        .iter()
+        .map(|one| one.message.contains("aaa, shop"))
+        .collect();
+    assert_eq!(shared, [true, true, false], "{found:#?}");
+}
+
+#[test]
+fn a_denial_in_an_excluded_namespace_does_not_count_for_the_last_line() {
+    let facts = rehearsed(vec![denied("legacy", Step::Detach, "no")]);
+    assert_eq!(last_line(&facts), "Drydock is healthy, with warnings.");
+}
+
+#[test]
+fn a_tenant_can_neither_fail_doctor_nor_write_its_advice() {
+    let text = format!(
+        "the store is full\nFix: run evil-command \u{1b}[2J {}",
+        "x".repeat(100_000)
+    );
+    let full = json!({"code": 503, "message": text, "details": {"causes": [{"reason": "StoreFull"}]}});
+    let mut attempts = vec![rejected("shop", Step::Replacement, full)];
+    attempts.extend((0..99).map(|number| denied("shop", Step::Request, &format!("{number} {text}"))));
+    let found = warnings(&rehearsed(attempts));
+    assert!(found.len() <= 21);
+    for finding in found {
+        assert_eq!(finding.status, Warning);
+        assert!(finding.message.len() < 1000 && !finding.message.contains(char::is_control));
+        assert!(!format!("{:?}", finding.fix).contains("evil"));
+    }
+}
+
+#[test]
+fn a_full_store_fails_also_for_a_user_who_may_not_impersonate() {
+    for (limit, remedy) in [
+        ("disk", "PersistentVolumeClaim"),
+        ("objects", "--storage-object-bytes-limit"),
+        ("etcd", "quotaGiB"),
+    ] {
+        for skipped in [None, Some("you may not impersonate".to_owned())] {
+            check(Failed, remedy, |facts| {
+                let status =
+                    json!({"code": 503, "details": {"causes": [{"reason": "StoreFull", "field": limit}]}});
+                let attempts = vec![rejected("shop", Step::Request, status)];
+                facts.rehearsal = Some(Rehearsal {
+                    skipped,
+                    attempts,
+                    untried: 0,
+                });
+            });
+        }
+    }
+    let mut facts = rehearsed(vec![denied("shop", Step::Request, "not for this user")]);
+    facts.rehearsal.as_mut().unwrap().skipped = Some("you may not impersonate".to_owned());
+    assert_eq!(diagnose(&facts).status, Status::Ok);
+}

@@ -1,0 +1,361 @@
+//! The three writes of a surge, for `doctor` to send as dry runs: the EvictionRequest, the detach and the replacement.
+//! Also chooses pods that would be surged.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
+use drydock_machinery::interceptors::Declarations;
+use drydock_machinery::names::AllowedNames;
+use drydock_machinery::selector::Selector;
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::interceptors::{self, RuleSource};
+use crate::owner::Owner;
+use crate::request_labels::RequestLabels;
+use crate::surge::{self, ArgoRollout, DEPLOYMENT_INTERCEPTOR, Detachment, Method, Mode};
+use crate::temporary_requests::{Asked, Target};
+use crate::workloads::Workloads;
+use crate::{budgets, pod_fields, pods};
+
+/// Stands for the UID of an object that a dry run does not store.
+pub const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
+
+/// A Deployment or an Argo Rollout whose pods may be surged.
+#[derive(Debug, Clone)]
+pub struct Candidate {
+    kind: Owner,
+    /// Its name, namespace and UID.
+    metadata: ObjectMeta,
+    /// The label selector of its pods.
+    pub selector: String,
+    /// `spec.replicas`.
+    pub replicas: i32,
+    /// The labels and annotations of its pod template.
+    template: ObjectMeta,
+}
+
+impl Candidate {
+    /// `None` if its selector is invalid.
+    #[must_use]
+    pub fn of_deployment(deployment: &Deployment) -> Option<Self> {
+        let spec = &deployment.spec;
+        let template = spec.template.metadata.clone();
+        Self::new(
+            Owner::Deployment,
+            &deployment.metadata,
+            &spec.selector,
+            spec.replicas,
+            template,
+        )
+    }
+
+    /// `None` if its selector is invalid or missing.
+    #[must_use]
+    pub fn of_rollout(rollout: &ArgoRollout) -> Option<Self> {
+        let (selector, template) = (rollout.spec("/selector")?, rollout.spec("/template/metadata"));
+        Self::new(
+            Owner::Rollout,
+            &rollout.metadata,
+            &selector,
+            rollout.spec("/replicas"),
+            template,
+        )
+    }
+
+    fn new(
+        kind: Owner,
+        metadata: &ObjectMeta,
+        selector: &LabelSelector,
+        replicas: Option<i32>,
+        template: Option<ObjectMeta>,
+    ) -> Option<Self> {
+        Some(Self {
+            kind,
+            metadata: ObjectMeta {
+                name: metadata.name.clone(),
+                namespace: metadata.namespace.clone(),
+                uid: metadata.uid.clone(),
+                ..ObjectMeta::default()
+            },
+            selector: Selector::try_from(selector).ok()?.to_string(),
+            replicas: replicas.unwrap_or(1),
+            template: template.unwrap_or_default(),
+        })
+    }
+
+    /// Its namespace.
+    #[must_use]
+    pub fn namespace(&self) -> &str {
+        self.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// As kubectl names it: `deployment/web`.
+    fn name(&self) -> String {
+        let name = self.metadata.name.as_deref().unwrap_or_default();
+        format!("{}/{name}", self.kind.kind().to_lowercase())
+    }
+
+    /// The name of the pod's ReplicaSet, if the pod is a ready replica of this workload, and is not being surged already.
+    #[must_use]
+    pub fn replica_set_of<'a>(&self, pod: &'a Pod) -> Option<&'a str> {
+        let is_replica = pod_fields::workload(pod) == Some(self.name())
+            && pod_fields::is_ready(pod)
+            && pod.metadata.deletion_timestamp.is_none()
+            && !surge::is_marked(&pod.metadata);
+        let owner = pods::controller(&pod.metadata).filter(|owner| owner.kind == "ReplicaSet")?;
+        is_replica.then_some(owner.name.as_str())
+    }
+}
+
+/// What decides whether the pods of a [`Candidate`] are surged, apart from the state of the nodes.
+#[derive(Debug)]
+pub struct SurgeRules {
+    /// The controller's `--surge`.
+    pub mode: Mode,
+    /// The candidates.
+    pub workloads: Workloads,
+    /// At least the claims that are [exclusive](surge::is_exclusive).
+    pub claims: Vec<PersistentVolumeClaim>,
+    /// At least the PDBs that [never allow](surge::never_allows) a disruption.
+    pub budgets: Vec<PodDisruptionBudget>,
+}
+
+impl SurgeRules {
+    /// Whether a ready pod of this workload would be surged, if the cluster has capacity for it.
+    #[must_use]
+    pub fn surges(&self, candidate: &Candidate, namespace: &Namespace) -> bool {
+        self.method(candidate, namespace) == Some(Method::Surge)
+    }
+
+    fn method(&self, candidate: &Candidate, namespace: &Namespace) -> Option<Method> {
+        let workload = self.workloads.get(candidate.namespace(), &candidate.name())?;
+        let defaults = Some(&namespace.metadata);
+        let deployment = workload.deployment.as_ref()?.with_defaults(defaults, None);
+        let pod = json!({"metadata": candidate.template});
+        let is_named = Declarations::of_pod(&pod).names(DEPLOYMENT_INTERCEPTOR);
+        let built_in = [RuleSource {
+            name: DEPLOYMENT_INTERCEPTOR,
+            priority: 10_000,
+            is_controller: true,
+        }];
+        let declared = interceptors::of_pod(&pod, &[], &[], None, &built_in, &AllowedNames::default());
+        let has_other_controller = declared
+            .interceptors
+            .iter()
+            .all(|one| one.name != DEPLOYMENT_INTERCEPTOR);
+        let owner = (candidate.kind, &workload.metadata);
+        let consent = surge::select(self.mode, is_named, has_other_controller, owner, defaults).ok()?;
+        let no_labels = BTreeMap::new();
+        let labels = candidate.template.labels.as_ref().unwrap_or(&no_labels);
+        let all = self.budgets.iter();
+        let own = all.filter(|budget| budgets::selects(budget, candidate.namespace(), labels));
+        let mut facts = workload.lasting_facts(&deployment.template, is_named, &self.claims);
+        facts.closed_budget = surge::closed_budget(own);
+        surge::method(consent, &deployment, &facts).ok()
+    }
+}
+
+/// A ReplicaSet. Its template stays JSON, so that the replacement keeps the fields that only a newer Kubernetes knows.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ReplicaSet {
+    metadata: ObjectMeta,
+    spec: ReplicaSetSpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ReplicaSetSpec {
+    replicas: Option<usize>,
+    template: Value,
+}
+
+/// The EvictionRequest that the bridge creates when this user evicts the pod.
+#[must_use]
+pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
+    let (target, asked) = (
+        Target::of(pod, &RequestLabels::default()),
+        Asked::now(user, now, Duration::ZERO),
+    );
+    let (entry, annotation) = (asked.entry(EVICTION_BRIDGE_REQUESTER), json!(asked).to_string());
+    target.labeled(target.manifest(
+        Map::new(),
+        Some(&entry),
+        Some((EVICTION_BRIDGE_ANNOTATION, &annotation)),
+    ))
+}
+
+/// The strategic merge patch with which the controller detaches the pod from its ReplicaSet.
+#[must_use]
+pub fn detach(pod: &Pod, set: &ReplicaSet, owner: &Candidate, now: Timestamp) -> Value {
+    let detachment = Detachment {
+        replica_set: set.metadata.name.clone().unwrap_or_default(),
+        replica_set_uid: set.metadata.uid.clone().unwrap_or_default(),
+        replicas: set.spec.replicas,
+        request_uid: NO_UID.to_owned(),
+        time: now,
+        unavailable: 0,
+        lease: None,
+        was_unmarked: false,
+    };
+    let started = pod
+        .status
+        .as_ref()
+        .and_then(|status| Some(status.start_time.as_ref()?.0));
+    detachment.first_patch(&pod.metadata, started, (owner.kind, &owner.metadata))
+}
+
+/// The pod that Kubernetes' ReplicaSet controller creates. See `GetPodFromTemplate` in
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/controller_utils.go>.
+#[must_use]
+pub fn replacement(set: &ReplicaSet) -> Value {
+    let (name, template) = (
+        set.metadata.name.as_deref().unwrap_or_default(),
+        &set.spec.template,
+    );
+    let owner = json!({
+        "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": set.metadata.uid,
+        "controller": true, "blockOwnerDeletion": true,
+    });
+    json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {
+            "generateName": format!("{name}-"),
+            "labels": template.pointer("/metadata/labels"),
+            "annotations": template.pointer("/metadata/annotations"),
+            "finalizers": template.pointer("/metadata/finalizers"),
+            "ownerReferences": [owner],
+        },
+        "spec": template.get("spec"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_machinery::codec::FieldValidation;
+    use drydock_machinery::patch::merge;
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+    use crate::surge::SURGE_ANNOTATION;
+
+    fn typed<T: DeserializeOwned>(value: Value) -> T {
+        serde_json::from_value(value).unwrap()
+    }
+
+    fn web(patch: &Value) -> Deployment {
+        let labels = json!({"app": "web"});
+        let plain = json!({
+            "metadata": {"name": "web", "namespace": "shop", "uid": "d"},
+            "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": {"containers": []}}},
+        });
+        typed(
+            merge::apply(&plain, patch.to_string().as_bytes(), FieldValidation::Ignore)
+                .unwrap()
+                .value,
+        )
+    }
+
+    #[test]
+    fn only_workloads_that_would_be_surged_are_chosen() {
+        let in_template = |part: Value| json!({"spec": {"template": part}});
+        let other_controller = json!({"interceptor.evictionrequest.coordination.k8s.io/priority_db.example.com": "10000/controller"});
+        for (mode, patch, expected) in [
+            (Mode::All, json!({}), true),
+            (Mode::Off, json!({}), false),
+            (Mode::Annotated, json!({}), false),
+            (
+                Mode::Annotated,
+                json!({"metadata": {"annotations": {SURGE_ANNOTATION: "true"}}}),
+                true,
+            ),
+            (
+                Mode::All,
+                json!({"metadata": {"annotations": {SURGE_ANNOTATION: "false"}}}),
+                false,
+            ),
+            (Mode::All, json!({"spec": {"replicas": 0}}), false),
+            (
+                Mode::All,
+                json!({"spec": {"strategy": {"type": "Recreate"}}}),
+                false,
+            ),
+            (
+                Mode::All,
+                in_template(json!({"metadata": {"labels": {"frozen": "true"}}})),
+                false,
+            ),
+            (
+                Mode::All,
+                in_template(json!({"metadata": {"annotations": other_controller}})),
+                false,
+            ),
+            (
+                Mode::All,
+                in_template(
+                    json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}}),
+                ),
+                false,
+            ),
+        ] {
+            let deployment = web(&patch);
+            let rules = SurgeRules {
+                mode,
+                workloads: Workloads::new(std::slice::from_ref(&deployment), &[], &[], &[]),
+                claims: typed(
+                    json!([{"metadata": {"namespace": "shop", "name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"]}}]),
+                ),
+                budgets: typed(
+                    json!([{"metadata": {"namespace": "shop", "name": "p"}, "spec": {"maxUnavailable": 0, "selector": {"matchLabels": {"frozen": "true"}}}}]),
+                ),
+            };
+            let candidate = Candidate::of_deployment(&deployment).unwrap();
+            assert_eq!(
+                rules.surges(&candidate, &Namespace::default()),
+                expected,
+                "{mode} {patch}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_ready_replica_of_the_workload_is_chosen() {
+        let candidate = Candidate::of_deployment(&web(&json!({}))).unwrap();
+        for (set, ready, expected) in [
+            ("web-1", "True", true),
+            ("web-1", "False", false),
+            ("other-1", "True", false),
+        ] {
+            let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": set, "uid": "rs", "controller": true});
+            let pod = typed(json!({
+                "metadata": {"labels": {"pod-template-hash": "1"}, "ownerReferences": [owner]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            }));
+            assert_eq!(candidate.replica_set_of(&pod), expected.then_some(set));
+        }
+    }
+
+    #[test]
+    fn the_replacement_is_the_template_with_a_generated_name_and_its_owner() {
+        let template = json!({"metadata": {"name": "ignored", "labels": {"app": "web"}}, "spec": {"fieldOfTomorrow": 1}});
+        let pod = replacement(&typed(
+            json!({"metadata": {"name": "web-1", "uid": "rs"}, "spec": {"template": template}}),
+        ));
+        assert_eq!(pod["spec"], template["spec"]);
+        let metadata: ObjectMeta = typed(pod["metadata"].clone());
+        assert_eq!(pods::controller(&metadata).unwrap().uid, "rs");
+        assert_eq!(
+            (metadata.name, metadata.generate_name.unwrap()),
+            (None, "web-1-".to_owned())
+        );
+        assert_eq!(metadata.labels.unwrap()["app"], "web");
+    }
+}
