@@ -109,6 +109,12 @@ async fn drydock_runs_under_default_deny_and_doctor_finds_a_wrong_network_policy
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn doctor_finds_what_leaves_a_drain_unprotected_and_its_remedies_work() -> Result<()> {
+    scenario("self-check", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn every_node_is_drained_under_load_and_no_request_fails() -> Result<()> {
     scenario("demo", 3, &[]).await
 }
