@@ -494,7 +494,7 @@ mod tests {
         ] {
             let text = listed(node.clone(), maintenances, Value::Null).await;
             assert!(
-                text.starts_with("Node a ") && !text.contains("Start one") && !text.contains("wait for"),
+                text.starts_with("Node a ") && text.contains("explain node/a") && !text.contains("Start one"),
                 "{text}"
             );
         }

@@ -211,6 +211,12 @@ fn it_claims_nothing_for_what_is_cut_came_before_the_history_or_is_not_written_y
     behind.is_behind = true;
     cut.history.cuts.drains_until = Some(at(5));
     young.history.since = at(5);
+    let text = brief(&young, &last_day());
+    assert_eq!(
+        text.matches("02:05").count(),
+        1,
+        "the start is named once: {text}"
+    );
     for (reading, words) in [
         (cut, "is known to have been down"),
         (behind, "The recorder is behind"),
@@ -218,7 +224,7 @@ fn it_claims_nothing_for_what_is_cut_came_before_the_history_or_is_not_written_y
     ] {
         let text = brief(&reading, &last_day()).replace('\n', " ");
         assert!(text.contains(words), "{text}");
-        assert!(!text.contains("history begins"), "{text}");
+        assert!(!text.contains("was corrupted"), "{text}");
         assert!(!Report::new(&reading, &last_day()).is_complete);
     }
     let epilogue = text::epilogue(&Report::new(&quiet(), &last_day()), 120).concat();
@@ -258,7 +264,7 @@ fn a_node_is_drained_only_once_it_is_empty() {
         assert!(
             text.contains(words)
                 && text.contains("Not drained: node-7 (")
-                && !text.contains("Slowest: node-7"),
+                && !text.contains("Slowest to evict: node-7"),
             "{text}"
         );
     }
