@@ -41,7 +41,7 @@ pub(crate) struct Received {
 impl Received {
     /// Counts a warning, and returns whether it tells the user anything new.
     fn add_warning(&mut self, text: &str) -> bool {
-        let is_said = self.has_named_own_pods && text.ends_with("which this server runs on");
+        let is_said = self.has_named_own_pods && text.ends_with(drydock_connect::OWN_NODE_WARNING);
         self.warnings.insert(text.to_owned()) && !is_said
     }
 }

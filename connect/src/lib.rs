@@ -30,6 +30,10 @@ pub use self::target::Target;
 #[cfg(test)]
 mod tests;
 
+/// Ends the server's warning about a maintenance that selects the server's own node. The plugin omits the warning if it has
+/// said more itself. Released plugins look for these words, so they must not change.
+pub const OWN_NODE_WARNING: &str = "which this server runs on";
+
 /// Every guarded value is replaced as a whole, so a poisoned lock is still consistent.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

@@ -24,6 +24,7 @@ use drydock_client::nodemaintenance::{
     Escalation, NodeMaintenanceSpec, NodeSelector, NodeSelectorTerm, Stage,
 };
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, UID_LABEL};
+use drydock_connect::OWN_NODE_WARNING;
 use drydock_machinery::field_error::quoted;
 use drydock_machinery::selector::NodeMatcher;
 use drydock_proto::kinds::GROUP;
@@ -310,7 +311,7 @@ impl NodeAccess {
             && matching.iter().any(|node| node.name == *own)
         {
             warnings.add(format!(
-                "spec.nodeSelector: matches node {own:?}, which this server runs on"
+                "spec.nodeSelector: matches node {own:?}, {OWN_NODE_WARNING}"
             ));
         }
     }

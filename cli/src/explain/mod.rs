@@ -2,6 +2,7 @@
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
+use drydock_drain::budgets::is_shortfall_message;
 use drydock_drain::explain::{Advice, Explanation, State, Turn, TurnState};
 use drydock_drain::times::{ago, until};
 use drydock_drain::{leaves_last, plain_names};
@@ -36,9 +37,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
             text.field("Blocked", &colour.paint(Meaning::Bad, &printable(&reason)));
         }
         // The line about the PDB says the same, with current numbers.
-        let is_repeated = explanation.budgets.len() == 1
-            && blocked.message.starts_with("PodDisruptionBudget ")
-            && blocked.message.ends_with(" required.");
+        let is_repeated = explanation.budgets.len() == 1 && is_shortfall_message(&blocked.message);
         if !is_repeated {
             text.quote(&blocked.message);
         }

@@ -6,6 +6,7 @@ use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::plain_names;
+use drydock_drain::plan::WAITING_PREFIX;
 
 use super::{Held, Intercepted, NodeProgress, Snapshot, is_routine};
 use crate::output::counted;
@@ -104,7 +105,7 @@ fn nodes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
 
 /// What an empty node still waits for, such as load balancers. No line about a pod would explain that pause.
 fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
-    (node.left == 0 && node.message.starts_with("Waiting")).then_some(&node.message)
+    (node.left == 0 && node.message.starts_with(WAITING_PREFIX)).then_some(&node.message)
 }
 
 fn pods_left_line(snapshot: &Snapshot, node: &NodeProgress) -> String {

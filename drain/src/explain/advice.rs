@@ -15,6 +15,7 @@ use super::{
     Explanation, Facts, State, blocker, budget, hooks, last_stay, limit, order, sentences as text, victims,
 };
 use crate::hints::hint;
+use crate::hooks::group::NOT_READY;
 use crate::missing_nodes::MissingNodes;
 use crate::pods::{self, ComesBack};
 use crate::surge::Detachment;
@@ -346,15 +347,12 @@ impl Case<'_> {
         let blocked = self.explanation.blocked.as_ref()?;
         let pod = awaited_pod(self.facts.pod?, blocked, &self.facts.surroundings.neighbours)?;
         let name = pod_fields::name(pod);
-        blocked
-            .message
-            .contains(&format!("{name} is not ready"))
-            .then(|| {
-                does(
-                    format!("The hook waits for {name} to be ready. See that pod:"),
-                    format!("kubectl describe pod {name} -n {}", self.explanation.namespace),
-                )
-            })
+        blocked.message.contains(&format!("{name} {NOT_READY}")).then(|| {
+            does(
+                format!("The hook waits for {name} to be ready. See that pod:"),
+                format!("kubectl describe pod {name} -n {}", self.explanation.namespace),
+            )
+        })
     }
 
     fn interrupted(&self) -> Option<Vec<Advice>> {

@@ -15,6 +15,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::surge::controller_of;
 
+/// Follows the name of an unready member in a message. `explain` looks for these words, also in released plugins.
+pub(crate) const NOT_READY: &str = "is not ready";
 /// How many unavailable members a message names.
 const NAMED: usize = 3;
 /// Controllers that owe no replacement: a Job may be done, and the pods of the others return only with their node.
@@ -244,14 +246,14 @@ impl Shortfall<'_> {
     fn match_with(&mut self, slot: &Slot) -> Option<String> {
         if let Some(new) = self.unready.pop_if(|one| Some(one.created) >= since(slot)) {
             self.unnamed.retain(|one| one.uid != new.uid);
-            return Some(format!("{} is not ready, and replaces {}", new.name, slot.pod));
+            return Some(format!("{} {NOT_READY}, and replaces {}", new.name, slot.pod));
         }
         self.missing = self.missing.checked_sub(1)?;
         if self.uncreated == 0
             && let Some(other) = self.unnamed.pop()
         {
             return Some(format!(
-                "{} is not ready, so the slot of {} is not free yet",
+                "{} {NOT_READY}, so the slot of {} is not free yet",
                 other.name, slot.pod
             ));
         }
@@ -345,7 +347,7 @@ impl Group {
         }
         let is_slotless = |one: &Member<'_>| one.is_selected && !one.is_task && !holders.contains(one.uid);
         for one in shortfall.unready.iter().filter(|one| is_slotless(one)) {
-            self.add_member(one, "is not ready");
+            self.add_member(one, NOT_READY);
         }
         for one in family.live.iter().filter(|one| is_slotless(one)) {
             if one.health == Health::Ready && one.is_evicting {

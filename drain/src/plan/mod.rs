@@ -16,6 +16,9 @@ pub use entry::{Entry, PlanPosition, SKIP, TargetedFrom, entries};
 
 /// The message of a drained node, and of a maintenance whose nodes are all drained. Node agents read it.
 pub const DRAINED_MESSAGE: &str = "Drained";
+/// Starts the drain message of a node that waits for something other than its pods. Released plugins look for this word,
+/// so it must not change.
+pub const WAITING_PREFIX: &str = "Waiting";
 
 /// What a maintenance does with a pod. Numbers are indexes into [`Rules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::MAX_MESSAGE_BYTES;
 use drydock_client::reason::Reason;
+use drydock_drain::budgets::shortfall_message;
 
 use super::budget::{Budget, Known};
 use crate::controllers::rejection;
@@ -135,10 +136,7 @@ impl Refusal {
                 ),
                 None => (
                     Reason::Budget,
-                    format!(
-                        "PodDisruptionBudget {} allows no disruption: {} healthy, {} required.",
-                        budget.name, budget.healthy, budget.desired_healthy
-                    ),
+                    shortfall_message(&budget.name, budget.healthy, budget.desired_healthy),
                 ),
             },
             _ => (

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use drydock_client::nodemaintenance::OWN_POD;
-use drydock_drain::plan::{DRAIN_LABEL, Exemption, SKIP};
+use drydock_drain::plan::{DRAIN_LABEL, Exemption, SKIP, WAITING_PREFIX};
 use jiff::Timestamp;
 
 use super::cluster::{Cluster, Maintenance};
@@ -27,9 +27,14 @@ const MAX_CONTROLLERS_NAMED: usize = 5;
 const MAX_NAMED: usize = 10;
 
 /// The message of nodes whose pods are gone, during `loadBalancers.delaySeconds`.
-const LOAD_BALANCER_MESSAGE: &str = "Waiting for load balancers.";
+fn load_balancer_message() -> String {
+    format!("{WAITING_PREFIX} for load balancers.")
+}
+
 /// The message of nodes whose pods are gone, while a controller that ignores the cordon may create another.
-const SETTLING_MESSAGE: &str = "Waiting to see whether evicted pods come back.";
+fn settling_message() -> String {
+    format!("{WAITING_PREFIX} to see whether evicted pods come back.")
+}
 
 /// The first names, and how many more there are.
 pub(crate) fn first_names(names: impl IntoIterator<Item: ToString, IntoIter: ExactSizeIterator>) -> String {
@@ -54,10 +59,10 @@ pub(super) fn node_message(progress: &Progress<'_>, one: NodeProgress<'_>) -> St
         return DRAINED_MESSAGE.to_owned();
     }
     if one.awaits_load_balancers().is_some() {
-        return LOAD_BALANCER_MESSAGE.to_owned();
+        return load_balancer_message();
     }
     if one.remaining.is_only_settling() {
-        return SETTLING_MESSAGE.to_owned();
+        return settling_message();
     }
     let limiting = progress.entries.limiting(one.node.id);
     if !one.has_targets() && one.node.unconfirmed.is_none() {
@@ -87,10 +92,10 @@ pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Mainten
         return DRAINED_MESSAGE.to_owned();
     }
     if only_load_balancers_remain(&nodes) {
-        return LOAD_BALANCER_MESSAGE.to_owned();
+        return load_balancer_message();
     }
     if only_settling_remains(&nodes) {
-        return SETTLING_MESSAGE.to_owned();
+        return settling_message();
     }
     if !nodes.iter().any(NodeProgress::has_targets) {
         let mut awaited = progress.awaited[id].clone();
@@ -133,7 +138,7 @@ fn waiting_for(cluster: &Cluster<'_>, awaited: &BTreeSet<MaintenanceId>) -> Stri
     if awaited.is_empty() {
         return "Draining".to_owned();
     }
-    format!("Waiting for {}.", names(cluster, awaited))
+    format!("{WAITING_PREFIX} for {}.", names(cluster, awaited))
 }
 
 /// Status, reason and message of the condition `Drained`.
@@ -185,10 +190,10 @@ fn summarize(
     if !nodes.iter().all(NodeProgress::is_out_of_service) {
         let is_detaching =
             |one: &NodeProgress<'_>| one.remaining.detach.iter().any(|detach| !detach.has_timed_out);
-        let message = if only_load_balancers_remain(nodes) {
-            LOAD_BALANCER_MESSAGE
+        let message: &str = if only_load_balancers_remain(nodes) {
+            &load_balancer_message()
         } else if only_settling_remains(nodes) {
-            SETTLING_MESSAGE
+            &settling_message()
         } else if nodes.iter().all(|one| one.remaining.is_empty()) {
             if nodes.iter().all(|one| one.node.is_unschedulable) {
                 "No targeted pods are known on the selected nodes."
