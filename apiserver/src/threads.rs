@@ -7,7 +7,9 @@
 //! the one that started it. So the commit thread must not be started by a worker: see [`beside_workers`].
 
 use std::cell::Cell;
+use std::ffi::OsStr;
 use std::io;
+use std::num::NonZero;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
@@ -23,15 +25,37 @@ use tokio::task::block_in_place;
 const WORKER_NICENESS: i32 = 5;
 /// Name of the workers, blocking ones included.
 const WORKER: &str = "drydock-worker";
+/// With transparent huge pages, each thread takes several MiB. A worker for each core of a large host would take more
+/// memory than the server requests.
+const MAX_WORKERS: usize = 8;
+/// The environment variable with which tokio lets a user choose the number of workers.
+const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
+
+/// How many workers to start on a host with `cores`. `chosen` is the value of [`WORKERS_VARIABLE`].
+fn workers(cores: usize, chosen: Option<&OsStr>) -> io::Result<usize> {
+    let Some(chosen) = chosen else {
+        return Ok(cores.min(MAX_WORKERS));
+    };
+    let count = chosen.to_str().and_then(|text| text.parse().ok());
+    count.map(NonZero::<usize>::get).ok_or_else(|| {
+        let message = format!(
+            "{WORKERS_VARIABLE} must be a number above 0, but is \"{}\"",
+            chosen.display()
+        );
+        io::Error::new(io::ErrorKind::InvalidInput, message)
+    })
+}
 
 /// A runtime whose workers have a lower priority than the calling thread.
 ///
 /// # Errors
-/// The system cannot create threads or sockets.
+/// The system cannot create threads or sockets, or `TOKIO_WORKER_THREADS` is invalid.
 pub fn runtime() -> io::Result<Runtime> {
     // A worker may start another: computed here, since what that one inherits is already raised.
     let niceness = getpriority_process(None)? + WORKER_NICENESS;
+    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     Builder::new_multi_thread()
+        .worker_threads(workers(cores, std::env::var_os(WORKERS_VARIABLE).as_deref())?)
         .enable_all()
         .thread_name(WORKER)
         .on_thread_start(move || {
@@ -164,6 +188,23 @@ mod tests {
             ranks.entry(name).or_default().push(nice);
         }
         ranks
+    }
+
+    #[test]
+    fn a_large_host_gets_eight_workers_unless_the_user_chooses() {
+        for (cores, chosen, expected) in [
+            (2, None, Some(2)),
+            (192, None, Some(8)),
+            (2, Some("32"), Some(32)),
+            (2, Some("0"), None),
+            (2, Some("many"), None),
+        ] {
+            assert_eq!(
+                workers(cores, chosen.map(OsStr::new)).ok(),
+                expected,
+                "{cores} {chosen:?}"
+            );
+        }
     }
 
     /// Heavy futures compute until they are told to end; a single worker serves others meanwhile, and only as many compute at
