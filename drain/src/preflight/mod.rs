@@ -38,6 +38,7 @@ mod resources;
 mod room;
 mod scope;
 mod serving;
+mod shared_claims;
 mod simulation;
 mod termination;
 mod upgrade;

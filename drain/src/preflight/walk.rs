@@ -14,6 +14,7 @@ use super::pinned::{self, Step};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes};
 use super::scope::{Drain, Scarce};
+use super::shared_claims;
 use super::simulation::{End, Simulation};
 use crate::checks::Check;
 use crate::explain::why_it_stays;
@@ -84,7 +85,9 @@ pub(super) fn walk<'a>(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Walk<'
         }
         report.extend(findings.into_iter().map(|finding| (pod, finding)));
     }
-    report.extend(availability::findings(cluster, &simulation.moves));
+    let mut workloads = availability::findings(cluster, &simulation.moves);
+    shared_claims::correct(cluster, &simulation.moves, &mut workloads);
+    report.extend(workloads);
     pinned::annotate(cluster, drain, &steps, &mut report);
     Walk {
         findings: report,

@@ -623,3 +623,24 @@ fn no_remedy_makes_a_rollout_or_a_drain_hang() {
     let lax = upgraded("aa").owned_by("StatefulSet").pdb(2, 0);
     assert!(lax.ends("Down Down").mentions("maxUnavailable: 1 in its PDB"));
 }
+
+#[test]
+fn replicas_that_share_a_read_write_once_claim_may_use_up_their_pdb() {
+    let mount = json!({"persistentVolumeClaim": {"claimName": "data"}});
+    let sharing = |scene: Scene| {
+        scene
+            .volume(&json!({}))
+            .with("pods.*.spec.volumes", json!([mount, mount]))
+    };
+    sharing(upgraded("aa")).pdb(2, 1).ends("MayBlock MayBlock");
+    let two = sharing(scene("aa")).pdb(2, 1);
+    two.finds("?BudgetUsedUp").says("ignores access modes");
+    two.owned_by("StatefulSet").finds("?BudgetUsedUp");
+    sharing(scene("aaa")).pdb(3, 1).finds("?BudgetUsedUp");
+    two.with("claims.0.spec.accessModes", json!(["ReadWriteMany"]))
+        .finds("Protected");
+    two.with("pods.1.spec.volumes", json!([])).finds("Protected");
+    sharing(scene("aa")).pdb(2, 0).finds("?AllReplicas");
+    // The replica on b shows that the driver attaches the volume to two nodes.
+    sharing(scene("aab")).pdb(3, 2).finds("Protected");
+}

@@ -324,6 +324,15 @@ fn a_missing_replica_counts_where_the_controller_counts_it() {
 }
 
 #[test]
+fn a_group_may_block_at_replicas_that_share_a_read_write_once_claim() {
+    let mounts = json!([{"persistentVolumeClaim": {"claimName": "data"}}]);
+    let sharing = hooked("aa")
+        .volume(&json!({}))
+        .with("pods.*.spec.volumes", mounts);
+    sharing.says("severity: Warns, check: HookGroupExhausted");
+}
+
+#[test]
 fn a_workload_is_not_down_while_a_group_keeps_one_of_its_pods() {
     let grouped = hooked("aa");
     grouped

@@ -1,0 +1,108 @@
+//! Pods on one node that share a `ReadWriteOnce` claim, and may be evicted only a few at a time.
+//!
+//! The pods that remain keep the volume attached to the drained node, so the first replacement cannot start on another node.
+//! The next eviction waits for that replacement. Some drivers ignore access modes, so the drain only may block.
+
+use std::collections::{BTreeMap, HashMap};
+
+use drydock_machinery::placement::claims;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::availability::Move;
+use super::cluster::Cluster;
+use super::disruptions::allowed;
+use super::report::Finding;
+use super::report::Severity::Warns;
+use super::serving::serving_workload;
+use crate::checks::Check;
+use crate::names::shown;
+use crate::{budgets, pod_fields, shell};
+
+const REMEDY: &str = "Give each replica a claim of its own, or use a ReadWriteMany volume. Otherwise let all of these pods be \
+    evicted together, and accept downtime.";
+
+/// For such pods, replaces the finding that their workload stays up.
+pub(super) fn correct(cluster: &Cluster<'_>, moves: &[Move<'_>], workloads: &mut [(&Pod, Finding)]) {
+    let mut sharing = findings(cluster, moves);
+    for (pod, finding) in workloads {
+        if matches!(
+            finding.check,
+            Check::Protected | Check::Paced | Check::FewerReplicas
+        ) && let Some(shared) = sharing.remove(&std::ptr::from_ref::<Pod>(pod))
+        {
+            *finding = shared;
+        }
+    }
+}
+
+/// The findings of such pods, by the pod's address.
+fn findings(cluster: &Cluster<'_>, moves: &[Move<'_>]) -> HashMap<*const Pod, Finding> {
+    let mut groups = BTreeMap::<_, Vec<&Move<'_>>>::new();
+    for one in moves.iter().filter(|one| pod_fields::is_ready(one.pod)) {
+        let exclusive = claims(one.pod)
+            .filter(|(namespace, name)| cluster.exclusive.contains(&(namespace.as_str(), name.as_str())));
+        for claim in exclusive {
+            for limit in limits(one) {
+                let group = groups
+                    .entry((claim.clone(), pod_fields::node(one.pod), limit))
+                    .or_default();
+                // A pod may mount one claim under several names.
+                if group.last().is_none_or(|last| !std::ptr::eq(last.pod, one.pod)) {
+                    group.push(one);
+                }
+            }
+        }
+    }
+    let mut findings = HashMap::new();
+    for (((namespace, claim), _, (check, limiter, at_once)), group) in groups {
+        // A PDB that allows no eviction, or that blocks for another reason, has a finding of its own.
+        let is_reported = at_once == 0 || group.iter().any(|one| one.is_blocked_by_budget);
+        if is_reported || group.len() <= at_once || is_attached_elsewhere(cluster, &group) {
+            continue;
+        }
+        let message = format!(
+            "{} pods share the ReadWriteOnce claim {}, and {limiter} lets {at_once} of them be evicted at a time. While one of \
+             them remains, no replacement can attach the volume on another node, unless its driver ignores access modes.",
+            group.len(),
+            shown(&claim)
+        );
+        let finding = Warns
+            .finding(check, message)
+            .because("its pods share a ReadWriteOnce claim, which keeps replacements from starting")
+            .with_remedy(REMEDY)
+            .with_command(format!(
+                "kubectl describe {}",
+                shell::object("pvc", &claim, &namespace)
+            ));
+        for one in group {
+            findings
+                .entry(std::ptr::from_ref(one.pod))
+                .or_insert_with(|| finding.clone());
+        }
+    }
+    findings
+}
+
+/// What makes the pod's eviction wait for the replacements of others: the check, its name, and how many it lets go at once.
+fn limits(one: &Move<'_>) -> impl Iterator<Item = (Check, String, usize)> {
+    let budget = one.budget.map(|budget| {
+        let name = format!("the PDB {}", shown(budgets::name(budget)));
+        (Check::BudgetUsedUp, name, allowed(budget))
+    });
+    let hook = one
+        .group_limit
+        .map(|(limit, hook)| (Check::HookGroupExhausted, format!("EvictionHook {hook}"), limit));
+    budget.into_iter().chain(hook)
+}
+
+/// Whether replicas that share the claim are ready on another node too, which shows that the driver ignores access modes.
+fn is_attached_elsewhere(cluster: &Cluster<'_>, group: &[&Move<'_>]) -> bool {
+    let mut sharing = BTreeMap::<_, usize>::new();
+    for workload in group.iter().filter_map(|one| serving_workload(one.pod)) {
+        *sharing.entry(workload).or_default() += 1;
+    }
+    // Two replicas have one claim only if their template names it. Then all replicas have it.
+    sharing
+        .iter()
+        .any(|(workload, here)| *here > 1 && cluster.ready.get(workload).is_some_and(|ready| ready > here))
+}
