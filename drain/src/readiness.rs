@@ -11,6 +11,8 @@ use crate::{pod_fields, shell, work};
 
 /// A pod that is unready for longer is not expected to recover by itself, unless its startup probe allows more.
 const STARTUP: SignedDuration = SignedDuration::from_mins(10);
+/// How long an autoscaler may need to add a node for a new pod that cannot be scheduled.
+const NEW_NODE: SignedDuration = SignedDuration::from_mins(5);
 const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 /// A container that keeps crashing, or cannot start. Displays as a clause.
@@ -105,5 +107,12 @@ pub(crate) fn is_starting(pod: &Pod, now: Timestamp) -> bool {
         .status
         .iter()
         .any(|status| status.nominated_node_name.is_some());
-    created.any(|time| now.duration_since(time.0) <= STARTUP) && (is_nominated || now <= stuck_after(pod))
+    let allowed = if is_nominated || now <= stuck_after(pod) {
+        STARTUP
+    } else if pod_fields::unschedulable(pod).is_some() {
+        NEW_NODE
+    } else {
+        return false;
+    };
+    created.any(|time| now.duration_since(time.0) <= allowed)
 }

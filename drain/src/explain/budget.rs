@@ -125,8 +125,13 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
         .find(|one| readiness::is_starting(one, now))
     {
         let name = pod_fields::name(starting);
+        let state = if pod_fields::unschedulable(starting).is_some() {
+            "is new and waits for a node, which an autoscaler may be adding"
+        } else {
+            "is starting"
+        };
         return wait(&format!(
-            "{name} is starting, and the PDB counts that pod once it is ready"
+            "{name} {state}, and the PDB counts that pod once it is ready"
         ));
     }
     // A DaemonSet's pods are not replaced during a drain.

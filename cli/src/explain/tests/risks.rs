@@ -49,6 +49,8 @@ fn a_pdb_is_not_lowered_while_a_member_is_on_its_way() {
         json!({"/metadata/creationTimestamp": LONG_AGO, "/status/containerStatuses": ended("Unknown")}),
         json!({"/status/conditions": unready(LONG_AGO), "/spec/containers": slow}),
         json!({"/status/conditions": unscheduled, "/status/nominatedNodeName": "node-b"}),
+        json!({"/status/conditions": unscheduled}),
+        json!({"/status/conditions": unscheduled, "/metadata/creationTimestamp": "2026-01-01T00:05:01Z"}),
         json!({"/metadata/deletionTimestamp": now()}),
     ] {
         quorum(Some(third(&overlay))).says("Wait, and do not lower the PDB: db-2", "kubectl patch");
@@ -56,7 +58,7 @@ fn a_pdb_is_not_lowered_while_a_member_is_on_its_way() {
     for overlay in [
         json!({"/status/conditions": unready(LONG_AGO)}),
         json!({"/status/conditions": [], "/metadata/creationTimestamp": LONG_AGO}),
-        json!({"/status/conditions": unscheduled}),
+        json!({"/status/conditions": unscheduled, "/metadata/creationTimestamp": "2026-01-01T00:04:59Z"}),
         json!({"/status/containerStatuses": waiting("CrashLoopBackOff")}),
         json!({"/status/containerStatuses": ended("Error")}),
         json!({"/status/initContainerStatuses": waiting("ImagePullBackOff")}),
@@ -96,6 +98,20 @@ fn a_starting_pod_is_no_reason_for_any_other_patch() {
         });
         for scene in [itself, planned].iter().chain(&awaiting) {
             assert_eq!(!patches(scene).is_empty(), is_offered, "{:?}", scene.explain());
+        }
+    }
+}
+
+#[test]
+fn a_surge_or_a_hook_is_not_skipped_while_a_new_pod_waits_for_a_node() {
+    let unscheduled = json!([{"type": "PodScheduled", "status": "False"}]);
+    for (created, is_offered) in [(JUST_NOW, false), (LONG_AGO, true)] {
+        let member =
+            third(&json!({"/status/conditions": unscheduled, "/metadata/creationTimestamp": created}));
+        for reason in ["ReplacementUnschedulable", "HookSlot"] {
+            let mut scene = Scene::blocked_by(reason, "db-2 is not ready");
+            scene.surroundings.neighbours = vec![member.clone()];
+            assert_eq!(!patches(&scene).is_empty(), is_offered, "{:?}", scene.explain());
         }
     }
 }
