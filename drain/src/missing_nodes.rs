@@ -1,16 +1,21 @@
 //! A maintenance outlasts the nodes that it names, so that a reinstalled machine returns cordoned. Its user has to know that.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, Stage};
+use k8s_openapi::api::core::v1::Node;
+
+use crate::names::shown;
 
 /// How many nodes a warning names.
 const MAX_NAMED: usize = 5;
+/// Its value is often the node's name, but need not be.
+const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The warning about a maintenance that names nodes that do not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingNodes {
-    /// Which nodes are gone, and what follows from that.
+    /// Which nodes or hostname labels are missing, and what follows from that.
     pub message: String,
     /// The sentence before the command.
     pub advice: &'static str,
@@ -22,34 +27,48 @@ impl MissingNodes {
     /// It goes by the status, so it needs no permission to read nodes.
     #[must_use]
     pub fn of(maintenance: &NodeMaintenance) -> Option<Self> {
-        let (name, status) = (maintenance.metadata.name.as_ref()?, maintenance.status.as_ref()?);
-        let verb = match maintenance.spec.stage {
-            _ if maintenance.metadata.deletion_timestamp.is_some() => return None,
-            Stage::Cordon => "cordon",
-            Stage::Drain => "drain",
-            _ => return None,
-        };
-        let mut nodes = named_nodes(maintenance.spec.node_selector.as_ref()?)?;
-        let selected = usize::try_from(status.selected_nodes?).ok()?;
-        let missing = nodes.len().checked_sub(selected).filter(|count| *count > 0)?;
-        for present in &status.node_statuses {
-            nodes.remove(present.node_ref.name.as_str());
-        }
+        Self::among(maintenance, &[])
+    }
+
+    /// The same. It also reports a node among `nodes` whose name the maintenance has mistaken for its hostname label.
+    #[must_use]
+    pub fn among(maintenance: &NodeMaintenance, nodes: &[Node]) -> Option<Self> {
+        let (name, missing) = (maintenance.metadata.name.as_ref()?, Missing::of(maintenance)?);
+        let Missing {
+            count,
+            selected,
+            verb,
+            ..
+        } = missing;
+        let names: Vec<_> = missing.candidates.keys().copied().collect();
         // The status of a large maintenance does not list all its nodes.
-        let which = if nodes.len() == missing && missing <= MAX_NAMED {
-            Vec::from_iter(nodes).join(", ")
+        let which = if names.len() == count && count <= MAX_NAMED {
+            names.join(", ")
         } else {
-            format!("{missing} of {}", missing + selected)
+            format!("{count} of {}", count + selected)
         };
-        let gone = if missing == 1 {
-            "a node that is gone"
+        let message = if missing.hostnames().next().is_some() {
+            let values = if count == 1 { "a value" } else { "values" };
+            let found = missing
+                .hostnames()
+                .filter_map(|hostname| other_hostname(hostname, nodes));
+            format!(
+                "The maintenance {name} selects {values} of the label {HOSTNAME} that no node has ({which}).{} It would {verb} \
+                 a node that gets such a label.",
+                found.take(MAX_NAMED).collect::<String>()
+            )
         } else {
-            "nodes that are gone"
+            let gone = if count == 1 {
+                "a node that is gone"
+            } else {
+                "nodes that are gone"
+            };
+            format!(
+                "The maintenance {name} names {gone} ({which}). It would {verb} a new node of the same name."
+            )
         };
         Some(Self {
-            message: format!(
-                "The maintenance {name} names {gone} ({which}). It would {verb} a new node of the same name."
-            ),
+            message,
             advice: if selected == 0 {
                 "Unless you want that, end the maintenance:"
             } else {
@@ -59,11 +78,18 @@ impl MissingNodes {
         })
     }
 
-    /// The same, if the maintenance names this node.
+    /// The names of the few nodes that are worth reading for [`Self::among`].
+    #[must_use]
+    pub fn nodes_to_read(maintenance: &NodeMaintenance) -> Vec<&str> {
+        Missing::of(maintenance)
+            .map_or_else(Vec::new, |missing| missing.hostnames().take(MAX_NAMED).collect())
+    }
+
+    /// As [`Self::of`], if the maintenance names this node.
     #[must_use]
     pub fn naming(maintenance: &NodeMaintenance, node: &str) -> Option<Self> {
         let nodes = named_nodes(maintenance.spec.node_selector.as_ref()?)?;
-        Self::of(maintenance).filter(|_| nodes.contains(node))
+        Self::of(maintenance).filter(|_| nodes.contains_key(node))
     }
 
     /// The text and the command.
@@ -73,19 +99,78 @@ impl MissingNodes {
     }
 }
 
-/// `None` unless the selector only lists nodes, by name or by hostname.
-fn named_nodes(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
-    let mut names = BTreeSet::new();
+/// The entries of an active maintenance's selector that match no node.
+struct Missing<'a> {
+    /// The entries that are not the name of a node in the status, as [`named_nodes`] returns them.
+    candidates: BTreeMap<&'a str, &'static str>,
+    count: usize,
+    selected: usize,
+    /// What the maintenance does to a node.
+    verb: &'static str,
+}
+
+impl<'a> Missing<'a> {
+    fn of(maintenance: &'a NodeMaintenance) -> Option<Self> {
+        let status = maintenance.status.as_ref()?;
+        let verb = match maintenance.spec.stage {
+            _ if maintenance.metadata.deletion_timestamp.is_some() => return None,
+            Stage::Cordon => "cordon",
+            Stage::Drain => "drain",
+            _ => return None,
+        };
+        let mut candidates = named_nodes(maintenance.spec.node_selector.as_ref()?)?;
+        let selected = usize::try_from(status.selected_nodes?).ok()?;
+        let count = candidates
+            .len()
+            .checked_sub(selected)
+            .filter(|count| *count > 0)?;
+        for present in &status.node_statuses {
+            candidates.remove(present.node_ref.name.as_str());
+        }
+        Some(Self {
+            candidates,
+            count,
+            selected,
+            verb,
+        })
+    }
+
+    fn hostnames(&self) -> impl Iterator<Item = &'a str> {
+        let labels = self.candidates.iter().filter(|(_, key)| **key == HOSTNAME);
+        labels.map(|(value, _)| *value)
+    }
+}
+
+/// A sentence, after a space, if the node of this name has another value in its hostname label, or none.
+fn other_hostname(name: &str, nodes: &[Node]) -> Option<String> {
+    let node = nodes
+        .iter()
+        .find(|node| node.metadata.name.as_deref() == Some(name))?;
+    match node
+        .metadata
+        .labels
+        .as_ref()
+        .and_then(|labels| labels.get(HOSTNAME))
+    {
+        Some(value) if value == name => None,
+        Some(value) => Some(format!(" The node {name} has {HOSTNAME}={}.", shown(value))),
+        None => Some(format!(" The node {name} lacks that label.")),
+    }
+}
+
+/// `None` unless the selector only lists nodes, by name or by hostname. Returns each value with its key.
+fn named_nodes(selector: &NodeSelector) -> Option<BTreeMap<&str, &'static str>> {
+    let mut names = BTreeMap::new();
     for term in &selector.node_selector_terms {
         let (only, key) = match (term.match_fields.as_slice(), term.match_expressions.as_slice()) {
             ([field], []) => (field, "metadata.name"),
-            ([], [label]) => (label, "kubernetes.io/hostname"),
+            ([], [label]) => (label, HOSTNAME),
             _ => return None,
         };
         if only.key != key || only.operator != "In" {
             return None;
         }
-        names.extend(only.values.iter().map(String::as_str));
+        names.extend(only.values.iter().map(|value| (value.as_str(), key)));
     }
     Some(names)
 }
@@ -95,6 +180,39 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_node_is_gone_only_if_it_is_selected_by_its_name() {
+        let selecting = |list: &str, key: &str| -> NodeMaintenance {
+            let term = json!({list: [{"key": key, "operator": "In", "values": ["a"]}]});
+            let spec = json!({"stage": "Drain", "nodeSelector": {"nodeSelectorTerms": [term]}});
+            serde_json::from_value(
+                json!({"metadata": {"name": "m"}, "spec": spec, "status": {"selectedNodes": 0}}),
+            )
+            .unwrap()
+        };
+        let by_name = selecting("matchFields", "metadata.name");
+        assert!(MissingNodes::of(&by_name).unwrap().message.contains("gone"));
+        assert!(MissingNodes::nodes_to_read(&by_name).is_empty());
+        let by_label = selecting("matchExpressions", HOSTNAME);
+        assert_eq!(MissingNodes::nodes_to_read(&by_label), ["a"]);
+        for (name, labels, expected) in [
+            ("b", json!({HOSTNAME: "b"}), "no node has (a). It would"),
+            (
+                "a",
+                json!({HOSTNAME: "a.example.com"}),
+                "The node a has kubernetes.io/hostname=a.example.com.",
+            ),
+            ("a", json!({}), "The node a lacks that label."),
+        ] {
+            let node = serde_json::from_value(json!({"metadata": {"name": name, "labels": labels}})).unwrap();
+            let message = MissingNodes::among(&by_label, &[node]).unwrap().message;
+            assert!(
+                message.contains(expected) && !message.contains("gone"),
+                "{message}"
+            );
+        }
+    }
 
     #[test]
     fn only_an_active_maintenance_that_lists_its_nodes_can_miss_some() {

@@ -26,7 +26,7 @@ use super::intercepted::intercepted;
 use super::read::{FEW_NODES, left_by_others, list_nodes, mark_restored};
 use super::repeat::{Is, repeat};
 use super::report::store_loss;
-use crate::api::Session;
+use crate::api::{Session, typed};
 use crate::args::{Format, StatusFlags};
 use crate::controller::{DOCTOR, Liveness};
 use crate::error::Error;
@@ -75,7 +75,10 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
         warn_if_stale(&installation::controller(session, clock).await);
         return Ok(());
     }
-    let Some(Observed { snapshot, denied, .. }) = observe_permitted(session, name, clock).await? else {
+    let Some(Observed {
+        mut snapshot, denied, ..
+    }) = observe_permitted(session, name, clock).await?
+    else {
         return Err(Error::NotFound(format!(
             "nodemaintenances.coordination.k8s.io {name:?} not found"
         )));
@@ -83,6 +86,7 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
     if let Some(denied) = &denied {
         warn_of_stored_status(denied);
     }
+    snapshot.missing_nodes = Box::pin(missing_nodes(session, &typed(object)?)).await;
     let now = clock.now();
     let mut history = History::default();
     history.add(&snapshot, now);
@@ -135,7 +139,11 @@ async fn listing(
     clock: &dyn Clock,
 ) -> String {
     let nodes = marked_nodes(session).await;
-    let warnings = warnings(session, loss, &nodes, &maintenances);
+    let mut missing = Vec::new();
+    for maintenance in &maintenances {
+        missing.extend(Box::pin(missing_nodes(session, maintenance)).await);
+    }
+    let warnings = warnings(session, loss, &nodes, missing);
     let others = Box::pin(other_drains(session, nodes, clock)).await;
     let table = match (maintenances.is_empty(), warnings.is_empty()) {
         (true, _) if !others.is_empty() => return warnings + &others,
@@ -152,12 +160,21 @@ async fn listing(
     warnings + &others + gap + &table
 }
 
+/// The warning about a maintenance that has lost nodes. It says less to a user who may not read nodes.
+async fn missing_nodes(session: &Session, maintenance: &NodeMaintenance) -> Option<MissingNodes> {
+    let mut nodes = Vec::new();
+    for name in MissingNodes::nodes_to_read(maintenance) {
+        nodes.extend(session.get::<Node>(None, name).await.ok());
+    }
+    MissingNodes::among(maintenance, &nodes)
+}
+
 /// A paragraph for each thing that the server has lost, and for each maintenance that has lost nodes.
 fn warnings(
     session: &Session,
     loss: Option<&StoreLoss>,
     nodes: &[Node],
-    maintenances: &[NodeMaintenance],
+    missing: Vec<MissingNodes>,
 ) -> String {
     let columns = Terminal::size().0;
     let paragraph = |one: Lost| {
@@ -166,7 +183,7 @@ fn warnings(
         lines.extend(one.command.map(|command| format!("  {command}")));
         lines.join("\n") + "\n\n"
     };
-    let missing = maintenances.iter().filter_map(MissingNodes::of).map(|one| Lost {
+    let missing = missing.into_iter().map(|one| Lost {
         message: one.message,
         advice: one.advice,
         command: Some(session.for_same_cluster(&one.command)),
@@ -181,7 +198,7 @@ fn warnings(
 /// The same on standard error, for output that has no place for it.
 async fn warn_if_lost(session: &Session) {
     let loss = Box::pin(store_loss(session)).await;
-    let text = warnings(session, loss.as_ref(), &marked_nodes(session).await, &[]);
+    let text = warnings(session, loss.as_ref(), &marked_nodes(session).await, Vec::new());
     if !text.is_empty() {
         note(text.trim_end());
     }

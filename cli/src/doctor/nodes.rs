@@ -25,7 +25,10 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     match &facts.maintenances {
         Ok(maintenances) => {
             findings.extend(maintenances.iter().filter_map(restored));
-            let missing = maintenances.iter().filter_map(MissingNodes::of);
+            let nodes = facts.nodes.as_deref().unwrap_or_default();
+            let missing = maintenances
+                .iter()
+                .filter_map(|one| MissingNodes::among(one, nodes));
             findings.extend(missing.map(|one| CHECK.warning(one.message, Fix::new(one.advice, one.command))));
         }
         Err(error) if findings.is_empty() => {
