@@ -92,7 +92,7 @@ impl Backend for RocksStore {
     }
 
     fn register_metrics(&self, registry: &mut Registry) {
-        self.metrics().register(registry);
+        self.register_all_metrics(registry);
     }
 
     fn back_up(&self, folder: &Path, keep: usize) -> Result<BackupReport, BackupError> {

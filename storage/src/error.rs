@@ -101,3 +101,66 @@ pub enum StoreError {
         reason: String,
     },
 }
+
+impl StoreError {
+    /// The limit that the store has reached, if that is why it rejects a write. A store that started on a full disk is
+    /// [`StoreError::ReadOnly`], and has reached [`Limit::Disk`].
+    #[must_use]
+    pub fn limit(&self) -> Option<Limit> {
+        let (Self::Full { reason } | Self::ReadOnly { reason }) = self else {
+            return None;
+        };
+        let mut all = [Limit::Disk, Limit::Objects, Limit::Bytes, Limit::Etcd].into_iter();
+        all.find(|limit| reason.starts_with(limit.subject()))
+    }
+}
+
+/// What a full store has run out of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Limit {
+    /// The free space on its disk.
+    Disk,
+    /// The number of objects.
+    Objects,
+    /// The bytes of all values.
+    Bytes,
+    /// etcd's space quota.
+    Etcd,
+}
+
+impl Limit {
+    /// Its name in lower case.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Disk => "disk",
+            Self::Objects => "objects",
+            Self::Bytes => "bytes",
+            Self::Etcd => "etcd",
+        }
+    }
+
+    /// The first words of an error's reason. They identify the limit, because the variants of [`StoreError`] are released
+    /// and cannot gain a field.
+    const fn subject(self) -> &'static str {
+        match self {
+            Self::Disk => "the disk is ",
+            Self::Objects => "the number of objects is ",
+            Self::Bytes => "the objects have ",
+            Self::Etcd => "etcd raised its NOSPACE alarm ",
+        }
+    }
+
+    /// The reason of an error at this limit. `rest` continues the sentence that [`Self::subject`] begins.
+    pub(crate) fn reason(self, rest: &str) -> String {
+        format!("{}{rest}", self.subject())
+    }
+
+    /// The error of a write at this limit.
+    pub(crate) fn reached(self, rest: &str) -> StoreError {
+        StoreError::Full {
+            reason: self.reason(rest),
+        }
+    }
+}

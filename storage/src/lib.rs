@@ -21,7 +21,7 @@ pub mod seal;
 mod store;
 mod sync;
 
-pub use error::StoreError;
+pub use error::{Limit, StoreError};
 pub use key::{Key, KeyError, KeyRange, MAX_KEY_BYTES};
 pub use options::{Durability, FreeSpace, MeasureDisk, Options};
 pub use revision::Revision;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::sync::lock;
 use crate::{
-    At, Damaged, Entry, Event, EventKind, Events, Floors, Found, Health, Key, KeyRange, Outcome, Page,
+    At, Damaged, Entry, Event, EventKind, Events, Floors, Found, Health, Key, KeyRange, Limit, Outcome, Page,
     Removable, Revision, Scan, Signal, Store, StoreError, Transaction, Unread, Value,
 };
 
@@ -155,15 +155,20 @@ impl Model {
                 current: current.cloned(),
             });
         }
-        let before = current.map(|entry| entry.value.bytes.len());
-        if self.is_full && transaction.needs_room(before, true) {
-            return Err(StoreError::Full {
-                reason: "set to full".to_owned(),
-            });
-        }
+        self.check_room(&transaction)?;
         self.check_readable(key)?;
         let Transaction { key, write, .. } = transaction;
         Ok(self.commit(key, write.into_value()))
+    }
+
+    fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        let before = self
+            .current(&transaction.key)
+            .map(|entry| entry.value.bytes.len());
+        if self.is_full && transaction.needs_room(before, true) {
+            return Err(Limit::Disk.reached("set to full"));
+        }
+        Ok(())
     }
 
     fn is_damaged(&self, key: &Key) -> bool {
@@ -281,6 +286,10 @@ impl Store for MemoryStore {
         let outcome = self.shared.open()?.transact(transaction);
         self.shared.tick();
         outcome
+    }
+
+    fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        self.shared.open()?.check_room(transaction)
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

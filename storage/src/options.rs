@@ -57,7 +57,7 @@ pub struct Options {
     pub minimum_window: Duration,
     /// How many revisions stay watchable beyond the window. Default 10,000.
     pub watchable_revisions: u64,
-    /// How large history may grow before the window shrinks. Default 2 GiB.
+    /// How large history may grow before the window shrinks; less in proportion on a disk of under 9 GiB. Default 2 GiB.
     pub history_bytes: u64,
     /// Limit for the uncompressed bytes of all values; 0: none. At the limit, writes that make the store larger are
     /// refused: all values are kept in memory. Default 1.5 GiB.
@@ -72,7 +72,8 @@ pub struct Options {
     pub any_file_system: bool,
     /// How many syncs to time at the start, to warn about slow disks; 0: none. Default 50.
     pub probe_syncs: u32,
-    /// Size of a file to be removed by hand if the disk is full; 0: none. Default 256 MiB.
+    /// Size of a file to be removed by hand if the disk is full, less in proportion on a disk of under 9 GiB; 0: none.
+    /// Default 256 MiB.
     pub ballast_bytes: u64,
     /// Run the periodic work (syncing the mark, compaction, measuring the disk) on threads. Default true; tests that
     /// advance time call [`RocksStore::run_housekeeping`](crate::rocks::RocksStore::run_housekeeping) themselves.

@@ -130,7 +130,8 @@ pub enum Growth {
     /// Up to this length in bytes, as long as the reserve of the store lasts. For reports about an object, and for updates of
     /// objects that are being deleted.
     UpTo(usize),
-    /// By as much as a deletion timestamp takes, even when the reserve is used up: an object gets one once.
+    /// By as much as a deletion timestamp takes, even when the reserve is used up. The caller bounds how often: an object
+    /// gets a deletion timestamp only once.
     Deletion,
 }
 
@@ -176,6 +177,8 @@ impl Transaction {
     /// Whether a full store refuses it. `before` is the length of the value it overwrites; `has_reserve` says whether reports
     /// may still grow.
     pub(crate) fn needs_room(&self, before: Option<usize>, has_reserve: bool) -> bool {
+        // A create needs room even if its key exists, which `Store::check_room` does not check.
+        let before = self.write.base().and(before);
         let (value, before) = match (self.write.value(), before) {
             (None, _) => return false,
             (Some(_), None) => return true,
@@ -436,6 +439,15 @@ pub trait Store: Clone + Send + Sync + 'static {
 
     /// Checks the condition and writes, atomically. If the future is dropped, the write happens once or not at all.
     fn transact(&self, transaction: Transaction) -> impl Future<Output = Result<Outcome, StoreError>> + Send;
+
+    /// Whether the store has room for the transaction now, for a dry run. Writes nothing, and does not check the condition.
+    ///
+    /// # Errors
+    /// [`StoreError::Full`] or [`StoreError::ReadOnly`], if [`Store::transact`] would fail with it.
+    fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        let _ = transaction;
+        Ok(())
+    }
 
     /// Runs independent transactions, each at a revision of its own, and returns all outcomes together. Those of one key
     /// run in their order. One failure does not stop the others. Cheaper than single calls where the backend batches.

@@ -54,6 +54,10 @@ impl Store for ServerStore {
         of!(self, store => store.transact(transaction).await)
     }
 
+    fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        of!(self, store => store.check_room(transaction))
+    }
+
     async fn transact_many(&self, transactions: Vec<Transaction>) -> Vec<Result<Outcome, StoreError>> {
         of!(self, store => store.transact_many(transactions).await)
     }

@@ -1,6 +1,7 @@
 //! The API error for each error of the storage and the cache.
 
-use drydock_storage::StoreError;
+use drydock_client::cause::STORE_FULL;
+use drydock_storage::{Limit, StoreError};
 
 use crate::cache::ReadError;
 use crate::error::{ApiError, StatusCause};
@@ -22,6 +23,15 @@ fn retry_seconds(wait: std::time::Duration) -> u32 {
     u32::try_from(wait.as_secs()).unwrap_or(u32::MAX).max(1)
 }
 
+/// Adds the cause by which a client recognizes a full store.
+fn with_full_store(response: ApiError, limit: Option<Limit>, reason: &str) -> ApiError {
+    response.causes([StatusCause {
+        reason: STORE_FULL.into(),
+        message: reason.to_owned(),
+        field: limit.map(Limit::as_str).unwrap_or_default().to_owned(),
+    }])
+}
+
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         match &error {
@@ -37,10 +47,15 @@ impl From<StoreError> for ApiError {
                 Self::timeout("the outcome of the write is unknown: it may or may not have been stored")
             }
             StoreError::ReadOnly { reason } => {
-                Self::service_unavailable(format!("the storage is read-only: {reason}"), 30)
+                let response = Self::service_unavailable(format!("the storage is read-only: {reason}"), 30);
+                match error.limit() {
+                    None => response,
+                    limit => with_full_store(response, limit, reason),
+                }
             }
             StoreError::Full { reason } => {
-                Self::service_unavailable(format!("the storage is full: {reason}"), 30)
+                let response = Self::service_unavailable(format!("the storage is full: {reason}"), 30);
+                with_full_store(response, error.limit(), reason)
             }
             StoreError::TooLarge { limit, .. } => {
                 Self::too_large(format!("Request entity too large: limit is {limit}"))
@@ -116,6 +131,24 @@ mod tests {
         // Clients repeat a request whose error has a Retry-After.
         let unknown = StoreError::Unknown { source: None };
         check(unknown, 504, "Timeout", "it may or may not have been stored", 0);
+    }
+
+    #[test]
+    fn a_read_only_store_is_full_only_if_its_disk_is() {
+        for (reason, expected) in [
+            ("the disk is full", &["StoreFull disk"][..]),
+            ("a sync failed", &[]),
+        ] {
+            let error = ApiError::from(StoreError::ReadOnly {
+                reason: reason.to_owned(),
+            });
+            let causes = error.status().details.clone().unwrap_or_default().causes;
+            let found: Vec<_> = causes
+                .iter()
+                .map(|one| format!("{} {}", one.reason, one.field))
+                .collect();
+            assert_eq!(found, expected);
+        }
     }
 
     #[test]

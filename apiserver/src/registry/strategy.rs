@@ -116,6 +116,16 @@ pub trait Strategy: Send + Sync + 'static {
         ErrorList::new()
     }
 
+    /// Whether an update of the main resource stops work or leads to a node's return, so that a full store accepts it.
+    fn stops_work(&self, _new: &Value, _old: &Value) -> bool {
+        false
+    }
+
+    /// JSON pointers to the fields that such an update may add or lengthen in a full store.
+    fn stop_fields(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// Whether a finalizer of the object has served its purpose, so that it does not hold a deleted object any more.
     fn is_released(&self, _object: &Value, _finalizer: &str) -> bool {
         false

@@ -39,13 +39,17 @@ groups:
       summary: '{{ $labels.instance }} cannot read some of its data'
       description: The log names the keys. Restore a backup, write the objects again, or replace the disk.
   - alert: DrydockDiskNearlyFull
-    expr: min by (instance) (drydock_storage_disk_free_bytes{job="drydock-apiserver"}) < 3 * 1024 * 1024 * 1024
+    # Three times the free space at which the server rejects writes: 3 GiB, or a third of a small volume.
+    expr: >-
+      min by (instance) (drydock_storage_disk_free_bytes{job="drydock-apiserver"}) < 3 * 1024 * 1024 * 1024
+      unless on (instance)
+      drydock_storage_disk_free_bytes{job="drydock-apiserver"} >= drydock_storage_disk_size_bytes{job="drydock-apiserver"} / 3
     for: 10m
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockdisknearlyfull
       summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left'
-      description: Below 1 GiB it rejects writes that grow objects.
+      description: Below 1 GiB, or a ninth of a volume of under 9 GiB, it rejects writes that grow objects.
   - alert: DrydockObjectsNearLimit
     # A limit of 0 means none.
     expr: >-

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use etcd_client::Error;
 
-use crate::StoreError;
+use crate::{Limit, StoreError};
 
 /// When to retry a request that etcd did not accept.
 const BUSY_RETRY: Duration = Duration::from_secs(1);
 
 /// What a full etcd needs, for people.
-const NO_SPACE: &str = "etcd raised its NOSPACE alarm and accepts deletes only: compact and defragment it, raise its \
-                        quota, then disarm the alarm";
+const NO_SPACE: &str =
+    "and accepts deletes only: compact and defragment it, raise its quota, then disarm the alarm";
 
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,9 +99,7 @@ impl Failure {
     /// The error of a write.
     pub(super) fn of_write(self) -> StoreError {
         match self {
-            Self::NoSpace => StoreError::Full {
-                reason: NO_SPACE.to_owned(),
-            },
+            Self::NoSpace => Limit::Etcd.reached(NO_SPACE),
             Self::TooLarge => StoreError::TooLarge {
                 found: crate::Value::MAX_BYTES,
                 limit: crate::Value::MAX_BYTES,

@@ -186,6 +186,15 @@ impl Members {
         })
     }
 
+    /// Whether a member reported the NOSPACE alarm at its last probe. A member that is down may have missed the alarm's end.
+    pub(super) fn is_full(&self) -> bool {
+        let mut serving = self
+            .list
+            .iter()
+            .filter(|one| !one.is_down.load(Ordering::Relaxed));
+        serving.any(|one| one.is_full.load(Ordering::Relaxed))
+    }
+
     /// Connects anew with other certificates. A connection that works is replaced only by one that works too, since DNS may
     /// be down, or etcd may not trust the certificate yet. Open watches keep their connections until these end.
     pub(super) async fn reconnect(&self, options: &EtcdOptions, pem: &Pem) -> Result<(), EtcdOpenError> {

@@ -8,6 +8,7 @@ use futures_util::stream;
 use tokio::sync::broadcast;
 
 use super::error::EtcdOpenError;
+use super::failure::Failure;
 use super::marker::EtcdOrigin;
 use super::metrics::EtcdMetrics;
 use super::notice::EtcdNotice;
@@ -88,6 +89,14 @@ impl Store for EtcdStore {
             .transact(self.offset().transaction(transaction))
             .await?;
         Ok(self.offset().outcome(outcome))
+    }
+
+    fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        // During the alarm, etcd rejects every put, even of a shorter value.
+        if transaction.write.value().is_some() && self.parts.members.is_full() {
+            return Err(Failure::NoSpace.of_write());
+        }
+        Ok(())
     }
 
     async fn transact_many(&self, transactions: Vec<Transaction>) -> Vec<Result<Outcome, StoreError>> {

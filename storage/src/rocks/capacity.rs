@@ -4,17 +4,20 @@
 //! larger are refused; deletes, updates that do not grow a value, and updates that lead to a removal are accepted. The same
 //! holds when the values have reached their limit, since all of them are kept in memory. Updates that lead to a removal may
 //! use a reserve, a quarter of the limit; when it is used up, only deletion timestamps may make a value longer.
+//!
+//! These sizes are those for a large volume: see [`Volume`].
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::{fmt, io};
 
 use prometheus_client::metrics::gauge::Gauge;
 
+use super::volume::Volume;
 use crate::metrics::{Metrics, gauge_value};
 use crate::options::MeasureDisk;
-use crate::{FreeSpace, Options};
+use crate::{FreeSpace, Limit, Options, StoreError};
 
 const GIB: u64 = 1 << 30;
 /// Below this many bytes, or this part of the whole, space is short.
@@ -27,7 +30,12 @@ const CRITICAL_BYTES: u64 = GIB;
 const RESERVE_PART: u64 = 4;
 
 /// A store that starts with less than this is read-only until there is more: the log could not grow.
-pub(crate) const NO_ROOM_BYTES: u64 = 64 << 20;
+const LOG_RESERVE_BYTES: u64 = 64 << 20;
+
+/// How many bytes the log must be able to grow by before the store accepts any write.
+pub(crate) fn log_reserve(space: FreeSpace) -> u64 {
+    Volume::of(space).share(LOG_RESERVE_BYTES)
+}
 
 /// How much space is free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,19 +75,19 @@ impl Cramped {
     }
 }
 
-impl fmt::Display for Cramped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk => f.write_str("the disk is nearly full")?,
-            Self::Objects { found, limit, .. } => {
-                write!(f, "the objects have {found} bytes, the limit is {limit}")?;
-            }
-        }
-        f.write_str(if self.has_reserve() {
-            ": deletes, small status and changes that do not grow an object are accepted"
+impl From<Cramped> for StoreError {
+    fn from(cramped: Cramped) -> Self {
+        let accepted = if cramped.has_reserve() {
+            ": deletes, small status and changes that stop work or do not grow an object are accepted"
         } else {
             " and its reserve is used up: deletes and changes that do not grow an object are accepted"
-        })
+        };
+        match cramped {
+            Cramped::Disk => Limit::Disk.reached(&format!("nearly full{accepted}")),
+            Cramped::Objects { found, limit, .. } => {
+                Limit::Bytes.reached(&format!("{found} bytes, the limit is {limit}{accepted}"))
+            }
+        }
     }
 }
 
@@ -92,6 +100,8 @@ pub(crate) struct Capacity {
     /// The last measured [`Room`].
     room: AtomicU8,
     free_gauge: Gauge,
+    /// The last measured size of the file system.
+    pub(crate) size_gauge: Gauge,
 }
 
 impl Capacity {
@@ -99,7 +109,10 @@ impl Capacity {
     pub(crate) fn new(options: &Options, space: FreeSpace, metrics: &Metrics) -> Self {
         metrics.object_bytes_limit.set(gauge_value(options.object_bytes));
         metrics.disk_free_bytes.set(gauge_value(space.free));
+        let size_gauge = Gauge::default();
+        size_gauge.set(gauge_value(space.total));
         Self {
+            size_gauge,
             folder: options.path.clone(),
             measure: Arc::clone(&options.measure_disk),
             object_bytes: options.object_bytes,
@@ -112,6 +125,7 @@ impl Capacity {
     pub(crate) fn measure(&self) -> io::Result<(FreeSpace, bool)> {
         let space = (self.measure)(&self.folder)?;
         self.free_gauge.set(gauge_value(space.free));
+        self.size_gauge.set(gauge_value(space.total));
         let room = judge(space);
         let has_shrunk = room > self.room();
         self.set_room(room);
@@ -138,10 +152,19 @@ impl Capacity {
         self.room() > Room::Plenty
     }
 
-    /// Whether few bytes were free at the last measurement. The share does not count: a node-local volume reports the
+    /// The volume at the last measurement. It can be expanded while the store is open.
+    pub(crate) fn volume(&self) -> Volume {
+        let bytes = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or_default();
+        Volume::of(FreeSpace {
+            free: bytes(&self.free_gauge),
+            total: bytes(&self.size_gauge),
+        })
+    }
+
+    /// Whether few bytes were free at the last measurement. [`SHORT_PERCENT`] does not count: a node-local volume reports the
     /// node's whole disk, which kubelets let fill to 85 %.
     pub(crate) fn is_nearly_full(&self) -> bool {
-        self.free_gauge.get() < gauge_value(SHORT_BYTES)
+        self.free_gauge.get() < gauge_value(self.volume().share(SHORT_BYTES))
     }
 
     /// Why writes that grow are refused, if they are; the values have `object_bytes` bytes now.
@@ -150,17 +173,17 @@ impl Capacity {
     }
 
     /// Why creates are rejected in a store of `objects` objects, if they are.
-    pub(crate) fn too_many(&self, objects: u64) -> Option<String> {
+    pub(crate) fn too_many(&self, objects: u64) -> Option<StoreError> {
         too_many(objects, self.object_bytes)
     }
 }
 
 /// Each object takes about 500 bytes of memory besides its value, so the limit on bytes alone does not bound the memory of
 /// very small ones. Every store has room for a request for each pod of the largest supported cluster.
-fn too_many(objects: u64, limit: u64) -> Option<String> {
+fn too_many(objects: u64, limit: u64) -> Option<StoreError> {
     const MAX_PODS: u64 = 150_000;
     (limit != 0 && objects >= (limit / 1024).max(MAX_PODS))
-        .then(|| format!("it has {objects} objects, the maximum for its limit of {limit} bytes"))
+        .then(|| Limit::Objects.reached(&format!("{objects}, the maximum for the limit of {limit} bytes")))
 }
 
 fn cramped(room: Room, object_bytes: u64, limit: u64) -> Option<Cramped> {
@@ -178,10 +201,11 @@ fn cramped(room: Room, object_bytes: u64, limit: u64) -> Option<Cramped> {
 }
 
 /// Classifies the free space.
-fn judge(FreeSpace { free, total }: FreeSpace) -> Room {
-    if free < CRITICAL_BYTES {
+fn judge(space: FreeSpace) -> Room {
+    let (FreeSpace { free, total }, volume) = (space, Volume::of(space));
+    if free < volume.share(CRITICAL_BYTES) {
         Room::Critical
-    } else if free < SHORT_BYTES || free < total / 100 * SHORT_PERCENT {
+    } else if free < volume.share(SHORT_BYTES) || free < total / 100 * SHORT_PERCENT {
         Room::Short
     } else {
         Room::Plenty
@@ -199,7 +223,14 @@ mod tests {
             (20 * GIB, 200 * GIB, Room::Short),
             (3 * GIB, 10 * GIB, Room::Plenty),
             (2 * GIB - 1, 10 * GIB, Room::Short),
-            (GIB - 1, 2 * GIB, Room::Critical),
+            (GIB - 1, 100 * GIB, Room::Critical),
+            (GIB - 1, 0, Room::Critical),
+            // What ext4 reports on volumes of 10Gi and of 1Gi.
+            (GIB - 1, 9_980 << 20, Room::Critical),
+            (2 * GIB - 1, 9_980 << 20, Room::Short),
+            (957 << 20, 973 << 20, Room::Plenty),
+            (200 << 20, 973 << 20, Room::Short),
+            (100 << 20, 973 << 20, Room::Critical),
         ] {
             assert_eq!(judge(FreeSpace { free, total }), expected, "{free} of {total}");
         }
@@ -232,9 +263,9 @@ mod tests {
     #[test]
     fn the_number_of_objects_is_limited_to_one_per_kib() {
         for (limit, maximum) in [(GIB, 1 << 20), (20, 150_000)] {
-            assert_eq!(too_many(maximum - 1, limit), None);
-            assert!(too_many(maximum, limit).is_some());
+            assert!(too_many(maximum - 1, limit).is_none());
+            assert_eq!(too_many(maximum, limit).unwrap().limit(), Some(Limit::Objects));
         }
-        assert_eq!(too_many(u64::MAX, 0), None);
+        assert!(too_many(u64::MAX, 0).is_none());
     }
 }

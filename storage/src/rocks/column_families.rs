@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use super::error::{EngineError, OpenError};
 use super::lock::FolderLock;
+use super::volume::Volume;
 use crate::clock::Stopwatch;
 use crate::{Key, Revision};
 
@@ -141,7 +142,8 @@ pub(crate) struct Engine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Create,
-    Existing,
+    /// For writing, with buffers and files that are sized for this volume.
+    Existing(Volume),
     ReadOnly,
 }
 
@@ -152,11 +154,15 @@ impl Engine {
             let text = "IO error: No space left on device: injected by a failpoint";
             Err(EngineError::NoSpace(text.to_owned()).into())
         });
-        let options = database_options(recovery, access == Access::Create)?;
+        let volume = match access {
+            Access::Existing(volume) => volume,
+            Access::Create | Access::ReadOnly => Volume::LARGE,
+        };
+        let options = database_options(recovery, access == Access::Create, volume)?;
         let cache = Cache::new_lru_cache(32 * MIB);
         let mut families = Vec::new();
         for name in FAMILIES {
-            families.push((name, family_options(name, &cache)?));
+            families.push((name, family_options(name, &cache, volume)?));
         }
         let open = || {
             if access == Access::ReadOnly {
@@ -478,7 +484,12 @@ fn base_options() -> Result<Options, OpenError> {
         })
 }
 
-fn database_options(recovery: Recovery, create: bool) -> Result<Options, OpenError> {
+/// The volume's share of a size in MiB. Smaller buffers and files than 1 MiB would only multiply the flushes.
+fn share(volume: Volume, mib: u64) -> u64 {
+    volume.share(mib << 20).max(1 << 20)
+}
+
+fn database_options(recovery: Recovery, create: bool, volume: Volume) -> Result<Options, OpenError> {
     let mut options = base_options()?;
     options.create_if_missing(create);
     options.create_missing_column_families(create);
@@ -497,7 +508,7 @@ fn database_options(recovery: Recovery, create: bool) -> Result<Options, OpenErr
     options.set_allow_concurrent_memtable_write(false);
     options.set_enable_write_thread_adaptive_yield(false);
     // Limits the replay of the log to about a second.
-    options.set_max_total_wal_size(128 << 20);
+    options.set_max_total_wal_size(share(volume, 128));
     options.set_db_write_buffer_size(128 * MIB);
     options.set_max_background_jobs(2);
     options.set_max_subcompactions(1);
@@ -528,13 +539,17 @@ fn at_lower_priority<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> 
     })
 }
 
-fn family_options(name: &str, cache: &Cache) -> Result<Options, OpenError> {
+fn family_options(name: &str, cache: &Cache, volume: Volume) -> Result<Options, OpenError> {
     let mut options = base_options()?;
     let buffers = match name {
         HISTORY => 4,
         _ => 3,
     };
-    options.set_write_buffer_size(if name == META { MIB } else { 32 * MIB });
+    let buffer = share(volume, if name == META { 1 } else { 32 });
+    options.set_write_buffer_size(usize::try_from(buffer).unwrap_or(MIB));
+    // RocksDB's defaults on a large volume. They determine how much free space a compaction needs.
+    options.set_target_file_size_base(share(volume, 64));
+    options.set_max_bytes_for_level_base(share(volume, 256));
     options.set_max_write_buffer_number(buffers);
     options.set_level_compaction_dynamic_level_bytes(true);
     // Values are compressed before they are sealed, not by the engine.
@@ -640,7 +655,7 @@ mod tests {
 
     #[test]
     fn the_engine_accepts_every_option() {
-        database_options(Recovery::Strict, true).unwrap();
+        database_options(Recovery::Strict, true, Volume::LARGE).unwrap();
         assert!(
             Options::default()
                 .get_options_from_string("no_such_option=1")

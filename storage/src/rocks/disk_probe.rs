@@ -6,9 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::capacity::NO_ROOM_BYTES;
+use super::capacity::log_reserve;
 use super::error::{OpenError, is_full};
 use super::format::sync_folder;
+use super::volume::Volume;
 use crate::clock::Stopwatch;
 use crate::options::{FreeSpace, Options};
 
@@ -28,7 +29,7 @@ pub(crate) fn probe_disk(options: &Options, space: FreeSpace) -> Result<Probed, 
     let folder = &options.path;
     let mut probed = Probed {
         sync_micros: None,
-        has_room: space.free >= NO_ROOM_BYTES,
+        has_room: space.free >= log_reserve(space),
     };
     let failed = |error| OpenError::io(folder, error);
     if probed.has_room {
@@ -38,7 +39,8 @@ pub(crate) fn probe_disk(options: &Options, space: FreeSpace) -> Result<Probed, 
             Err(error) => return Err(failed(error)),
         }
     }
-    match create_ballast(folder, options.ballast_bytes, space.free) {
+    let ballast_bytes = Volume::of(space).share(options.ballast_bytes);
+    match create_ballast(folder, ballast_bytes, space.free) {
         Ok(()) => {}
         Err(error) if is_full(&error) => probed.has_room = false,
         Err(error) => return Err(failed(error)),
@@ -107,9 +109,9 @@ fn create_ballast(folder: &Path, bytes: u64, free: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// There is no such room, whatever the file system reports.
-pub(crate) fn try_room(folder: &Path) -> io::Result<()> {
+pub(crate) fn try_room(folder: &Path, space: FreeSpace) -> io::Result<()> {
     let path = folder.join("probe");
-    let written = write_zeros(&path, NO_ROOM_BYTES);
+    let written = write_zeros(&path, log_reserve(space));
     let removed = std::fs::remove_file(&path);
     written.and(removed)
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use prometheus_client::registry::Registry;
+
 use super::check::{CheckReport, check};
 use super::parts::Parts;
 use super::threads::Threads;
@@ -16,6 +18,13 @@ pub struct RocksStore {
 }
 
 impl RocksStore {
+    /// Registers [`Self::metrics`], and the size of the file system.
+    pub fn register_all_metrics(&self, registry: &mut Registry) {
+        self.metrics().register(registry);
+        let size = self.parts.capacity.size_gauge.clone();
+        registry.register("drydock_storage_disk_size_bytes", "Size of the file system", size);
+    }
+
     /// The metrics of the store.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {

@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::capacity::NO_ROOM_BYTES;
+use super::capacity::log_reserve;
 use super::disk_probe::try_room;
 use super::parts::Parts;
+use super::volume::Volume;
 use crate::StoreError;
 use crate::clock::Stopwatch;
-use crate::options::Durability;
+use crate::options::{Durability, FreeSpace};
 use crate::sync::lock;
 
 /// How often the mark is synced.
@@ -113,7 +114,9 @@ impl Housekeeping {
                 if self.measure() {
                     (compact_at, drop_at) = (now, now);
                 }
-                measure_at = now + MEASURE_EVERY;
+                // Writes can fill what is left of a small volume between two measurements.
+                let is_large = self.parts.capacity.volume() == Volume::LARGE;
+                measure_at = now + if is_large { MEASURE_EVERY } else { TICK };
             }
             self.reopen();
             // A stalled commit thread replies late; the disk is measured meanwhile.
@@ -197,8 +200,8 @@ impl Housekeeping {
         }
         match parts.capacity.measure() {
             Ok((space, has_shrunk)) => {
-                if space.free >= NO_ROOM_BYTES && parts.lifecycle.is_read_only() {
-                    self.allow_writes();
+                if space.free >= log_reserve(space) && parts.lifecycle.is_read_only() {
+                    self.allow_writes(space);
                 }
                 has_shrunk
             }
@@ -211,8 +214,8 @@ impl Housekeeping {
 
     /// Accepts writes again if the disk does. A quota may be used up while the disk shows free space, and a write of the
     /// engine that failed over it would have an unknown outcome.
-    fn allow_writes(&self) {
-        match try_room(&self.parts.settings.folder) {
+    fn allow_writes(&self, space: FreeSpace) {
+        match try_room(&self.parts.settings.folder, space) {
             Ok(()) => self.parts.lifecycle.allow_writes(),
             Err(error) => tracing::warn!(%error, "the disk shows free space but accepts no write"),
         }

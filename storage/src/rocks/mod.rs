@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | handle | `store` (the [`Store`](crate::Store) trait), `parts` (what threads and handles share), `threads` (start and close) |
 //! | write | `prepare` → `submit` → `queue` → `commit` (with `batch`, `message`) → `column_families` (bytes on disk) → `mark` |
-//! | published state | `published` (with `index`, `tail`), `retention` (with `timeline`), `lifecycle`, `capacity` |
+//! | published state | `published` (with `index`, `tail`), `retention` (with `timeline`), `lifecycle`, `capacity` (with `volume`) |
 //! | read | `read` (scans, with `past_reads`), `watch` (with `history`) |
 //! | start | `open` (with `lock`, `format`, `disk_probe`), `recover` |
 //! | background | `housekeeping`, `check` |
@@ -53,6 +53,7 @@ mod threads;
 mod timeline;
 mod transfer;
 mod verify;
+mod volume;
 mod watch;
 
 pub use accept_loss::{RecoverReport, recover};

@@ -25,10 +25,11 @@ use super::mark::{CommitMark, Mark, MarkFile};
 use super::parts::{Found, Parts};
 use super::recover;
 use super::threads::Threads;
+use super::volume::Volume;
 use crate::clock::Stopwatch;
 use crate::options::{Durability, FreeSpace, Options};
 use crate::record::Records;
-use crate::{Event, Revision};
+use crate::{Event, Limit, Revision};
 
 /// The result of a start.
 #[derive(Debug, Clone, Serialize)]
@@ -75,7 +76,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// Everything that would make a later result wrong; each message names the remedy.
-    pub fn open(options: Options) -> Result<(Self, Opened), OpenError> {
+    pub fn open(mut options: Options) -> Result<(Self, Opened), OpenError> {
         let since = Stopwatch::start();
         let folder = options.path.clone();
         if !folder.join("format").exists() {
@@ -93,8 +94,10 @@ impl RocksStore {
         fail::fail_point!("open-before-engine");
         // Measured before the engine takes space of its own.
         let space = (options.measure_disk)(&folder).map_err(io_error(&folder))?;
+        let volume = Volume::of(space);
+        options.history_bytes = volume.share(options.history_bytes);
         let records = Records::new(Arc::clone(&options.seal));
-        let loaded = load(&options, &records, &format, mark)?;
+        let loaded = load(&options, &records, &format, mark, volume)?;
         let probed = probe_disk(&options, space)?;
         let recover::Position { revision, floors, .. } = loaded.position;
         let (objects, object_bytes) = loaded.content.index.size();
@@ -122,10 +125,10 @@ impl RocksStore {
         };
         let store = start(options, records, loaded, lock, (mark_file, mark), space)?;
         if !probed.has_room {
-            store.parts.lifecycle.forbid_writes(&format!(
-                "the disk is full: free some space, or remove {}",
+            store.parts.lifecycle.forbid_writes(&Limit::Disk.reason(&format!(
+                "full: free some space, or remove {}",
                 ballast_path(&folder).display()
-            ));
+            )));
         }
         Ok((store, opened))
     }
@@ -171,8 +174,14 @@ struct Loaded {
 }
 
 /// Opens the engine and loads everything.
-fn load(options: &Options, records: &Records, format: &Format, mark: Mark) -> Result<Loaded, OpenError> {
-    let recovered = recover::open_engine(&engine_folder(&options.path), &mark, Access::Existing)?;
+fn load(
+    options: &Options,
+    records: &Records,
+    format: &Format,
+    mark: Mark,
+    volume: Volume,
+) -> Result<Loaded, OpenError> {
+    let recovered = recover::open_engine(&engine_folder(&options.path), &mark, Access::Existing(volume))?;
     let engine = recovered.engine;
     format.check(recover::levels(&engine.view())?)?;
     let mut position = recover::position(&engine.view())?;

@@ -8,7 +8,7 @@ use super::capacity::Cramped;
 use super::index::Slot;
 use super::queue::Weight;
 use crate::record::Records;
-use crate::{Key, Revision, StoreError, Transaction, Value};
+use crate::{Entry, Key, Revision, StoreError, Transaction, Value};
 
 /// An encoded transaction.
 #[derive(Debug)]
@@ -37,25 +37,34 @@ impl Prepared {
     }
 }
 
-/// Encodes a transaction whose size has been checked. `before` is the published value of its key; `cramped` is set if the
-/// store is full.
+fn readable(slot: Option<&Slot>) -> Option<&Entry> {
+    match slot {
+        Some(Slot::Whole(entry)) => Some(entry),
+        Some(Slot::Damaged(_) | Slot::Sealed(..)) | None => None,
+    }
+}
+
+/// Rejects a transaction that grows too much. `before` is the published value of its key; `cramped` is set if the store is
+/// full.
+pub(crate) fn check_growth(
+    transaction: &Transaction,
+    before: Option<&Slot>,
+    cramped: Option<Cramped>,
+) -> Result<(), StoreError> {
+    let before = readable(before).map(|entry| entry.value.bytes.len());
+    match cramped {
+        Some(cramped) if transaction.needs_room(before, cramped.has_reserve()) => Err(cramped.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Encodes a transaction whose size has been checked. `before` is the published value of its key.
 pub(crate) fn prepare(
     records: &Records,
     transaction: Transaction,
     before: Option<&Slot>,
-    cramped: Option<Cramped>,
 ) -> Result<Prepared, StoreError> {
-    let before = match before {
-        Some(Slot::Whole(entry)) => Some(entry),
-        Some(Slot::Damaged(_) | Slot::Sealed(..)) | None => None,
-    };
-    if let Some(cramped) = cramped
-        && transaction.needs_room(before.map(|entry| entry.value.bytes.len()), cramped.has_reserve())
-    {
-        return Err(StoreError::Full {
-            reason: cramped.to_string(),
-        });
-    }
+    let before = readable(before);
     let Transaction { key, write, .. } = transaction;
     let base = write.base();
     let value = write.into_value();
@@ -82,13 +91,10 @@ pub(crate) fn prepare(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
 
     use super::*;
-    use crate::seal::Unsealed;
-    use crate::{Entry, Growth};
+    use crate::Growth;
 
     const SHORT: Cramped = Cramped::Objects {
         found: 12,
@@ -115,7 +121,6 @@ mod tests {
 
     /// Whether a full store accepts a value of `size` bytes over one of `before` bytes.
     fn check(before: Option<usize>, size: usize, growth: Growth, cramped: Cramped, expected: bool) {
-        let records = Records::new(Arc::new(Unsealed));
         let base = Revision(2);
         let slot = before.map(|before| {
             Slot::Whole(Entry {
@@ -128,7 +133,7 @@ mod tests {
             None => Transaction::create(key(), value(size)),
             Some(_) => Transaction::update(key(), base, value(size)),
         };
-        let result = prepare(&records, put.growing(growth), slot.as_ref(), Some(cramped));
+        let result = check_growth(&put.growing(growth), slot.as_ref(), Some(cramped));
         assert_eq!(
             result.is_ok(),
             expected,
@@ -144,9 +149,8 @@ mod tests {
             check(Some(10), 10, Growth::None, cramped, true);
             check(Some(10), 9, Growth::None, cramped, true);
         }
-        let records = Records::new(Arc::new(Unsealed));
         let delete = Transaction::delete(key(), Revision(2));
-        prepare(&records, delete, None, Some(Cramped::Disk)).unwrap();
+        check_growth(&delete, None, Some(Cramped::Disk)).unwrap();
     }
 
     #[test]

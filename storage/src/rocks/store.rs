@@ -27,6 +27,11 @@ impl Store for RocksStore {
         results.pop().unwrap_or_else(|| Err(unknown()))
     }
 
+    fn check_room(&self, transaction: &Transaction) -> Result<(), StoreError> {
+        self.parts.lifecycle.check_writable()?;
+        self.parts.check_room(transaction).map(drop)
+    }
+
     async fn transact_many(&self, transactions: Vec<Transaction>) -> Vec<Result<Outcome, StoreError>> {
         let mut results = Vec::with_capacity(transactions.len());
         let mut remaining = transactions.into_iter().peekable();

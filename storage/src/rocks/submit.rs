@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::index::conflict;
+use super::index::{Slot, conflict};
 use super::lifecycle::closed;
 use super::message::{Message, Results};
 use super::parts::Parts;
-use super::prepare::{Prepared, prepare};
+use super::prepare::{Prepared, check_growth, prepare};
 use super::queue::{Refused, Weight};
 use crate::clock::Stopwatch;
 use crate::{Floors, Outcome, StoreError, Transaction};
@@ -51,22 +51,26 @@ impl Parts {
         Ok(None)
     }
 
-    /// Encodes a transaction against the published value of its key.
-    pub(crate) fn prepare(&self, transaction: Transaction) -> Result<Prepared, StoreError> {
-        transaction.check_size()?;
+    /// Rejects a transaction for which the store is too full. Otherwise returns the published value of its key.
+    pub(crate) fn check_room(&self, transaction: &Transaction) -> Result<Option<Slot>, StoreError> {
         let (before, (objects, object_bytes)) = {
             let index = self.published.index();
             (index.slot(&transaction.key).cloned(), index.size())
         };
-        let cramped = self.capacity.cramped(object_bytes);
-        let prepared = match self.capacity.too_many(objects) {
-            Some(reason) if transaction.write.base().is_none() => Err(StoreError::Full { reason }),
-            _ => prepare(&self.records, transaction, before.as_ref(), cramped),
-        };
-        if matches!(prepared, Err(StoreError::Full { .. })) {
-            self.counters.count("full");
+        check_growth(transaction, before.as_ref(), self.capacity.cramped(object_bytes))?;
+        match self.capacity.too_many(objects) {
+            Some(full) if transaction.write.base().is_none() => Err(full),
+            _ => Ok(before),
         }
-        let prepared = prepared?;
+    }
+
+    /// Encodes a transaction against the published value of its key.
+    pub(crate) fn prepare(&self, transaction: Transaction) -> Result<Prepared, StoreError> {
+        transaction.check_size()?;
+        let before = self
+            .check_room(&transaction)
+            .inspect_err(|_| self.counters.count("full"))?;
+        let prepared = prepare(&self.records, transaction, before.as_ref())?;
         let (found, limit) = (prepared.weight().bytes, self.queue.limit().bytes);
         if found > limit {
             return Err(StoreError::TooLarge { found, limit });

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use drydock_storage::rocks::{MaintenanceError, OpenError, Opened, RocksStore, recover};
 use drydock_storage::{
-    FreeSpace, Health, Key, Options, Outcome, Revision, Store, StoreError, Transaction, Value,
+    FreeSpace, Health, Key, Limit, Options, Outcome, Revision, Store, StoreError, Transaction, Value,
 };
 use tempfile::TempDir;
 
@@ -178,18 +178,81 @@ async fn errors_that_say_nothing_about_the_data_are_not_damage() {
     assert_eq!(opened.objects, 1);
 }
 
-/// Runs itself again with a file system of its own; does nothing where a process may not mount.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_store_on_a_volume_of_1gi_has_ballast_and_takes_writes_and_backups() {
+    let root = TempDir::new().unwrap();
+    let folder = root.path().join("store");
+    // As ext4 reports it.
+    let (free, total) = (957 << 20, 973 << 20);
+    let (store, _) = RocksStore::open(Options {
+        ballast_bytes: Options::new(&folder).ballast_bytes,
+        measure_disk: Arc::new(move |_| Ok(FreeSpace { free, total })),
+        ..options(&folder, 0)
+    })
+    .unwrap();
+    let created = store.transact(Transaction::create(key(1), value(100))).await;
+    assert!(matches!(created, Ok(Outcome::Committed { .. })), "{created:?}");
+    store
+        .backup_incrementally(&root.path().join("copies"), 1)
+        .unwrap();
+    assert_eq!(std::fs::metadata(folder.join("ballast")).unwrap().len() >> 20, 27);
+}
+
+/// The engine's log, flushes and compactions must fit into the space that is left when the store starts to reject creates.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_disk_rejects_creates_before_the_engine_runs_out_of_space() {
+    let Ok(disk) = std::env::var(SMALL_DISK) else {
+        return rerun_on_small_disk("a_small_disk_rejects_creates_before_the_engine_runs_out_of_space");
+    };
+    let (store, _) = RocksStore::open(Options {
+        any_file_system: true,
+        background_work: false,
+        ..Options::new(Path::new(&disk).join("store"))
+    })
+    .unwrap();
+    let (value, mut created) = (value(200_000), Vec::new());
+    let transact = async |transaction: Transaction| loop {
+        match store.transact(transaction.clone()).await {
+            Err(StoreError::Busy { .. }) => {}
+            Ok(Outcome::Committed { revision }) => break Ok(revision),
+            Ok(conflict) => panic!("{conflict:?}"),
+            Err(error) => break Err(error),
+        }
+    };
+    let rejected = loop {
+        match transact(Transaction::create(key(created.len()), value.clone())).await {
+            Ok(revision) => created.push(revision),
+            Err(error) => break error,
+        }
+        tokio::task::block_in_place(|| store.run_housekeeping());
+    };
+    assert_eq!(rejected.limit(), Some(Limit::Disk), "{rejected}");
+    assert!(created.len() > 150, "{}", created.len());
+    for (number, revision) in created.into_iter().enumerate().take(10) {
+        transact(Transaction::delete(key(number), revision))
+            .await
+            .unwrap();
+    }
+    store.close(GRACE).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_disk_fills_up() {
-    if let Ok(disk) = std::env::var(SMALL_DISK) {
-        return on_the_small_disk(disk).await;
+    match std::env::var(SMALL_DISK) {
+        Ok(disk) => on_the_small_disk(disk).await,
+        Err(_) => rerun_on_small_disk("a_real_disk_fills_up"),
     }
+}
+
+/// Runs a test again with a file system of its own; does nothing where a process may not mount.
+fn rerun_on_small_disk(name: &str) {
     let root = TempDir::new().unwrap();
-    let script = "mount -t tmpfs -o size=160m none \"$1\" || exit 99; exec \"$2\" --exact full_disk::a_real_disk_fills_up";
+    let script = "mount -t tmpfs -o size=160m none \"$1\" || exit 99; exec \"$2\" --exact \"full_disk::$3\"";
     let ran = Command::new("unshare")
         .args(["--map-root-user", "--mount", "sh", "-c", script, "sh"])
         .arg(root.path())
         .arg(std::env::current_exe().unwrap())
+        .arg(name)
         .env(SMALL_DISK, root.path())
         .output();
     match ran {
@@ -209,14 +272,19 @@ async fn a_real_disk_fills_up() {
     }
 }
 
+/// The real free space, as if other files had filled the rest of a large volume.
+fn as_large_volume(folder: &Path) -> std::io::Result<FreeSpace> {
+    let free = (Options::new(folder).measure_disk)(folder)?.free;
+    Ok(FreeSpace { free, total: PLENTY })
+}
+
 async fn on_the_small_disk(disk: String) {
     let folder = Path::new(&disk).join("store");
-    let measured = Options::new(&folder).measure_disk;
     let options = || Options {
         background_work: false,
         probe_syncs: 50,
         ballast_bytes: 7 << 20,
-        measure_disk: Arc::clone(&measured),
+        measure_disk: Arc::new(as_large_volume),
         ..Options::for_tests(&folder)
     };
     // With the real size it would refuse creates on so small a disk.
@@ -228,7 +296,7 @@ async fn on_the_small_disk(disk: String) {
     assert_eq!(store.health(), Health::Ready);
     // Another file fills the disk, except for a few MiB.
     let filler = Path::new(&disk).join("filler");
-    let free = measured(Path::new(&disk)).unwrap().free;
+    let free = as_large_volume(Path::new(&disk)).unwrap().free;
     let mut file = std::fs::File::create(&filler).unwrap();
     let block = vec![0x42; 1 << 20];
     for _ in 0..(free >> 20).saturating_sub(3) {

@@ -41,6 +41,18 @@ tests:
         runbook_url: docs/operations/alerts.md#drydockstandinactive
         summary: The stand-in answers for Drydock's API
         description: No server is ready, or kube-apiserver reaches none. Requests for Drydock's kinds fail with 503.
+- name: a small volume is nearly full only when less than a third is free
+  interval: 1m
+  input_series:
+  - {series: 'drydock_storage_disk_size_bytes{job="drydock-apiserver", instance="a"}', values: '1000000000x60'}
+  - {series: 'drydock_storage_disk_free_bytes{job="drydock-apiserver", instance="a"}', values: '900000000x20 300000000x40'}
+  alert_rule_test:
+  - {eval_time: 20m, alertname: DrydockDiskNearlyFull, exp_alerts: []}
+  promql_expr_test:
+  - expr: count by (alertstate) (ALERTS{alertname="DrydockDiskNearlyFull"})
+    eval_time: 40m
+    exp_samples:
+    - {labels: '{alertstate="firing"}', value: 1}
 - name: causes
   interval: 1m
   input_series:

@@ -6,6 +6,7 @@ mod damaged;
 mod drain_options;
 mod encodings;
 mod faces;
+mod full_store;
 mod hooks;
 mod interceptors;
 mod limits;

@@ -1,5 +1,6 @@
 //! The strategy of EvictionRequest: which rules run in which hook.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{EVICTED, EvictionRequestSpec, EvictionRequestStatus};
@@ -16,6 +17,14 @@ use crate::registry::face::Face;
 use crate::registry::part::Part;
 use crate::registry::strategy::{Origin, Strategy, WriteContext};
 use crate::registry::view::{part, text};
+
+/// The annotations that record a withdrawal, an interceptor that gave up, and a request that an uninstall has suspended.
+const STOP_ANNOTATIONS: [&str; 4] = [
+    "/metadata/annotations/evictionrequest.coordination.k8s.io~1eviction-bridge",
+    "/metadata/annotations/evictionrequest.coordination.k8s.io~1gave-up",
+    "/metadata/annotations/evictionrequest.coordination.k8s.io~1preemption",
+    "/metadata/annotations/evictionrequest.coordination.k8s.io~1restored",
+];
 
 /// The rules of EvictionRequest.
 #[derive(Debug, Clone, Default)]
@@ -122,6 +131,21 @@ impl Strategy for EvictionRequestStrategy {
 
     fn validate_face(&self, face: &Face, part: Part, new: &Value, old: Option<&Value>) -> ErrorList {
         faces::validate(face, part, new, old)
+    }
+
+    /// The list of requesters gets shorter when one withdraws, or drops its deadlines because it may not withdraw.
+    fn stops_work(&self, new: &Value, old: &Value) -> bool {
+        let length = |object: &Value| {
+            object
+                .pointer("/spec/requesters")
+                .map_or(0, |all| all.to_string().len())
+        };
+        let is_changed = |pointer: &&str| new.pointer(pointer) != old.pointer(pointer);
+        match length(new).cmp(&length(old)) {
+            Ordering::Less => true,
+            Ordering::Equal => STOP_ANNOTATIONS.iter().any(is_changed),
+            Ordering::Greater => false,
+        }
     }
 
     fn is_released(&self, object: &Value, finalizer: &str) -> bool {

@@ -1,5 +1,6 @@
 //! The strategy of NodeMaintenance: which rules run in which hook.
 
+use drydock_client::nodemaintenance::Stage;
 use drydock_machinery::field_error::ErrorList;
 use drydock_proto::kinds::nodemaintenance::KIND;
 use serde_json::{Value, json};
@@ -8,7 +9,17 @@ use super::transitions::{validate_spec_change, validate_status_change};
 use super::{drain_plan, validation, warnings};
 use crate::registry::restored;
 use crate::registry::strategy::{Strategy, WriteContext};
-use crate::registry::view::part;
+use crate::registry::view::{part, text};
+
+const STAGE: &str = "/spec/stage";
+/// The stage, and the annotations through which a rollout's action on a drained node starts and ends. The rollout returns
+/// the node only after that action.
+const STOP_FIELDS: [&str; 4] = [
+    STAGE,
+    "/metadata/annotations/noderollout.coordination.k8s.io~1exec",
+    "/metadata/annotations/noderollout.coordination.k8s.io~1failed",
+    "/metadata/annotations/noderollout.coordination.k8s.io~1reboot",
+];
 
 /// The rules of NodeMaintenance.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,6 +58,17 @@ impl Strategy for NodeMaintenanceStrategy {
 
     fn warnings_on_update(&self, new: &Value, _: &Value) -> Vec<String> {
         self.warnings_on_create(new)
+    }
+
+    fn stops_work(&self, new: &Value, old: &Value) -> bool {
+        let mut changed = STOP_FIELDS
+            .into_iter()
+            .filter(|field| new.pointer(field) != old.pointer(field));
+        changed.any(|field| field != STAGE || text(new, STAGE) == Stage::Complete.as_str())
+    }
+
+    fn stop_fields(&self) -> &'static [&'static str] {
+        &STOP_FIELDS
     }
 
     fn validate_status_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {

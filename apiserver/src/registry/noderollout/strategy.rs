@@ -14,6 +14,9 @@ use crate::registry::strategy::{Strategy, WriteContext};
 use crate::registry::view::{part, text};
 use crate::registry::{nulls, restored};
 
+const PAUSED: &str = "/spec/paused";
+const SKIPPED_NODES: &str = "/spec/skippedNodes";
+
 /// The rules of NodeRollout.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeRolloutStrategy;
@@ -75,6 +78,21 @@ impl Strategy for NodeRolloutStrategy {
             ))
         };
         errors().unwrap_or_else(|errors: ErrorList| errors)
+    }
+
+    fn stops_work(&self, new: &Value, old: &Value) -> bool {
+        let is_paused = |object: &Value| object.pointer(PAUSED) == Some(&Value::Bool(true));
+        let skipped = |object: &Value| {
+            object
+                .pointer(SKIPPED_NODES)
+                .and_then(Value::as_array)
+                .map_or(0, Vec::len)
+        };
+        (is_paused(new) && !is_paused(old)) || skipped(new) > skipped(old)
+    }
+
+    fn stop_fields(&self) -> &'static [&'static str] {
+        &[PAUSED, SKIPPED_NODES]
     }
 
     fn validate_status_update(&self, new: &Value, _: &Value, _: &WriteContext) -> ErrorList {

@@ -181,6 +181,7 @@ impl<S: Store> ResourceStore<S> {
             let existing = if request.options.dry_run {
                 match self.read(&key, Freshness::MostRecent).await? {
                     None => {
+                        self.store.check_room(&Transaction::create(key, value.clone()))?;
                         return Ok(Written {
                             value,
                             revision: None,

@@ -312,24 +312,35 @@ impl<S: Store> ResourceStore<S> {
             Deletion::Unchanged if has_changed => Deletion::Mark(object.clone()),
             other => other,
         };
-        Ok(match deletion {
-            Deletion::Unchanged => DeleteStep::Done(Deleted::Marked(Written::from_entry(entry.clone()))),
-            Deletion::Remove if options.dry_run => DeleteStep::Done(Deleted::Removed {
-                uid: metadata_text(&object, "uid").to_owned(),
-            }),
-            Deletion::Remove => DeleteStep::Commit(Transaction::delete(key.clone(), entry.modified)),
+        let transaction = match deletion {
+            Deletion::Unchanged => {
+                return Ok(DeleteStep::Done(Deleted::Marked(Written::from_entry(
+                    entry.clone(),
+                ))));
+            }
+            Deletion::Remove => Transaction::delete(key.clone(), entry.modified),
             Deletion::Mark(marked) => {
                 let value = self.resource.encode(&marked)?;
-                if options.dry_run {
-                    DeleteStep::Done(Deleted::Marked(Written {
-                        value,
-                        revision: Some(entry.modified),
-                    }))
-                } else {
-                    let transaction = Transaction::update(key.clone(), entry.modified, value);
-                    DeleteStep::Commit(transaction.growing(Growth::Deletion))
-                }
+                Transaction::update(key.clone(), entry.modified, value).growing(Growth::Deletion)
             }
+        };
+        if options.dry_run {
+            return self.dry_run(transaction, &object, entry).map(DeleteStep::Done);
+        }
+        Ok(DeleteStep::Commit(transaction))
+    }
+
+    /// What the transaction of a delete would return. `entry` stores `object`.
+    fn dry_run(&self, transaction: Transaction, object: &Value, entry: &Entry) -> Result<Deleted, ApiError> {
+        self.store.check_room(&transaction)?;
+        Ok(match transaction.write.into_value() {
+            Some(value) => Deleted::Marked(Written {
+                value,
+                revision: Some(entry.modified),
+            }),
+            None => Deleted::Removed {
+                uid: metadata_text(object, "uid").to_owned(),
+            },
         })
     }
 

@@ -1,16 +1,17 @@
-//! How much an object may grow while the store is full, so that what leads to its removal goes on, and nothing else.
+//! How much an object may grow while the store is full, so that work can be stopped and objects removed, and nothing else.
 //!
-//! The bounds depend only on the stored object, not on how often it is written: a status and the managed fields together get
-//! an allowance beyond the rest of the object, which may not grow.
+//! The bounds depend only on the stored object, not on how often it is written. The status, the managed fields and the
+//! fields that stop work get an allowance beyond the rest of the object, which may not grow.
 
 use std::io;
 
 use drydock_proto::kinds::Scope;
-use drydock_storage::{Growth, Value as Stored};
-use serde_json::Value;
+use drydock_storage::Growth;
+use serde_json::{Map, Value};
 
 use crate::registry::metadata::is_terminating;
 use crate::registry::part::Part;
+use crate::registry::strategy::Strategy;
 
 /// The allowance of a namespaced object in bytes.
 const NAMESPACED_ALLOWANCE: usize = 32 * 1024;
@@ -21,33 +22,122 @@ const CLUSTER_ALLOWANCE: usize = 1024 * 1024;
 /// are rejected then, so this is bounded too.
 const FINALIZER_ALLOWANCE: usize = 1024;
 
-/// The growth of an update. The old object and its stored form are those that it replaces.
-pub(super) fn of_update(
-    scope: Scope,
-    part: Part,
-    (old, before): (&Value, &Stored),
-    (new, after): (&Value, &Stored),
-) -> Growth {
-    if after.bytes.len() <= before.bytes.len() {
-        return Growth::None;
-    }
-    let rest = rest(old, before.bytes.len());
-    let leads_to_removal = match part {
-        Part::Status => true,
-        Part::Main => {
-            let removed = finalizers(old).saturating_sub(finalizers(new));
-            is_terminating(old) && self::rest(new, after.bytes.len()) <= rest + removed * FINALIZER_ALLOWANCE
+/// The allowance of each field that stops work, in bytes.
+const STOP_FIELD_ALLOWANCE: usize = 32 * 1024;
+
+/// The parts of an object that any write may change as a side effect, or that only a status update changes.
+const BOOKKEEPING: [&str; 3] = ["/status", "/metadata/managedFields", "/metadata/generation"];
+/// `kubectl apply` repeats each change in this annotation.
+const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
+
+/// An update that keeps its object.
+pub(super) struct Update<'a> {
+    pub(super) strategy: &'a dyn Strategy,
+    pub(super) scope: Scope,
+    pub(super) part: Part,
+    /// The object that is replaced, and its stored length.
+    pub(super) old: (&'a Value, usize),
+    /// The new object, and its stored length.
+    pub(super) new: (&'a Value, usize),
+}
+
+impl Update<'_> {
+    /// How much a full store lets it grow.
+    pub(super) fn growth(&self) -> Growth {
+        let (before, after) = (self.old.1, self.new.1);
+        if after <= before {
+            return Growth::None;
         }
-    };
-    let allowance = match scope {
-        Scope::Namespaced => NAMESPACED_ALLOWANCE,
-        Scope::Cluster => CLUSTER_ALLOWANCE,
-    };
-    if leads_to_removal {
-        Growth::UpTo(rest + allowance)
-    } else {
-        Growth::None
+        match (self.limit_for_stop(), self.limit_for_removal()) {
+            // Nodes can be returned even when the store's reserve is used up. Tenants cannot write these few objects.
+            (Some(limit), _)
+                if self.scope == Scope::Cluster && after <= limit.min(before + Growth::DELETION_BYTES) =>
+            {
+                Growth::Deletion
+            }
+            (stop, removal) => stop.max(removal).map_or(Growth::None, Growth::UpTo),
+        }
     }
+
+    /// Whether the object stays no longer than it was, but only because a part with an allowance shrinks while the rest
+    /// grows. Alternating such updates with those that use the allowance would grow the object without bound.
+    pub(super) fn spends_allowance_elsewhere(&self) -> bool {
+        let limit = || self.limit_for_stop().max(self.limit_for_removal());
+        self.part == Part::Main
+            && self.new.1 <= self.old.1
+            && self.grows_elsewhere()
+            && limit().is_none_or(|limit| self.new.1 > limit)
+    }
+
+    const fn allowance(&self) -> usize {
+        match self.scope {
+            Scope::Namespaced => NAMESPACED_ALLOWANCE,
+            Scope::Cluster => CLUSTER_ALLOWANCE,
+        }
+    }
+
+    /// The greatest length after a status update or an update of a terminating object; `None` for other updates.
+    fn limit_for_removal(&self) -> Option<usize> {
+        let ((old, before), (new, after)) = (self.old, self.new);
+        let leads_to_removal = match self.part {
+            Part::Status => true,
+            Part::Main => {
+                let removed = finalizers(old).saturating_sub(finalizers(new));
+                is_terminating(old)
+                    && rest(new, after) <= rest(old, before) + removed * FINALIZER_ALLOWANCE
+                    && (removed > 0 || !self.grows_elsewhere())
+            }
+        };
+        leads_to_removal.then(|| rest(old, before) + self.allowance())
+    }
+
+    /// The greatest length after an update that stops work; `None` for other updates.
+    fn limit_for_stop(&self) -> Option<usize> {
+        let ((old, before), (new, _)) = (self.old, self.new);
+        if self.part != Part::Main || !self.strategy.stops_work(new, old) {
+            return None;
+        }
+        if self.grows_elsewhere() {
+            // A requester that withdraws by an apply also sends its pod's labels, which may have changed.
+            return (self.scope == Scope::Namespaced).then_some(NAMESPACED_ALLOWANCE);
+        }
+        // The status may have used up its own allowance.
+        Some(rest(old, before) + old.get("status").map_or(0, json_length) + self.allowance())
+    }
+
+    /// Whether the object grows outside of the parts that have an allowance.
+    fn grows_elsewhere(&self) -> bool {
+        let length = |object: &Value| {
+            let mut object = object.clone();
+            for pointer in BOOKKEEPING {
+                remove(&mut object, pointer);
+            }
+            let fields = self.strategy.stop_fields().iter().chain(&[LAST_APPLIED]);
+            let excess: usize = fields
+                .filter_map(|pointer| remove(&mut object, pointer))
+                .map(|field| json_length(&field).saturating_sub(STOP_FIELD_ALLOWANCE))
+                .sum();
+            let annotations = "/metadata/annotations";
+            if object
+                .pointer(annotations)
+                .and_then(Value::as_object)
+                .is_some_and(Map::is_empty)
+            {
+                remove(&mut object, annotations);
+            }
+            json_length(&object) + excess
+        };
+        length(self.new.0) > length(self.old.0)
+    }
+}
+
+/// Removes the field at a JSON pointer, and returns it.
+fn remove(object: &mut Value, pointer: &str) -> Option<Value> {
+    let (parent, name) = pointer.rsplit_once('/')?;
+    object
+        .pointer_mut(parent)?
+        .as_object_mut()?
+        .remove(&name.replace("~1", "/"))
 }
 
 fn finalizers(object: &Value) -> usize {
@@ -57,10 +147,9 @@ fn finalizers(object: &Value) -> usize {
         .map_or(0, Vec::len)
 }
 
-/// The length of an object without what has the allowance.
+/// The length of an object without its [`BOOKKEEPING`].
 fn rest(object: &Value, length: usize) -> usize {
-    let parts = ["/status", "/metadata/managedFields", "/metadata/generation"];
-    let allowed: usize = parts
+    let allowed: usize = BOOKKEEPING
         .iter()
         .filter_map(|pointer| object.pointer(pointer))
         .map(json_length)
@@ -93,17 +182,28 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::registry::nodemaintenance::NodeMaintenanceStrategy;
 
-    fn stored(object: &Value) -> Stored {
-        Stored {
-            bytes: object.to_string().into(),
-            form: "g/v1".into(),
-            splice_offset: 0,
-        }
+    fn growth_in(scope: Scope, part: Part, old: &Value, new: &Value) -> Growth {
+        let update = Update {
+            strategy: &NodeMaintenanceStrategy,
+            scope,
+            part,
+            old: (old, json_length(old)),
+            new: (new, json_length(new)),
+        };
+        update.growth()
     }
 
     fn growth(part: Part, old: &Value, new: &Value) -> Growth {
-        of_update(Scope::Namespaced, part, (old, &stored(old)), (new, &stored(new)))
+        growth_in(Scope::Namespaced, part, old, new)
+    }
+
+    #[test]
+    fn a_maintenance_can_be_completed_whatever_its_status_and_the_reserve_of_the_store() {
+        let at = |stage: &str| json!({"spec": {"stage": stage}, "status": "x".repeat(CLUSTER_ALLOWANCE + 1)});
+        let growth = growth_in(Scope::Cluster, Part::Main, &at("Drain"), &at("Complete"));
+        assert_eq!(growth, Growth::Deletion);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::pin::pin;
 use drydock_machinery::apply::managed_fields::keep_times_of_unchanged;
 use drydock_machinery::field_error::ErrorList;
 use drydock_machinery::object_meta;
-use drydock_storage::{Entry, Key, Outcome, Store, Transaction};
+use drydock_storage::{Entry, Key, Limit, Outcome, Store, Transaction};
 use serde_json::Value;
 
 use super::mutate::take_managed_fields;
@@ -122,25 +122,37 @@ impl<S: Store> ResourceStore<S> {
         if is_noop && (request.options.dry_run || !self.is_stale(key, &entry).await?) {
             return Ok(Attempt::Done(Written::from_entry(entry)));
         }
-        if request.options.dry_run {
-            return Ok(Attempt::Done(Written {
-                value,
-                revision: Some(entry.modified),
-            }));
-        }
         let is_released = |finalizer: &str| self.resource.strategy.is_released(&new, finalizer);
         let removes = deletion::is_complete(&new, is_released);
         let transaction = if removes {
             Transaction::delete(key.clone(), entry.modified)
         } else {
-            let growth = growth::of_update(
-                self.resource.scope,
-                request.part,
-                (&old, &entry.value),
-                (&new, &value),
-            );
-            Transaction::update(key.clone(), entry.modified, value.clone()).growing(growth)
+            let update = growth::Update {
+                strategy: &*self.resource.strategy,
+                scope: self.resource.scope,
+                part: request.part,
+                old: (&old, entry.value.bytes.len()),
+                new: (&new, value.bytes.len()),
+            };
+            // The store compares only the total lengths, so it cannot detect this growth. A store that rejects a create
+            // for any reason but the number of its objects is full.
+            if let Err(full) = self
+                .store
+                .check_room(&Transaction::create(key.clone(), value.clone()))
+                && full.limit() != Some(Limit::Objects)
+                && update.spends_allowance_elsewhere()
+            {
+                return Err(full.into());
+            }
+            Transaction::update(key.clone(), entry.modified, value.clone()).growing(update.growth())
         };
+        if request.options.dry_run {
+            self.store.check_room(&transaction)?;
+            return Ok(Attempt::Done(Written {
+                value,
+                revision: Some(entry.modified),
+            }));
+        }
         Ok(match self.transact(transaction).await? {
             Outcome::Committed { revision } => Attempt::Done(Written {
                 value,

@@ -10,7 +10,7 @@ use super::fixture::{
     TestClock, close, floors, key, options, put, put_each_second, run_housekeeping, value, with_free,
 };
 use crate::rocks::RocksStore;
-use crate::{FreeSpace, Growth, Health, Options, Outcome, Revision, Store, StoreError, Transaction};
+use crate::{FreeSpace, Growth, Health, Limit, Options, Outcome, Revision, Store, StoreError, Transaction};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_accepts_deletes_but_no_creates() {
@@ -23,9 +23,15 @@ async fn a_nearly_full_disk_accepts_deletes_but_no_creates() {
     let created = put(&store, "one", "some text").await;
     free.store((1 << 30) - 1, Ordering::Relaxed);
     run_housekeeping(&store).await;
-    let refused = store.transact(Transaction::create(key("two"), value("x"))).await;
+    let create = Transaction::create(key("two"), value("x"));
+    assert_eq!(store.check_room(&create).unwrap_err().limit(), Some(Limit::Disk));
+    let refused = store.transact(create).await;
     assert!(matches!(refused, Err(StoreError::Full { .. })), "{refused:?}");
     let longer = Transaction::update(key("one"), created, value("some longer text"));
+    assert!(store.check_room(&longer).is_err());
+    store
+        .check_room(&longer.clone().growing(Growth::UpTo(16)))
+        .unwrap();
     let refused = store.transact(longer.clone()).await;
     assert!(matches!(refused, Err(StoreError::Full { .. })), "{refused:?}");
     let marked = store.transact(longer.growing(Growth::UpTo(16))).await.unwrap();
@@ -67,6 +73,8 @@ async fn at_the_object_limit_values_may_shrink_and_be_deleted() {
         reason.contains("objects have 20 bytes, the limit is 20"),
         "{reason}"
     );
+    let dry_run = store.check_room(&Transaction::create(key("three"), value("x")));
+    assert_eq!(dry_run.unwrap_err().limit(), Some(Limit::Bytes));
     let full = crate::metrics::EndedAs { outcome: "full" };
     assert_eq!(store.metrics().commits.get_or_create(&full).get(), 1);
     let grows = Transaction::update(key("one"), Revision(2), value("0123456789a"));
@@ -140,6 +148,8 @@ async fn a_start_on_a_full_disk_is_read_only_until_there_is_space() {
     assert!(store.get(&key("one")).await.unwrap().entry.is_some());
     let refused = store.transact(Transaction::delete(key("one"), Revision(2))).await;
     assert!(matches!(refused, Err(StoreError::ReadOnly { .. })), "{refused:?}");
+    let dry_run = store.check_room(&Transaction::delete(key("one"), Revision(2)));
+    assert_eq!(dry_run.unwrap_err().limit(), Some(Limit::Disk));
     free.store(50 << 30, Ordering::Relaxed);
     run_housekeeping(&store).await;
     assert_eq!(store.health(), Health::Ready);

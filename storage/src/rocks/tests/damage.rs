@@ -13,6 +13,7 @@ use crate::record::{Committed, Place, Records, finish_change, finish_state};
 use crate::rocks::column_families::{Access, Engine, Meta, Recovery, Step};
 use crate::rocks::folder::engine_folder;
 use crate::rocks::housekeeping::Stop;
+use crate::rocks::volume::Volume;
 use crate::rocks::{MaintenanceError, OpenError, RocksStore, recover, restore, verify, verify_backup};
 use crate::seal::{Seal, SealError, Sealed, Unsealed};
 use crate::{
@@ -160,7 +161,12 @@ async fn a_backup_names_damaged_values_and_a_restore_leaves_them_out() {
     let whole = store.backup(&backups, 1, &|_| {}).unwrap();
     assert!(whole.manifest.damaged.is_empty());
     close(store).await;
-    let engine = Engine::open(&engine_folder(&folder), Access::Existing, Recovery::Strict).unwrap();
+    let engine = Engine::open(
+        &engine_folder(&folder),
+        Access::Existing(Volume::LARGE),
+        Recovery::Strict,
+    )
+    .unwrap();
     let spoiled = spoiled_state(&key("one"), "first", one);
     engine
         .write(&[Step::PutState(key("one"), spoiled)], true)

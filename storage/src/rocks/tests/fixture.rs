@@ -12,6 +12,7 @@ pub(super) use crate::conformance::{put, thing as key, value};
 use crate::record::{Committed, Place, Records, finish_change, finish_state};
 use crate::rocks::column_families::{Access, Engine, Recovery, Step};
 use crate::rocks::folder::engine_folder;
+use crate::rocks::volume::Volume;
 use crate::rocks::{CheckReport, RocksStore};
 use crate::seal::Unsealed;
 use crate::{EventKind, Floors, FreeSpace, Key, Options, Revision, Store};
@@ -104,7 +105,12 @@ pub(super) async fn put_each_second(store: &RocksStore, clock: &TestClock) {
 
 /// Changes the engine's content while the store is closed.
 pub(super) fn tamper(root: &TempDir, steps: &[Step]) {
-    let engine = Engine::open(&engine_folder(root.path()), Access::Existing, Recovery::Strict).unwrap();
+    let engine = Engine::open(
+        &engine_folder(root.path()),
+        Access::Existing(Volume::LARGE),
+        Recovery::Strict,
+    )
+    .unwrap();
     engine.write(steps, true).unwrap();
 }
 

@@ -86,7 +86,23 @@ async fn a_full_etcd_serves_reads_and_deletes() {
         .transact(Transaction::create(thing("small"), value("x")))
         .await;
     assert!(matches!(small, Err(StoreError::Full { .. })), "{small:?}");
+    // A dry run learns of the alarm from the probes of the members.
+    let dry_run = || store.check_room(&Transaction::create(thing("small"), value("x")));
+    let limit_becomes = async |expected| {
+        let probed = async {
+            while dry_run().err().and_then(|error| error.limit()) != expected {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), probed)
+            .await
+            .unwrap();
+    };
+    limit_becomes(Some(drydock_storage::Limit::Etcd)).await;
     for (key, revision) in created {
+        store
+            .check_room(&Transaction::delete(key.clone(), revision))
+            .unwrap();
         assert!(store.get(&key).await.unwrap().entry.is_some());
         commit(&store, Transaction::delete(key, revision)).await;
     }
@@ -94,6 +110,7 @@ async fn a_full_etcd_serves_reads_and_deletes() {
     store.compact(current).await.unwrap();
     etcd.etcdctl(&["defrag"]);
     etcd.etcdctl(&["alarm", "disarm"]);
+    limit_becomes(None).await;
     commit(&store, Transaction::create(thing("small"), value("x"))).await;
     assert_eq!(store.health(), Health::Ready);
 }
