@@ -6,6 +6,8 @@
 //! Those of 0.6.0 are from real nodes too: a `kubectl drain` in which a pinned database stays for a surge, and its history.
 //! Those of 0.7.0 show the same on simulated nodes, for a database that is not pinned.
 //! Those of 0.8.0 are from simulated nodes: a continuous rollout with a node that is done and one that has failed, and its history.
+//! Those of 0.9.0 are from standalone mode: a cordon, and a continuous rollout whose node was deleted during its drain. That node
+//! and its maintenance are from just before the deletion.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,9 @@ use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_client::nodeagent::NODE_UID_ANNOTATION;
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, NodeRollout, Phase};
 use drydock_drain::agent::Agent;
 use drydock_drain::history::{Effect, History, Hook, Outcome};
 use drydock_drain::node_drain::{Attempts, terms};
@@ -380,5 +384,31 @@ fn the_continuous_rollout_of_release_0_8_keeps_its_done_and_its_failed_node() ->
     let phases: Vec<_> = members.into_iter().map(|member| member.phase).collect();
     assert_eq!(phases, [Phase::Done, Phase::Failed]);
     ensure!(!entries(&rollout).iter().any(holds_slot));
+    Ok(())
+}
+
+#[test]
+fn the_maintenances_of_release_0_9_stay_bound_and_its_rollout_still_takes_the_replacement() -> Result<()> {
+    let (objects, marks): (Value, Value) =
+        (fixture("0.9.0", "objects.json")?, fixture("0.9.0", "marks.json")?);
+    for (index, key) in [NODE_UID_ANNOTATION, MEMBER_UID_ANNOTATION]
+        .into_iter()
+        .enumerate()
+    {
+        let stored = &objects["nodemaintenances"][index];
+        let maintenance: NodeMaintenance = serde_json::from_value(stored.clone())?;
+        assert_eq!(json!(maintenance.spec), stored["spec"]);
+        let node: Node = serde_json::from_value(marks["nodes"][index].clone())?;
+        let annotations = maintenance.metadata.annotations.unwrap_or_default();
+        assert_eq!(annotations.get(key), node.metadata.uid.as_ref(), "{key}");
+    }
+
+    let stored = &objects["noderollouts"][0];
+    let rollout: NodeRollout = serde_json::from_value(stored.clone())?;
+    assert_eq!(json!(rollout.status), stored["status"]);
+    let [deleted] = entries(&rollout) else {
+        anyhow::bail!("{rollout:?}");
+    };
+    ensure!(deleted.phase == Phase::Verifying && deleted.replacement_needs_action && holds_slot(deleted));
     Ok(())
 }
