@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tower::BoxError;
 
 use crate::cache::context::Context;
+use crate::cache::own_pod::OwnPod;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Informers, Servers, Stores};
 use crate::registry::{Parts, Registry, SecurePort};
@@ -185,8 +186,10 @@ pub(crate) fn context(stores: Stores, clients: Clients, clock: &Arc<ManualClock>
 pub(crate) fn registry(clients: &Clients) -> Registry {
     let (informers, stores) = Informers::new();
     let clock = clock_at(0);
+    let context = context(stores, clients.clone(), &clock);
     Registry {
-        context: context(stores, clients.clone(), &clock),
+        pod: OwnPod::new(&context, "", "test"),
+        context,
         informers,
         allowed_names: AllowedNames::default(),
         own_namespace: None,

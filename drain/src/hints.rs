@@ -6,11 +6,11 @@ use drydock_client::nodemaintenance::{OWN_POD, OWN_POD_WAITING, RELEASED, RESTOR
 pub const CONTROLLER_DOWN: &str = "ControllerDown";
 /// The command that finds out why.
 pub const DOCTOR: &str = "kubectl drydock doctor";
-/// The name of the pod whose eviction `doctor` asks for in a dry run, to find out whether kube-apiserver reaches the bridge.
+/// The name of the pod whose eviction `doctor` and the leader ask for in a dry run, to find out whether kube-apiserver reaches the bridge.
 pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
 /// The reason in `details.causes` of the bridge's response. Kubernetes itself would only say that there is no such pod.
 pub const BRIDGE_PROBE_CAUSE: &str = "DrydockEvictionBridge";
-/// The message of that response. It is all that the bridge of release 0.2 can be recognized by.
+/// The message of that response. It is all that the bridge of release 0.2 can be recognized by. The leader gets it as a warning.
 pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe";
 /// What an own pod that stays means for the work on its node.
 pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot it, but while it is down \

@@ -42,6 +42,7 @@ pub mod rollout;
 pub mod scale_down;
 pub mod scale_up_delay;
 pub mod scheduling_gate;
+pub mod self_test;
 pub mod shell;
 pub mod stand_in;
 pub mod surge;

@@ -542,6 +542,10 @@ mod tests {
                 &["--eviction-bridge-deadline=99999999999h"],
                 "for '--eviction-bridge-deadline",
             ),
+            (
+                &["--eviction-bridge-self-test-namespace=a/b"],
+                "not the name of a",
+            ),
             (&["--allowed-reserved-names=No"], "--allowed-reserved-names: "),
             (
                 &["--default-ttl-after-finished=soon"],

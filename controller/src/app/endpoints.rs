@@ -6,7 +6,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 
 use crate::app::health::Health;
-use crate::app::own_pod::OwnPod;
+use crate::cache::own_pod::OwnPod;
 use crate::registry::SecurePort;
 use crate::runtime::listener::{Peer, Respond};
 

@@ -5,7 +5,6 @@ pub mod controllers;
 pub mod endpoints;
 pub mod health;
 pub mod machine;
-mod own_pod;
 mod replica;
 pub mod server;
 #[cfg(test)]

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::app::own_pod::OwnPod;
 use crate::cache::context::Context;
+use crate::cache::own_pod::OwnPod;
 use crate::cache::stores::Stores;
 use crate::registry::Task;
 use crate::runtime::leader::{Election, LeadershipEnd};

@@ -19,10 +19,10 @@ use crate::app::config::{Config, ElectionConfig, LogConfig, LogFormat};
 use crate::app::endpoints::Endpoints;
 use crate::app::health::Health;
 use crate::app::machine::{Machine, Port, System};
-use crate::app::own_pod::{LAST_REVIEWS, OwnPod};
 pub use crate::app::replica::Exit;
 use crate::app::replica::Replica;
 use crate::cache::context::Context;
+use crate::cache::own_pod::{LAST_REVIEWS, OwnPod};
 use crate::cache::stores::Informers;
 use crate::cache::watch_metrics::WatchFailures;
 use crate::history;
@@ -151,14 +151,15 @@ pub async fn run_until(
     });
 
     let access = Access::new(served.host.clone(), config.open_paths, Arc::clone(&context.clock));
+    // The namespace of a kubeconfig or of the Lease may be open to tenants.
+    let own_namespace = host.is_none().then(|| unfenced.host.default_namespace());
+    let namespace = own_namespace.or(config.election.as_ref().map(|one| &*one.namespace));
     let mut registry = Registry {
+        pod: OwnPod::new(&context, namespace.unwrap_or_default(), &identity),
         context: Arc::clone(&context),
         informers,
         allowed_names: config.allowed_names,
-        // The namespace of a kubeconfig or of the Lease may be open to tenants.
-        own_namespace: host
-            .is_none()
-            .then(|| unfenced.host.default_namespace().to_owned()),
+        own_namespace: own_namespace.map(str::to_owned),
         unfenced: unfenced.clone(),
         fence: Arc::clone(&fence),
         secure_port: SecurePort::new(served, access),
@@ -180,10 +181,8 @@ pub async fn run_until(
     let serve = bound.await.map_err(|_| Exit::PartEnded)??;
 
     registry.in_background(|cancel| events::write_queued(unfenced.host, queued_events, cancel));
-    let namespace = registry.own_namespace.as_deref();
-    let namespace = namespace.or(config.election.as_ref().map(|one| &*one.namespace));
     let replica = Replica {
-        pod: OwnPod::new(&context, namespace.unwrap_or_default(), &identity),
+        pod: registry.pod.clone(),
         context,
         fence: Arc::clone(&fence),
         election: election.clone(),
@@ -194,8 +193,8 @@ pub async fn run_until(
     };
     let candidate = config.election.map(|ElectionConfig { namespace, timing }| {
         let clock = Arc::clone(&replica.context.clock);
-        let annotations = registry.parts.lease_annotations.clone();
-        Election::new(lease_client, &namespace, identity, timing, clock, fence).annotating(annotations)
+        let annotations = registry.parts.lease_annotations.subscribe();
+        Election::new(lease_client, &namespace, identity, timing, clock, fence).following(annotations)
     });
     let watches = connections.watches;
     let running = run_parts(replica, candidate, registry, &watches, serve, secure_port);

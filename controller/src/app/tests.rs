@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::config::Config;
 use crate::cache::stores::Cached;
 use crate::controllers::evictionrequest::interceptors::Orders;
-use crate::fixtures::{ReceivedRequest, api_double, failure, registry, typed};
+use crate::fixtures::{ReceivedRequest, api_double, clock_at, context, failure, registry, typed};
 use crate::integrations::bridge;
 use crate::integrations::descheduler::nominations;
 use crate::registry::{Register, Registry};
@@ -84,6 +84,21 @@ async fn a_controller_that_is_off_serves_nothing() {
     );
 }
 
+#[tokio::test]
+async fn the_self_test_needs_the_bridge_and_a_namespace() {
+    let (clients, _) = api_double(empty_list);
+    let loops = |flags: &[&str]| registered(&clients, flags).parts.leading.len();
+    for (bridge, namespace, added) in [(true, "default", 1), (true, "", 0), (false, "default", 0)] {
+        let bridge = format!("--eviction-bridge={bridge}");
+        let test = format!("--eviction-bridge-self-test-namespace={namespace}");
+        assert_eq!(
+            loops(&[&bridge, &test]),
+            loops(&[&bridge]) + added,
+            "{bridge} {test}"
+        );
+    }
+}
+
 impl Cached for ConfigMap {}
 
 #[tokio::test(start_paused = true)]
@@ -93,7 +108,7 @@ async fn an_optional_watch_that_fails_is_reported_and_stops_nothing() {
         let mut registry = registry(&clients);
         // The required kinds are listed, and no informer writes to these stores.
         let stores = crate::fixtures::empty_stores();
-        std::sync::Arc::get_mut(&mut registry.context).unwrap().stores = stores.clone();
+        registry.context = context(stores.clone(), clients.clone(), &clock_at(0));
         let [first, second] = [(); 2].map(|()| registry.watch::<ConfigMap>().store());
         assert_eq!(stores.unsynced(), ["configmaps"], "one watch for both");
 

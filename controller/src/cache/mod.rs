@@ -10,6 +10,7 @@ pub(crate) mod index;
 mod node_groups;
 pub mod node_state;
 pub mod outcomes;
+pub(crate) mod own_pod;
 mod owners;
 mod placement;
 pub mod pod;

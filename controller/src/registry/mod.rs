@@ -20,9 +20,11 @@ pub use self::flags::{GoDuration, InvalidFlag};
 pub use self::secure_port::{ReadyGrace, SecurePort};
 use crate::cache::context::Context;
 use crate::cache::decoding::Decoded;
+use crate::cache::own_pod::OwnPod;
 use crate::cache::stores::{Cached, Informers};
 use crate::runtime::api::{CALL_DEADLINE, Clients};
 use crate::runtime::informer::{Informer, ObjectKey};
+use crate::runtime::leader::LeaseAnnotations;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::recovery::Need;
 use crate::runtime::sync::lock;
@@ -63,6 +65,7 @@ pub struct Registry {
     pub fence: Arc<LeaseFence>,
     /// What is served over HTTPS.
     pub secure_port: SecurePort,
+    pub(crate) pod: OwnPod,
     pub(crate) parts: Parts,
 }
 
@@ -72,9 +75,9 @@ pub(crate) struct Parts {
     /// By the name of their type too, so that watches start in the same order in every build.
     watches: BTreeMap<(&'static str, TypeId), Box<dyn AnyInformer>>,
     shared: Extensions,
-    leading: Vec<Task>,
+    pub(crate) leading: Vec<Task>,
     background: Vec<Task>,
-    pub(crate) lease_annotations: Vec<(String, String)>,
+    pub(crate) lease_annotations: LeaseAnnotations,
 }
 
 impl std::fmt::Debug for Parts {
@@ -136,7 +139,7 @@ impl Registry {
 
     /// Publishes a setting of the leader on its Lease, for other programs. An empty value says that it is off.
     pub fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
-        self.parts.lease_annotations.push((key.into(), value.into()));
+        self.parts.lease_annotations.set(&key.into(), value.into());
     }
 
     /// A queue that is named so in metrics. `is_gone` says of a key whether its object is gone.

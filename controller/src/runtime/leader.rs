@@ -70,6 +70,28 @@ pub enum LeadershipEnd {
     Lost,
 }
 
+/// The annotations that the leader keeps on its Lease. Clones share them.
+///
+/// A change is written by the next renewal. A write of its own would conflict with the renewals, and could cost the Lease.
+#[derive(Debug, Clone, Default)]
+pub struct LeaseAnnotations(watch::Sender<Vec<(String, String)>>);
+
+impl LeaseAnnotations {
+    /// Sets one. An empty value removes it.
+    pub fn set(&self, key: &str, value: String) {
+        self.0.send_modify(|all| {
+            all.retain(|(other, _)| other != key);
+            all.push((key.to_owned(), value));
+        });
+    }
+
+    /// For [`Election::following`].
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<Vec<(String, String)>> {
+        self.0.subscribe()
+    }
+}
+
 /// The last known Lease.
 struct Observed {
     lease: Lease,
@@ -136,13 +158,7 @@ impl Election {
         self.first_wait = self.timing.renew_deadline;
     }
 
-    /// Sets these annotations on the Lease while it holds it. An empty value removes one that an earlier leader has set.
-    #[must_use]
-    pub fn annotating(self, annotations: Vec<(String, String)>) -> Self {
-        self.following(watch::channel(annotations).1)
-    }
-
-    /// The same for annotations that change. Each renewal sets the latest.
+    /// Each renewal sets the latest of these annotations. An empty value removes one, also if an earlier leader has set it.
     #[must_use]
     pub fn following(self, annotations: watch::Receiver<Vec<(String, String)>>) -> Self {
         Self { annotations, ..self }

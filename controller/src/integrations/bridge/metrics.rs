@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
@@ -38,6 +39,7 @@ pub struct BridgeMetrics {
     review_duration: Family<Label, Histogram, fn() -> Histogram>,
     bridge_requests: Family<Label, Counter>,
     evictions: Family<[(&'static str, &'static str); 2], Counter>,
+    unreachable: Gauge,
 }
 
 impl MetricSet for BridgeMetrics {
@@ -61,6 +63,12 @@ impl MetricSet for BridgeMetrics {
                 "Finished evictions through the bridge, by outcome and by why the pod was not surged",
                 Family::default(),
             ),
+            unreachable: registered(
+                to,
+                "eviction_bridge_unreachable",
+                "1 in the leader while its self-test finds that kube-apiserver does not reach the bridge",
+                Gauge::default(),
+            ),
             bridge_requests: registered(
                 to,
                 "eviction_bridge_requests",
@@ -81,6 +89,11 @@ impl BridgeMetrics {
         self.review_duration
             .get_or_create(&[("outcome", outcome.to_owned())])
             .observe(took.as_secs_f64());
+    }
+
+    /// Shows the result of the self-test.
+    pub fn set_unreachable(&self, is_unreachable: bool) {
+        self.unreachable.set(is_unreachable.into());
     }
 
     /// Counts a pod that has left.

@@ -14,7 +14,7 @@
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
 //! | write, beyond the end of the review | [`requests`], the [`record`] on the node, the [`log`] |
 //! | while the server is away | remove the [`marks`] that hold Karpenter |
-//! | in the leader | [`upkeep`] of requests while their drain lasts, [`outcomes`] |
+//! | in the leader | [`upkeep`] of requests while their drain lasts, [`outcomes`], the [`self_test`] |
 //!
 //! It is a validating webhook, served by every replica. What it cannot decide it answers with an error, and the
 //! `failurePolicy` of the webhook says what then happens: as shipped, evictions go on as without the bridge.
@@ -39,6 +39,7 @@ mod replicas;
 mod requests;
 mod retries;
 mod review;
+mod self_test;
 mod server;
 mod siblings;
 mod upkeep;
@@ -50,7 +51,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, EvictionRequest,
 };
-use drydock_drain::hints::BRIDGE_PROBE_POD;
+use drydock_drain::hints::{BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_drain::history::Outcome;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::request_labels::BRIDGE_MANAGER;
@@ -204,11 +205,14 @@ impl Bridge {
         if !self.context.stores.unsynced().is_empty() {
             return Err(Failure::NotReady);
         }
-        if review.is_dry_run && review.pod == BRIDGE_PROBE_POD {
-            return Ok((Pass::Absent.outcome(), Answer::Probed));
-        }
+        let is_probe = review.is_dry_run && review.pod == BRIDGE_PROBE_POD;
         if self.server.is_own_user(&review.user) {
-            return Ok(allow(Pass::Own));
+            // The leader's probe is allowed, since kube-apiserver counts each rejection in a metric that users alert on.
+            let warning = is_probe.then(|| BRIDGE_PROBE_REPLY.to_owned());
+            return Ok((Pass::Own.outcome(), Answer::Allow { warning }));
+        }
+        if is_probe {
+            return Ok((Pass::Absent.outcome(), Answer::Probed));
         }
         if !review.has_valid_names() {
             return Ok(allow(Pass::Absent));

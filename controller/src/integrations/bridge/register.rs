@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drydock_drain::node_drain::{DEADLINE_ANNOTATION, DeadlineSetting, is_being_drained};
+use drydock_machinery::names::dns_label_errors;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -13,7 +15,9 @@ use super::leaderless::Leaderless;
 use super::metrics::BridgeMetrics;
 use super::record::is_recorded;
 use super::server::PROBE_INTERVAL;
-use super::{Bridge, Mode, OWN_PODS_PATH, Options, PARTY, PATH, READY_GRACE, outcomes, record, upkeep};
+use super::{
+    Bridge, Mode, OWN_PODS_PATH, Options, PARTY, PATH, READY_GRACE, outcomes, record, self_test, upkeep,
+};
 use crate::controllers::nodemaintenance::own_pods::exemptions;
 use crate::integrations::lookup::Lookup;
 use crate::integrations::temporary_requests::register::{check_lifetime, register_party};
@@ -23,7 +27,6 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 /// The flags.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-#[expect(clippy::struct_field_names, reason = "they name the flags")]
 pub struct Flags {
     /// Serve the validating webhook /admit/evictions, which turns evictions by kubectl drain, the descheduler and autoscalers into EvictionRequests.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -77,6 +80,22 @@ pub struct Flags {
         value_name = "DURATION"
     )]
     eviction_bridge_descheduler_lifetime: GoDuration,
+    /// A namespace that the bridge's webhook selects. Every five minutes the leader sends a dry run of an eviction there, to test
+    /// whether kube-apiserver reaches the bridge. Off when empty, or without --eviction-bridge.
+    #[arg(
+        long,
+        env = "DRYDOCK_EVICTION_BRIDGE_SELF_TEST_NAMESPACE",
+        value_name = "NAMESPACE"
+    )]
+    eviction_bridge_self_test_namespace: Option<String>,
+    /// For tests, which cannot wait five minutes for a probe.
+    #[arg(
+        long,
+        env = "DRYDOCK_DEBUG_SELF_TEST_INTERVAL",
+        default_value = "5m",
+        hide = true
+    )]
+    debug_self_test_interval: GoDuration,
 }
 
 impl Register for Flags {
@@ -93,6 +112,18 @@ impl Register for Flags {
             return Err(InvalidFlag::new(
                 "eviction-bridge-deadline",
                 "must be positive; leave it out for no deadline",
+            ));
+        }
+        if let Some(namespace) = self.self_test_namespace()
+            && !dns_label_errors(namespace).is_empty()
+        {
+            let message = format!("{namespace:?} is not the name of a namespace");
+            return Err(InvalidFlag::new("eviction-bridge-self-test-namespace", message));
+        }
+        if self.debug_self_test_interval.0 < Duration::from_secs(1) {
+            return Err(InvalidFlag::new(
+                "debug-self-test-interval",
+                "must be at least 1s",
             ));
         }
         let has_authority = self.eviction_bridge_client_ca_file.is_some();
@@ -123,6 +154,12 @@ impl Register for Flags {
             DEADLINE_ANNOTATION,
             deadline.map(|it| it.to_string()).unwrap_or_default(),
         );
+        let namespace = self.self_test_namespace().filter(|_| self.eviction_bridge);
+        self_test::register(
+            registry,
+            namespace.map(str::to_owned),
+            self.debug_self_test_interval.0,
+        );
         let bridge = self.eviction_bridge.then(|| self.serve(registry));
         super::checks::register(registry);
         upkeep::register(registry, bridge);
@@ -130,6 +167,11 @@ impl Register for Flags {
 }
 
 impl Flags {
+    fn self_test_namespace(&self) -> Option<&str> {
+        let namespace = self.eviction_bridge_self_test_namespace.as_deref();
+        namespace.filter(|namespace| !namespace.is_empty())
+    }
+
     fn serve(self, registry: &mut Registry) -> Arc<Bridge> {
         let mode = self.eviction_bridge_mode;
         let client_authority = self.eviction_bridge_client_ca_file;

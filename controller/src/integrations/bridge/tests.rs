@@ -156,6 +156,22 @@ async fn evictions_of_pods_without_interceptors_pass_without_a_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_probe_of_the_leader_is_allowed_with_a_warning_and_that_of_doctor_is_rejected() {
+    let (bridge, _, _) = bridge(empty_stores(), answers);
+    bridge.server.probe().await;
+    let warning = Some(BRIDGE_PROBE_REPLY.to_owned());
+    for (user, is_dry_run, expected) in [
+        (OWN, true, Answer::Allow { warning }),
+        (OWN, false, Answer::Allow { warning: None }),
+        ("admin", true, Answer::Probed),
+    ] {
+        let probe = json!({"name": BRIDGE_PROBE_POD, "dryRun": is_dry_run, "userInfo": {"username": user}});
+        let (_, answer) = bridge.ask(&review(&json!({"request": probe}))).await.unwrap();
+        assert_eq!(answer, expected, "{probe}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn evictions_of_intercepted_pods_become_requests() {
     let (bridge, received, _) = bridge(stores(&intercepted(), None), answers);
     let (outcome, answer) = bridge.ask(&review(&json!({}))).await.unwrap();

@@ -155,17 +155,17 @@ async fn advance(seconds: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_setting_that_is_off_is_removed_from_the_lease() {
-    let api = LeaseApi::new();
-    for (value, expected) in [("on", 1), ("", 0)] {
-        let mut leader = api
-            .candidate("a")
-            .annotating(vec![("setting".to_owned(), value.to_owned())]);
-        assert_eq!(leader.try_acquire_or_renew().await.unwrap(), Leadership::Leading);
-        assert_eq!(
-            api.stored().metadata.annotations.unwrap_or_default().len(),
-            expected
-        );
+async fn renewals_keep_the_latest_annotations_on_the_lease() {
+    let (api, annotations) = (LeaseApi::new(), LeaseAnnotations::default());
+    let mut leader = api.candidate("a").following(annotations.subscribe());
+    assert_eq!(leader.try_acquire_or_renew().await.unwrap(), Leadership::Leading);
+    for (value, expected) in [("on", Some("on")), ("other", Some("other")), ("", None)] {
+        annotations.set("setting", value.to_owned());
+        for _ in 0..2 {
+            assert!(leader.renew(|| true, &mut 0).await.unwrap());
+            let stored = api.stored().metadata.annotations.unwrap_or_default();
+            assert_eq!(stored.get("setting").map(String::as_str), expected);
+        }
     }
 }
 

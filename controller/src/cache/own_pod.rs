@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Api;
 use tokio::time::{sleep, timeout};
 
@@ -15,24 +16,43 @@ const PROPAGATION: Duration = Duration::from_secs(7);
 /// How long a replica serves after it has turned unready in order to exit.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(45);
 /// The part of that which is kept for the reviews in flight.
-pub(super) const LAST_REVIEWS: Duration = Duration::from_secs(2);
+pub(crate) const LAST_REVIEWS: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_secs(1);
 
 /// Where the pod is, if the process has one.
 #[derive(Debug, Clone)]
-pub(super) struct OwnPod {
+pub(crate) struct OwnPod {
     context: Arc<Context>,
     namespace: String,
     name: String,
+    identity: String,
 }
 
 impl OwnPod {
     /// An identity has the pod's name before its first `_`.
-    pub(super) fn new(context: &Arc<Context>, namespace: &str, identity: &str) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, namespace: &str, identity: &str) -> Self {
         Self {
             context: Arc::clone(context),
             namespace: namespace.to_owned(),
             name: identity.split('_').next().unwrap_or_default().to_owned(),
+            identity: identity.to_owned(),
+        }
+    }
+
+    /// The name of this process as a holder of the Lease.
+    pub(crate) fn identity(&self) -> &str {
+        &self.identity
+    }
+
+    /// For an Event about this process.
+    pub(crate) fn reference(&self) -> ObjectReference {
+        ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Pod".to_owned()),
+            namespace: Some(self.namespace.clone()).filter(|namespace| !namespace.is_empty()),
+            name: Some(self.name.clone()),
+            uid: self.cached().map(|pod| pod.uid().to_owned()),
+            ..ObjectReference::default()
         }
     }
 
@@ -40,17 +60,23 @@ impl OwnPod {
         self.context.stores.pods.get(&self.namespace, &self.name)
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.cached().is_some()
     }
 
     /// True already during the preStop hook, before SIGTERM.
-    pub(super) fn is_terminating(&self) -> bool {
+    pub(crate) fn is_terminating(&self) -> bool {
         self.cached().is_some_and(|pod| pod.is_terminating())
     }
 
+    /// Whether the pod is ready and not terminating. True for a process without a pod.
+    pub(crate) fn is_in_service(&self) -> bool {
+        self.cached()
+            .is_none_or(|pod| pod.is_ready() && !pod.is_terminating())
+    }
+
     /// Waits until no new connection comes to this process, which has turned unready.
-    pub(super) async fn until_out_of_service(&self) {
+    pub(crate) async fn until_out_of_service(&self) {
         if !self.exists() {
             return;
         }

@@ -1,0 +1,238 @@
+//! The leader's test of whether kube-apiserver reaches the bridge. The webhook fails open, so otherwise only a harmed drain would
+//! show that it does not.
+//!
+//! The probe is a dry run of the eviction of a pod that does not exist. The result is only reported: no drain and no readiness
+//! probe depends on it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY, DOCTOR};
+use drydock_drain::self_test::{BridgeFailure, FAILURE_ANNOTATION};
+use http::header::WARNING;
+use http::{HeaderMap, StatusCode};
+use kube::api::PostParams;
+use kube::client::Body;
+use kube::{Api, Client};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::metrics::BridgeMetrics;
+use crate::cache::context::Context;
+use crate::cache::own_pod::OwnPod;
+use crate::cache::pod::Pod;
+use crate::registry::{ReadyGrace, Registry};
+use crate::runtime::api::{error_status, write};
+use crate::runtime::events::EventContent;
+use crate::runtime::leader::LeaseAnnotations;
+use crate::runtime::lease_fence::LeaseFence;
+
+/// After how many failures in a row the bridge counts as unreachable.
+const MAX_FAILURES: u8 = 3;
+/// How many probes an interval has after a failure: one in 30 s.
+const RETRIES_PER_INTERVAL: u32 = 10;
+/// How often in an interval the leader looks at its own readiness: every 2 s.
+const POLLS_PER_INTERVAL: u32 = 150;
+/// No pod has this UID, so the probe could evict none even if it were no dry run.
+const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
+
+/// What the response to a probe shows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Probed {
+    Reached,
+    /// kube-apiserver went on to look for the pod without a reply of the bridge.
+    Bypassed,
+    /// Nothing, for this reason.
+    Unknown(String),
+}
+
+impl Probed {
+    fn of(code: StatusCode, headers: &HeaderMap, body: &[u8]) -> Self {
+        let status = error_status(code.as_u16(), body, None);
+        let details = status.details.as_ref();
+        let mut warnings = headers
+            .get_all(WARNING)
+            .iter()
+            .filter_map(|one| one.to_str().ok());
+        // A replica of an older release rejects the probe, as it does that of `doctor`.
+        let mut causes = details.into_iter().flat_map(|details| &details.causes);
+        if warnings.any(|warning| warning.contains(BRIDGE_PROBE_REPLY))
+            || causes.any(|cause| cause.reason == BRIDGE_PROBE_CAUSE)
+            || status.message.contains(BRIDGE_PROBE_REPLY)
+        {
+            return Self::Reached;
+        }
+        // A namespace that does not exist is a 404 too, before any webhook is called.
+        let lacks_pod = details.is_some_and(|one| one.kind == "pods" && one.name == BRIDGE_PROBE_POD);
+        if code == StatusCode::NOT_FOUND && lacks_pod {
+            Self::Bypassed
+        } else {
+            Self::Unknown(format!("{} ({})", status.message, status.code))
+        }
+    }
+}
+
+/// When the leader probes, and what it concludes. Time is an argument.
+#[derive(Debug)]
+struct Schedule {
+    interval: Duration,
+    /// `None` while this replica is not ready.
+    next: Option<Instant>,
+    /// The failures since the last success. An unknown result neither counts nor ends the row.
+    failures: u8,
+}
+
+impl Schedule {
+    const fn new(interval: Duration) -> Self {
+        Self {
+            interval,
+            next: None,
+            failures: 0,
+        }
+    }
+
+    /// The first probe waits for a whole interval of readiness. kube-apiserver counts each probe that it cannot deliver as a
+    /// fail-open, which raises an alert, and after a start or a change of leader the Service and its certificate may still be settling.
+    fn is_due(&mut self, is_ready: bool, now: Instant) -> bool {
+        self.next = is_ready.then(|| self.next.unwrap_or(now + self.interval));
+        self.next.is_some_and(|next| next <= now)
+    }
+
+    fn record(&mut self, probed: &Probed, now: Instant) {
+        self.failures = match probed {
+            Probed::Reached => 0,
+            Probed::Bypassed => self.failures.saturating_add(1),
+            Probed::Unknown(_) => self.failures,
+        };
+        let per_interval = if self.failures == 0 {
+            1
+        } else {
+            RETRIES_PER_INTERVAL
+        };
+        self.next = Some(now + self.interval / per_interval);
+    }
+
+    const fn is_failing(&self) -> bool {
+        self.failures >= MAX_FAILURES
+    }
+}
+
+struct SelfTest {
+    context: Arc<Context>,
+    /// A namespace that the webhook selects.
+    namespace: String,
+    pod: OwnPod,
+    fence: Arc<LeaseFence>,
+    grace: ReadyGrace,
+    annotations: LeaseAnnotations,
+}
+
+/// Runs the test in the leader, if it has a namespace. Either way, a new leader removes the note of its predecessor.
+pub(super) fn register(registry: &mut Registry, namespace: Option<String>, interval: Duration) {
+    registry.lease_annotation(FAILURE_ANNOTATION, "");
+    let Some(namespace) = namespace else { return };
+    let test = SelfTest {
+        context: Arc::clone(&registry.context),
+        namespace,
+        pod: registry.pod.clone(),
+        fence: Arc::clone(&registry.fence),
+        grace: registry.secure_port.ready_grace.clone(),
+        annotations: registry.parts.lease_annotations.clone(),
+    };
+    registry.while_leading(move |cancel| async move {
+        cancel.run_until_cancelled(Box::pin(test.run(interval))).await;
+        // A former leader may serve its metrics for minutes.
+        test.context.metrics.of::<BridgeMetrics>().set_unreachable(false);
+    });
+}
+
+impl SelfTest {
+    /// Probes for ever.
+    async fn run(&self, interval: Duration) {
+        let (mut schedule, mut failure) = (Schedule::new(interval), None);
+        loop {
+            if schedule.is_due(self.is_ready(), Instant::now()) {
+                let probed = probe(&self.context.clients.host, &self.namespace).await;
+                if let Probed::Unknown(cause) = &probed {
+                    let namespace = self.namespace.as_str();
+                    tracing::warn!(
+                        namespace,
+                        cause,
+                        "the self-test of the eviction bridge has no result"
+                    );
+                }
+                schedule.record(&probed, Instant::now());
+                self.report(schedule.is_failing(), &mut failure);
+            }
+            sleep(interval / POLLS_PER_INTERVAL).await;
+        }
+    }
+
+    /// Whether this replica leads, is ready, and is not terminating.
+    fn is_ready(&self) -> bool {
+        let (stores, grace) = (&self.context.stores, &self.grace);
+        self.fence.is_open()
+            && self.pod.is_in_service()
+            && stores.not_serving(grace.get(), grace.is_server_down()).is_none()
+    }
+
+    fn report(&self, is_failing: bool, noted: &mut Option<BridgeFailure>) {
+        if is_failing {
+            let is_new = noted.is_none();
+            let failure = noted.get_or_insert_with(|| BridgeFailure {
+                leader: self.pod.identity().to_owned(),
+                namespace: self.namespace.clone(),
+                since: self.context.clock.now(),
+            });
+            let cause = format!(
+                "{failure} Drains by other programs get no surge or hooks. Either kube-apiserver cannot call the webhook, or \
+                 the webhook's configuration is missing, out of date, or excludes that namespace. Run {DOCTOR}."
+            );
+            if is_new {
+                tracing::error!(cause, "the self-test of the eviction bridge has failed");
+            }
+            // The recorder repeats it once an hour, which is when Kubernetes deletes an Event.
+            let warning = EventContent::warning("BridgeUnreachable", "SelfTest", cause);
+            self.context.events.publish(&self.pod.reference(), warning);
+        } else if noted.take().is_some() {
+            tracing::info!("the self-test of the eviction bridge has passed again");
+        }
+        let note = noted.as_ref().map(BridgeFailure::to_annotation);
+        self.annotations.set(FAILURE_ANNOTATION, note.unwrap_or_default());
+        self.context
+            .metrics
+            .of::<BridgeMetrics>()
+            .set_unreachable(is_failing);
+    }
+}
+
+async fn probe(host: &Client, namespace: &str) -> Probed {
+    let pods = Api::<Pod>::namespaced(host.clone(), namespace);
+    let eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD},
+        "deleteOptions": {"preconditions": {"uid": NO_UID}},
+    });
+    // The webhook's condition sees only a dry run that the query asks for.
+    let dry_run = PostParams {
+        dry_run: true,
+        field_manager: None,
+    };
+    let sent = write(&pods, async {
+        let request = kube::core::Request::new(pods.resource_url())
+            .create_subresource(
+                "eviction",
+                BRIDGE_PROBE_POD,
+                &dry_run,
+                eviction.to_string().into_bytes(),
+            )
+            .map_err(kube::Error::BuildRequest)?;
+        let (head, body) = host.send(request.map(Body::from)).await?.into_parts();
+        let body = body.collect_bytes().await?;
+        Ok(Probed::of(head.status, &head.headers, &body))
+    });
+    let sent = Box::pin(sent).await;
+    sent.unwrap_or_else(|error| Probed::Unknown(error.cause().unwrap_or_else(|| error.to_string())))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,82 @@
+//! The note that the leader puts on its Lease while its self-test of the eviction bridge fails.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use serde::{Deserialize, Serialize};
+
+use crate::names::word;
+
+/// The annotation of the controllers' Lease. Its value is a [`BridgeFailure`] in JSON.
+pub const FAILURE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-unreachable";
+
+/// The leader's finding that evictions bypass the bridge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BridgeFailure {
+    /// The `holderIdentity` of the leader that has tested.
+    pub leader: String,
+    /// The namespace of its probes.
+    pub namespace: String,
+    /// When the leader took the bridge for unreachable.
+    pub since: Timestamp,
+}
+
+impl BridgeFailure {
+    /// The note of the Lease's holder. A leader of release 0.9 keeps the note of its predecessor, which says nothing about the present.
+    #[must_use]
+    pub fn of(lease: &Lease) -> Option<Self> {
+        let note = lease.metadata.annotations.as_ref()?.get(FAILURE_ANNOTATION)?;
+        let failure: Self = serde_json::from_str(note).ok()?;
+        (lease.spec.as_ref()?.holder_identity.as_ref()? == &failure.leader).then_some(failure)
+    }
+
+    /// The value of the annotation.
+    #[must_use]
+    pub fn to_annotation(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+/// One sentence.
+impl fmt::Display for BridgeFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "The controller's self-test has failed since {:.0}: kube-apiserver does not reach the eviction bridge for \
+             evictions in the namespace {}.",
+            self.since,
+            word(&self.namespace)
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_the_note_of_the_holder_counts() {
+        let failure = BridgeFailure {
+            leader: "a".to_owned(),
+            namespace: "default".to_owned(),
+            since: Timestamp::UNIX_EPOCH,
+        };
+        let note = failure.to_annotation();
+        let newer = r#"{"leader": "a", "namespace": "default", "since": "1970-01-01T00:00:00Z", "more": 1}"#;
+        for (holder, note, counts) in [
+            (Some("a"), note.as_str(), true),
+            (Some("a"), newer, true),
+            (Some("b"), note.as_str(), false),
+            (Some(""), note.as_str(), false),
+            (None, note.as_str(), false),
+            (Some("a"), "a", false),
+        ] {
+            let lease = json!({"metadata": {"annotations": {FAILURE_ANNOTATION: note}}, "spec": {"holderIdentity": holder}});
+            let found = BridgeFailure::of(&from_value(lease).unwrap());
+            assert_eq!(found.as_ref(), counts.then_some(&failure), "{holder:?} {note}");
+        }
+    }
+}
