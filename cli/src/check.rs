@@ -1,12 +1,16 @@
 //! The prediction of an upgrade, and its summary for the terminal and the web page.
 
+mod bridge;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_drain::preflight::check::{Drainer, Effect, NEVER_BEGUN, Outcome, Upgrade, Workload};
 use drydock_drain::preflight::{Check, Severity};
+use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
+pub(crate) use self::bridge::Installation;
 use crate::output::{abridged, by_namespace, counted};
 use crate::table::table;
 use crate::terminal::{Colour, Meaning, printable, wrap, wrap_with};
@@ -34,18 +38,6 @@ const ONLY_WITHOUT: Case = (true, false);
 const EITHER_WAY: Case = (true, true);
 const ONLY_WITH: Case = (false, true);
 
-/// Whether the cluster has Drydock, and whether plain evictions wait for it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) enum Installation {
-    #[default]
-    NotInstalled,
-    /// Without a working eviction bridge.
-    Installed,
-    Bridged,
-    /// It is installed, and the user may not read whether it has the bridge.
-    Unknown,
-}
-
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Forecast {
@@ -53,6 +45,9 @@ pub(crate) struct Forecast {
     /// The namespaces of workloads that the bridge leaves out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unbridged_namespaces: BTreeSet<String>,
+    /// The leader's finding that kube-apiserver does not reach the bridge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bridge_failure: Option<BridgeFailure>,
     #[serde(flatten)]
     pub(crate) upgrade: Upgrade,
     /// What could not be read.
@@ -87,7 +82,7 @@ struct Section {
     title: String,
     outcome: Outcome,
     groups: Vec<Group>,
-    advice: Vec<&'static str>,
+    advice: Vec<String>,
 }
 
 /// The workloads with one cause.
@@ -132,8 +127,11 @@ impl Forecast {
             };
             one.with == with && one.outcome == outcome && !one.is_accepted && !is_own_outage(one)
         });
+        let exclusion =
+            bridge::exclusion(&self.unbridged_namespaces, &members).filter(|_| detail != Detail::Rollout);
+        let advice = advice(&members, detail).into_iter().map(str::to_owned);
         Section {
-            advice: advice(&members, detail),
+            advice: advice.chain(exclusion).collect(),
             ..section(title, outcome, members, detail)
         }
     }
@@ -162,7 +160,7 @@ impl Forecast {
         let title = "Drydock's own pods that restart (counted above)".to_owned();
         Section {
             advice: vec![
-                "Applications keep running meanwhile. To keep Drydock's API up, see docs/install/high-availability.md.",
+                "Applications keep running meanwhile. To keep Drydock's API up, see docs/install/high-availability.md.".to_owned(),
             ],
             ..section(title, Outcome::Unharmed, members, detail)
         }
@@ -217,7 +215,7 @@ impl Forecast {
         for section in &mut sections {
             section
                 .advice
-                .retain(|text| *text != NEVER_BEGUN || said.insert(*text));
+                .retain(|text| text != NEVER_BEGUN || said.insert(text.clone()));
         }
         Summary {
             heading: self.heading(detail),
@@ -233,26 +231,11 @@ impl Forecast {
             0 => String::new(),
             count => format!(", each replaced, with {}", counted(count, "spare node")),
         };
-        let installation = match self.installation {
-            _ if detail == Detail::Rollout => String::new(),
-            Installation::NotInstalled => {
-                " Drydock is not installed; its column assumes recommended.yaml.".to_owned()
-            }
-            Installation::Installed => {
-                " Drydock is installed, but kubectl drain and autoscalers drain without it: its eviction bridge is off or down.".to_owned()
-            }
-            Installation::Unknown => {
-                " Drydock is installed; it is unknown whether kubectl drain and autoscalers wait for it.".to_owned()
-            }
-            Installation::Bridged => {
-                let except: Vec<_> = self.unbridged_namespaces.iter().cloned().collect();
-                let except = if except.is_empty() {
-                    String::new()
-                } else {
-                    format!(", except in {}", abridged(&except))
-                };
-                format!(" Drydock is installed, and kubectl drain and autoscalers wait for it{except}.")
-            }
+        let installation = if detail == Detail::Rollout {
+            String::new()
+        } else {
+            let (excluded, failure) = (&self.unbridged_namespaces, self.bridge_failure.as_ref());
+            format!(" {}", self.installation.describe(excluded, failure))
         };
         let nodes = counted(upgrade.nodes, "node");
         let workloads = counted(upgrade.workloads.len(), "workload");

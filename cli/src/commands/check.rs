@@ -254,6 +254,7 @@ async fn forecast(
     let mut read = Partial::new(session);
     let (facts, installation, bridge) = Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
     let unbridged_namespaces = bridge.iter().flat_map(|bridge| bridge.left_out.clone()).collect();
+    let bridge_failure = bridge.as_ref().and_then(|bridge| bridge.failure.clone());
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
     let mut upgrade = predict(&facts, &scope.scenario, session.cluster_time(clock));
     let effects = upgrade.workloads.iter_mut().flat_map(|one| &mut one.findings);
@@ -264,6 +265,7 @@ async fn forecast(
     let forecast = Forecast {
         installation,
         unbridged_namespaces,
+        bridge_failure,
         upgrade,
         not_checked: read.unread,
         absent_kinds: None,
@@ -328,8 +330,8 @@ async fn read_installation(
     match session.discovery().await {
         Err(Error::NotInstalled) => {
             let bridge = Bridge {
-                left_out: BTreeSet::new(),
                 deadline: Some(deadline),
+                ..Bridge::default()
             };
             return Ok((Installation::NotInstalled, Some(bridge)));
         }
@@ -352,8 +354,16 @@ async fn read_installation(
             let bridge = Bridge {
                 left_out: left_out.map(str::to_owned).collect(),
                 deadline: installation::bridge_deadline(session).await,
+                failure: None,
             };
             (Installation::Bridged, Some(bridge))
+        }
+        installation::Bridge::Unreachable(failure) => {
+            let bridge = Bridge {
+                failure: Some(failure),
+                ..Bridge::default()
+            };
+            (Installation::Installed, Some(bridge))
         }
         installation::Bridge::On(_) | installation::Bridge::Off => (Installation::Installed, None),
         installation::Bridge::Unknown => (Installation::Unknown, None),

@@ -1,6 +1,7 @@
 //! Finds Drydock in the cluster, with the host's API alone.
 
 use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
+use drydock_drain::self_test::BridgeFailure;
 use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
@@ -73,10 +74,12 @@ pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dy
     }
     // Its flags may move the Lease, or turn it off.
     let pods = controller_pods(session, namespace).await.unwrap_or_default();
-    let moved = pods
-        .iter()
-        .find_map(|pod| components::flag(pod, "--leader-elect-resource-namespace"));
-    judge(moved.unwrap_or(namespace), &pods).await
+    judge(lease_namespace(&pods, namespace), &pods).await
+}
+
+fn lease_namespace<'a>(controllers: &'a [Pod], own: &'a str) -> &'a str {
+    let moved = |pod| components::flag(pod, "--leader-elect-resource-namespace");
+    controllers.iter().find_map(moved).unwrap_or(own)
 }
 
 async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>, Error> {
@@ -91,10 +94,12 @@ pub(super) enum Bridge {
     Off,
     /// They wait for Drydock in the namespaces that this selects.
     On(Selector),
+    /// They bypass Drydock, as the leader's self-test has found.
+    Unreachable(BridgeFailure),
     Unknown,
 }
 
-/// By the bridge's webhook, which few may read, and by the flags of the controller's pods.
+/// By the bridge's webhook, which few may read, by the flags of the controller's pods, and by the leader's self-test.
 pub(super) async fn bridge(session: &Session) -> Bridge {
     let own = service(session).await.ok().flatten();
     let own = own.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);
@@ -104,6 +109,9 @@ pub(super) async fn bridge(session: &Session) -> Bridge {
         .any(|pod| pod_fields::is_ready(pod) && components::flag(pod, "--eviction-bridge") == Some("true"));
     if !pods.is_empty() && !is_served {
         return Bridge::Off;
+    }
+    if let Some(failure) = bridge_failure(session, lease_namespace(&pods, &own)).await {
+        return Bridge::Unreachable(failure);
     }
     let namespaces = match session
         .find::<ValidatingWebhookConfiguration>(None, WEBHOOK)
@@ -125,6 +133,11 @@ pub(super) async fn bridge(session: &Session) -> Bridge {
         Err(_) => return Bridge::Unknown,
     };
     Selector::try_from(&namespaces).map_or(Bridge::Unknown, Bridge::On)
+}
+
+/// The failure of the leader's self-test, if its Lease in this namespace can be read and has that note.
+pub(super) async fn bridge_failure(session: &Session, namespace: &str) -> Option<BridgeFailure> {
+    BridgeFailure::of(&lease(session, namespace).await.ok()??)
 }
 
 /// A printable line for each of the nodes that another program drains.

@@ -64,10 +64,10 @@ impl<'a> Effects<'a> {
 
     /// Adds what happens to pods that are tied to their nodes, if the upgrade replaces those.
     pub(super) fn add_replaced_nodes(&mut self, tied: &Tied<'_>) {
-        let left_out = self.scenario.bridge.as_ref().map(|bridge| &bridge.left_out);
+        let bridge = self.scenario.bridge.as_ref();
         for packed in &tied.pods {
             let pod = &packed.unpack().pod;
-            let is_bridged = left_out.is_none_or(|names| !names.contains(pod_fields::namespace(pod)));
+            let is_bridged = bridge.is_none_or(|bridge| bridge.protects(pod));
             let group_limit = self.group_limits.get(&key(pod)).copied().filter(|_| is_bridged);
             self.add(Columns {
                 plain: tied.judge(self.cluster, pod, None),

@@ -21,6 +21,7 @@ use crate::checks::Check;
 use crate::karpenter::{self, DO_NOT_DISRUPT};
 use crate::node_drain::drainers::ClosedBudgets;
 use crate::node_drain::{DeadlineSetting, upgrader_of};
+use crate::self_test::BridgeFailure;
 use crate::surge::{annotation, scaled};
 use crate::{pod_fields, pods, role, times};
 
@@ -35,6 +36,8 @@ pub struct Bridge {
     pub left_out: BTreeSet<String>,
     /// The chart's `bridge.deadline`.
     pub deadline: Option<DeadlineSetting>,
+    /// Set while kube-apiserver does not reach it, so that evictions pass it in every namespace.
+    pub failure: Option<BridgeFailure>,
 }
 
 /// The findings of one node's drain, without Drydock and with it.
@@ -48,6 +51,11 @@ fn id(pod: &Pod) -> *const Pod {
 }
 
 impl Bridge {
+    /// Whether the pod's eviction waits for Drydock.
+    pub(super) fn protects(&self, pod: &Pod) -> bool {
+        self.failure.is_none() && !self.left_out.contains(pod_fields::namespace(pod))
+    }
+
     pub(super) fn deadline_on(&self, node: &Node) -> Option<SignedDuration> {
         self.deadline?.for_upgrade_of(node)
     }
@@ -60,7 +68,7 @@ impl Bridge {
         steps: &[Step<'_>],
         columns: &mut Columns<'_>,
     ) {
-        let is_left_out = |pod: &Pod| self.left_out.contains(pod_fields::namespace(pod));
+        let is_left_out = |pod: &Pod| !self.protects(pod);
         let node = drain.nodes.first().and_then(|name| cluster.capacity.node(name));
         let upgrader = node.and_then(upgrader_of);
         if let Some(upgrader) = upgrader {

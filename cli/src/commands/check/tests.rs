@@ -11,6 +11,7 @@ use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::error::ExitStatus;
 use crate::{golden, mock};
 
+mod bridge;
 mod own_pods;
 
 /// The objects of a cluster, by resource.

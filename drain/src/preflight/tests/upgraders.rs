@@ -19,6 +19,7 @@ fn bridged(left_out: &[&str], deadline: DeadlineSetting) -> Scenario {
     let bridge = Bridge {
         left_out: left_out.iter().map(ToString::to_string).collect(),
         deadline: Some(deadline),
+        failure: None,
     };
     Scenario {
         bridge: Some(bridge),

@@ -1,0 +1,64 @@
+//! What the summary says about the installation and its eviction bridge.
+
+use std::collections::BTreeSet;
+
+use drydock_drain::hints::DOCTOR;
+use drydock_drain::preflight::check::{Effect, Workload};
+use drydock_drain::self_test::BridgeFailure;
+use serde::Serialize;
+
+use crate::output::abridged;
+
+/// Whether the cluster has Drydock, and whether plain evictions wait for it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(crate) enum Installation {
+    #[default]
+    NotInstalled,
+    /// Without a working eviction bridge.
+    Installed,
+    Bridged,
+    /// It is installed, and the user may not read whether it has the bridge.
+    Unknown,
+}
+
+impl Installation {
+    /// The sentences for the heading.
+    pub(super) fn describe(self, excluded: &BTreeSet<String>, failure: Option<&BridgeFailure>) -> String {
+        const BYPASSED: &str = "Drydock is installed, but kubectl drain and autoscalers drain without it";
+        const BRIDGED: &str = "Drydock is installed, and kubectl drain and autoscalers wait for it";
+        match (self, failure) {
+            (_, Some(failure)) => format!("{BYPASSED}. {failure} Find the cause with {DOCTOR}."),
+            (Self::NotInstalled, _) => {
+                "Drydock is not installed; its column assumes recommended.yaml.".to_owned()
+            }
+            (Self::Installed, _) => format!("{BYPASSED}: its eviction bridge is off or down."),
+            (Self::Unknown, _) => {
+                "Drydock is installed; it is unknown whether kubectl drain and autoscalers wait for it."
+                    .to_owned()
+            }
+            (Self::Bridged, _) if excluded.is_empty() => format!("{BRIDGED}."),
+            (Self::Bridged, _) => {
+                let excluded: Vec<_> = excluded.iter().cloned().collect();
+                format!(
+                    "{BRIDGED}, except in {}, which its eviction bridge excludes.",
+                    abridged(&excluded)
+                )
+            }
+        }
+    }
+}
+
+/// Why Drydock does not help these workloads, if the bridge excludes some of their namespaces.
+pub(super) fn exclusion(excluded: &BTreeSet<String>, members: &[(&Workload, &Effect)]) -> Option<String> {
+    // The bridge must exclude Drydock's own namespace.
+    let of_others = members.iter().filter(|(_, effect)| !effect.is_of_drydock);
+    let namespaces: BTreeSet<String> = of_others.map(|(one, _)| one.namespace.clone()).collect();
+    let excluded: Vec<_> = namespaces.intersection(excluded).cloned().collect();
+    (!excluded.is_empty()).then(|| {
+        format!(
+            "The eviction bridge excludes {}, so kubectl drain and autoscalers get no surge or hooks there. See the \
+             namespaceSelector of its webhook (Helm: bridge.excludedNamespaces).",
+            abridged(&excluded)
+        )
+    })
+}

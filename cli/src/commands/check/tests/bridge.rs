@@ -1,0 +1,82 @@
+//! A bridge that is installed, and still does not protect a workload.
+
+use drydock_drain::preflight::check::Outcome;
+use drydock_drain::self_test::FAILURE_ANNOTATION;
+
+use super::*;
+
+const WEBHOOK: &str =
+    "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
+const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/drydock-system/leases/drydock-controller";
+
+/// A single replica in `shop` that a surge would save, and a bridge that excludes one namespace.
+fn bridged(excluded: &str) -> Objects {
+    let mut objects = three_nodes();
+    let except =
+        json!({"matchExpressions": [{"key": NAMESPACE_LABEL, "operator": "NotIn", "values": [excluded]}]});
+    objects.0[DRYDOCK] = json!({"resources": []});
+    objects.0[WEBHOOK] = json!({"webhooks": [{"namespaceSelector": except}]});
+    objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
+    objects.0["deployments"][0]["metadata"]["annotations"] =
+        json!({drydock_drain::surge::SURGE_ANNOTATION: "true"});
+    objects
+}
+
+fn text(forecast: &Forecast, detail: Detail) -> String {
+    forecast.summary(detail).render(1000, Colour::Off)
+}
+
+#[tokio::test]
+async fn a_failed_self_test_of_the_holder_ends_the_promise_of_protection() {
+    let note = json!({"leader": "a", "namespace": "default", "since": "2026-01-01T00:00:00Z"});
+    let nothing: fn(&str) -> bool = |_| false;
+    let leases: fn(&str) -> bool = |path| path.contains("/leases/");
+    for (holder, is_forbidden, is_protected) in
+        [("a", nothing, false), ("b", nothing, true), ("a", leases, true)]
+    {
+        let mut objects = bridged("kube-system");
+        objects.pdb("shop/web", 1, 1);
+        objects.0[LEASE] = json!({
+            "metadata": {"annotations": {FAILURE_ANNOTATION: note.to_string()}},
+            "spec": {"holderIdentity": holder, "leaseDurationSeconds": 15, "renewTime": "2200-01-01T00:00:00.000000Z"},
+        });
+        let forecast = objects.check(None, is_forbidden).await.unwrap();
+        let expected = if is_protected {
+            (
+                Installation::Bridged,
+                Outcome::Unharmed,
+                ExitStatus::Success,
+                Value::Null,
+            )
+        } else {
+            (
+                Installation::Installed,
+                Outcome::Blocks,
+                ExitStatus::Blocked,
+                note.clone(),
+            )
+        };
+        let found = (
+            forecast.installation,
+            forecast.upgrade.workloads[0].drydock,
+            exit_status(&forecast),
+            json!(forecast)["bridgeFailure"].take(),
+        );
+        assert_eq!(found, expected, "{holder}");
+        let text = text(&forecast, Detail::Brief);
+        assert_eq!(text.contains("self-test"), !is_protected, "{text}");
+        assert!(!text.contains("excludes"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn the_exclusion_of_a_namespace_is_named_beside_the_harm() {
+    for (excluded, is_named) in [("shop", true), ("kube-system", false)] {
+        let forecast = bridged(excluded).check(None, |_| false).await.unwrap();
+        let brief = text(&forecast, Detail::Brief);
+        let (_, harm) = brief.split_once("Go down").unwrap();
+        assert_eq!(harm.contains("excludes shop"), is_named, "{brief}");
+        // A rollout needs no bridge.
+        assert!(!text(&forecast, Detail::Rollout).contains("excludes"));
+    }
+}
