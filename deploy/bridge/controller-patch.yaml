@@ -11,6 +11,8 @@ spec:
         - --bind-address=0.0.0.0
         - --secure-port=10258
         - --eviction-bridge
+        # A namespace that webhook.yaml does not exclude.
+        - --eviction-bridge-self-test-namespace=default
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key
         # The bridge fails open, so it serves until it is out of its Service.

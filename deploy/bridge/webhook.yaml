@@ -19,9 +19,12 @@ webhooks:
   namespaceSelector:
     matchExpressions:
     - {key: kubernetes.io/metadata.name, operator: NotIn, values: ["kube-system","drydock-system"]}
-  # The evictions of the controller itself need no review.
+  # The evictions of the controller itself need no review, except for the dry run by which the leader tests the bridge.
   matchConditions:
-  - {name: by-others, expression: "request.userInfo.username != 'system:serviceaccount:drydock-system:drydock-controller'"}
+  - name: by-others
+    expression: >-
+      request.userInfo.username != 'system:serviceaccount:drydock-system:drydock-controller'
+      || (request.dryRun && request.name == 'drydock-doctor-probe')
   failurePolicy: Ignore
   matchPolicy: Equivalent
   sideEffects: NoneOnDryRun

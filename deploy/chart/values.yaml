@@ -137,6 +137,8 @@ bridge:
   deadline: ""
   # Namespaces whose evictions the bridge never sees. Drydock's own is always left out.
   excludedNamespaces: [kube-system]
+  # The leader tests every five minutes whether kube-apiserver reaches the bridge, by a dry run in the first of default, kube-public, kube-node-lease and kube-system that is not excluded.
+  selfTest: true
   # Field managers of drainers that fail on a 429. Evictions from a node that one of them has cordoned pass, without surge and hooks.
   unprotectedManagers: []
   # Annotations of the ValidatingWebhookConfiguration.

@@ -166,6 +166,14 @@ groups:
       runbook_url: docs/operations/alerts.md#drydockbridgefails
       summary: The eviction bridge has failed, so evictions passed without surge and hooks
       description: '`kubectl drydock doctor` and the log of the controller name the cause.'
+  - alert: DrydockBridgeUnreachable
+    # The leader has waited for three failures in a row.
+    expr: max(eviction_bridge_unreachable{job="drydock-controller"}) == 1
+    labels: {severity: warning}
+    annotations:
+      runbook_url: docs/operations/alerts.md#drydockbridgeunreachable
+      summary: kube-apiserver does not reach the eviction bridge, so drains by other programs get no surge or hooks
+      description: The self-test of the controller fails. Postpone upgrades, and run `kubectl drydock doctor`.
   - alert: DrydockSurgesTimeOut
     expr: sum(increase(eviction_bridge_evictions_total{job="drydock-controller", outcome="surge_timed_out"}[1h])) > 0
     labels: {severity: warning}

@@ -183,6 +183,18 @@ volumeClaimTemplates:
 {{ if .Values.bridge.enabled }}all{{ else if has .Values.bridge.mode (list "all" "drains") }}{{ .Values.bridge.mode }}{{ end }}
 {{- end }}
 
+{{/* The namespaces whose evictions the bridge never sees, as JSON. */}}
+{{- define "drydock.excludedNamespaces" -}}
+{{ append (dig "excludedNamespaces" (list "kube-system") .Values.bridge) .Release.Namespace | uniq | toJson }}
+{{- end }}
+
+{{/* Where the leader tests the bridge: a namespace that every cluster has, and that is not excluded. Empty if the test is off. */}}
+{{- define "drydock.selfTestNamespace" -}}
+{{- $namespaces := list "default" "kube-public" "kube-node-lease" "kube-system" }}
+{{- range include "drydock.excludedNamespaces" . | fromJsonArray }}{{ $namespaces = without $namespaces . }}{{ end }}
+{{- if and $namespaces (dig "selfTest" true .Values.bridge) }}{{ first $namespaces }}{{ end }}
+{{- end }}
+
 {{/* Not empty if the controller serves a webhook, for which it needs a Service and a serving certificate. */}}
 {{- define "drydock.webhooks" -}}
 {{ if or (include "drydock.bridge" .) (.Values.daemonSetGate).enabled (.Values.preemption).enabled }}true{{ end }}

@@ -156,6 +156,18 @@ tests:
   - expr: *bridge
     eval_time: 50m
     exp_samples: []
+- name: a failed self-test of the bridge raises one alert until it passes, and probes that pass raise none
+  interval: 1m
+  input_series:
+  - {series: 'eviction_bridge_unreachable{job="drydock-controller", instance="leader"}', values: '0x19 1x9 0x10'}
+  - {series: 'eviction_bridge_unreachable{job="drydock-controller", instance="standby"}', values: '0x40'}
+  - {series: 'eviction_bridge_reviews_total{job="drydock-controller", outcome="own"}', values: '0+1x40'}
+  promql_expr_test:
+  - expr: &selftest count by (alertname) (ALERTS{alertname=~"DrydockBridge.*", alertstate="firing"})
+    eval_time: 19m
+    exp_samples: []
+  - {expr: *selftest, eval_time: 20m, exp_samples: [{labels: '{alertname="DrydockBridgeUnreachable"}', value: 1}]}
+  - {expr: *selftest, eval_time: 30m, exp_samples: []}
 - name: a rollout is announced once, although two controllers report it, and an old one is not
   interval: 1m
   input_series:

@@ -87,7 +87,9 @@ impl Stage {
 
     /// Awaits the script while Kubernetes and the controller run.
     pub(crate) async fn run<T>(&self, chart: &Value, script: impl Future<Output = Result<T>>) -> Result<T> {
-        let flags: Vec<String> = serde_json::from_value(chart["flags"].clone())?;
+        let mut flags: Vec<String> = serde_json::from_value(chart["flags"].clone())?;
+        // The simulated kube-apiserver reviews no eviction of the controller, and would take a probe for a real one.
+        flags.retain(|flag| !flag.starts_with("--eviction-bridge-self-test-namespace="));
         let count = chart["replicas"].as_u64().context("the replicas")?;
         for replica in 0..count {
             self.cluster

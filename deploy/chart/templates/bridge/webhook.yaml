@@ -16,10 +16,13 @@ webhooks:
   # Pods in these namespaces get no surge and no hooks. Drydock's own must stay on the list.
   namespaceSelector:
     matchExpressions:
-    - {key: kubernetes.io/metadata.name, operator: NotIn, values: {{ append (dig "excludedNamespaces" (list "kube-system") .Values.bridge) .Release.Namespace | uniq | toJson }}}
-  # The evictions of the controller itself need no review.
+    - {key: kubernetes.io/metadata.name, operator: NotIn, values: {{ include "drydock.excludedNamespaces" . }}}
+  # The evictions of the controller itself need no review, except for the dry run by which the leader tests the bridge.
   matchConditions:
-  - {name: by-others, expression: "request.userInfo.username != 'system:serviceaccount:{{ .Release.Namespace }}:drydock-controller'"}
+  - name: by-others
+    expression: >-
+      request.userInfo.username != 'system:serviceaccount:{{ .Release.Namespace }}:drydock-controller'
+      || (request.dryRun && request.name == 'drydock-doctor-probe')
   failurePolicy: Ignore
   matchPolicy: Equivalent
   sideEffects: NoneOnDryRun

@@ -122,6 +122,9 @@ spec:
         - --eviction-bridge-mode=drains
         {{- end }}
         {{- if include "drydock.bridge" . }}
+        {{- with include "drydock.selfTestNamespace" . }}
+        - --eviction-bridge-self-test-namespace={{ . }}
+        {{- end }}
         {{- with .Values.bridge.deadline }}
         - --eviction-bridge-deadline={{ . }}
         {{- end }}

@@ -11,6 +11,7 @@ mod own_pods;
 mod restored_cluster;
 mod room;
 mod second_writer;
+pub(crate) mod self_test;
 mod spot;
 mod upgrades;
 mod vpa;

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use crate::bridge::{bridged_scope, evict_until_requested, guarded, nominate};
+use crate::bridge::{BRIDGED, bridged_scope, evict_until_requested, guarded, nominate, self_test, webhook};
 use crate::fixture::{
     Build as _, Cluster, GUARD, TIMEOUT, deployment, maintenance, node, now, object, path_of, pdb, pod,
     request_of, rollout, text,
@@ -78,13 +78,14 @@ struct Prometheus {
 impl Prometheus {
     async fn start(cluster: &Cluster, controllers: &[SocketAddr]) -> Result<Self> {
         // Other tests have given the shared server many series.
-        Self::with_intervals(cluster, controllers, ["10s", "1s"]).await
+        Self::with_intervals(cluster, controllers, &[], ["10s", "1s"]).await
     }
 
-    /// The scrape intervals are those of the server and the controllers, and also their timeouts.
+    /// The scrape intervals are those of the server and the controllers, and also their timeouts. `hosts` are kube-apiservers.
     async fn with_intervals(
         cluster: &Cluster,
         controllers: &[SocketAddr],
+        hosts: &[SocketAddr],
         intervals: [&str; 2],
     ) -> Result<Self> {
         let shipped: Value = serde_saphyr::from_str(&std::fs::read_to_string(deployed("scrape.yaml"))?)?;
@@ -105,10 +106,18 @@ impl Prometheus {
                 "tls_config": tls,
             })
         };
+        let mut of_hosts = job(
+            "apiserver",
+            intervals[0],
+            hosts,
+            json!({ "insecure_skip_verify": true }),
+        );
+        of_hosts["metric_relabel_configs"] = json!([{ "source_labels": ["__name__"], "regex": "apiserver_admission_webhook_.*", "action": "keep" }]);
         let configuration = json!({
             "global": { "evaluation_interval": "1s" },
             "rule_files": [deployed("alerts*.yaml")],
             "scrape_configs": [
+                of_hosts,
                 job(
                     "drydock-apiserver",
                     intervals[0],
@@ -162,11 +171,15 @@ impl Prometheus {
         .await
     }
 
-    /// Fails if an alert is pending or firing, once every rule has seen two new samples of the server and the leader.
+    /// Fails if an alert is pending or firing, once every rule has seen two new samples of both servers and the leader.
     async fn is_silent(&self, when: &str) -> Result<()> {
         for _ in 0..2 {
             let now = now().as_duration().as_secs_f64();
-            for gauge in [r#"up{job="drydock-apiserver"}"#, "leader_election_master_status"] {
+            for gauge in [
+                r#"up{job="drydock-apiserver"}"#,
+                r#"up{job="apiserver"}"#,
+                "leader_election_master_status",
+            ] {
                 self.holds(&format!("timestamp({gauge}) > {now} and {gauge} == 1"))
                     .await?;
             }
@@ -189,7 +202,21 @@ impl Prometheus {
         ensure!(rules.len() > 30, "{} rules", rules.len());
         rules.retain(|rule| rule["state"] != "inactive" || rule["health"] != "ok");
         ensure!(rules.is_empty(), "{when}: {}", json!(rules));
+        // `DrydockBridgeFails` sees the first fail-open only after 15 minutes of scrapes.
+        let counters = r#"{__name__=~"apiserver_admission_webhook_(fail_open|rejection)_count"}"#;
+        let counted = query(self.address, counters).await?;
+        ensure!(counted[0].is_null(), "{when}: {counted}");
         Ok(())
+    }
+
+    /// Waits until this replica has reviewed a further probe of the leader, and kube-apiserver shows its calls.
+    async fn sees_probe_at(&self, replica: SocketAddr) -> Result<()> {
+        let probes = format!(r#"sum(eviction_bridge_reviews_total{{outcome="own", instance="{replica}"}})"#);
+        let before = query(self.address, &probes).await?;
+        let before = before[0]["value"][1].as_str().unwrap_or("0");
+        self.holds(&format!("{probes} > {before}")).await?;
+        self.holds(r#"apiserver_admission_webhook_request_total{name="eviction-bridge.drydock.local"}"#)
+            .await
     }
 
     /// Whether an expression had a value in the last five minutes.
@@ -436,9 +463,17 @@ async fn stays_silent(options: Options) -> Result<()> {
     let cluster = Cluster::start(options).await?;
     let second = Ports::reserve(1)?.take()?;
     let controllers = [cluster.drydock.controller_address(), second];
-    let prometheus = Prometheus::with_intervals(&cluster, &controllers, ["4s"; 2]).await?;
+    // As in an installation, the webhook exists before a replica serves it.
+    bridged_scope(&cluster, "self-test").await?;
+    cluster.restart_controller(&self_test::FLAGS).await?;
+    let host = cluster.control_plane().apiserver_address();
+    let prometheus = Prometheus::with_intervals(&cluster, &controllers, &[host], ["4s"; 2]).await?;
     prometheus.holds("leader_election_master_status == 1").await?;
-    let standby = cluster.controller("standby", &[&format!("--secure-port={}", second.port())])?;
+    let port = format!("--secure-port={}", second.port());
+    let standby = cluster.controller("standby", &[&port, self_test::FLAGS[0], self_test::FLAGS[1]])?;
+    prometheus
+        .sees_probe_at(cluster.drydock.controller_address())
+        .await?;
     prometheus.is_silent("after an idle start").await?;
     prometheus
         .holds("drydock_kubernetes_build_info and on () absent(kubernetes_build_info)")
@@ -458,8 +493,13 @@ async fn stays_silent(options: Options) -> Result<()> {
     cluster.drydock.stop_part(Part::ApiServer).await?;
     cluster.drydock.start_part(Part::ApiServer).await?;
     cluster.drydock.available().await?;
+    // In an upgrade, and in a drain of its node, the leader leaves the Service before it gets SIGTERM.
+    let moved = webhook(cluster.control_plane(), second.port(), BRIDGED)?;
+    cluster.kubectl().apply(&moved.to_string()).await?;
+    prometheus.sees_probe_at(second).await?;
     cluster.drydock.stop_part(Part::Controller).await?;
     cluster.leads("standby").await?;
+    prometheus.sees_probe_at(second).await?;
     prometheus
         .is_silent("after a restart of the server, and a change of leader")
         .await?;

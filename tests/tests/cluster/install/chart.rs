@@ -31,6 +31,10 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ),
     ("{bridge: {mode: off, deadline: auto, unprotectedManagers: [a]}}", &[], &["- --eviction-bridge", "unprotected-managers"]),
     ("{monitoring: {enabled: true, tokenSecret: null}}", &["bearerTokenFile", "prometheus-k8s"], &["drydock-metrics-token"]),
+    ("{bridge: {mode: drains, selfTest: null}}", &["self-test-namespace=default\n"], &[]),
+    ("{bridge: {mode: drains, selfTest: false}}", &["- --eviction-bridge\n"], &["self-test-namespace"]),
+    ("{bridge: {mode: drains, excludedNamespaces: [default]}}", &["self-test-namespace=kube-public\n"], &[]),
+    ("{bridge: {mode: all, excludedNamespaces: [default, kube-public, kube-node-lease, kube-system]}}", &[], &["self-test-namespace"]),
     ("{bridge: {mode: off}}", &[], &["- --eviction-bridge", "/admit/evictions"]),
     ("{bridge: {mode: null}}", &[], &["- --eviction-bridge", "/admit/evictions"]),
     (

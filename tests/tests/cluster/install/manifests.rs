@@ -91,6 +91,7 @@ async fn the_patch_for_the_bridge_adds_flags_and_a_certificate_to_the_controller
         after.get(before.len()..).unwrap_or_default(),
         [
             "--eviction-bridge",
+            "--eviction-bridge-self-test-namespace=default",
             "--tls-cert-file=/etc/drydock/serving/tls.crt",
             "--tls-private-key-file=/etc/drydock/serving/tls.key"
         ]
