@@ -18,6 +18,8 @@ POD_NAME, POD_IP = os.environ["POD_NAME"], os.environ["POD_IP"]
 USER, PASSWORD = "handover", os.environ["HANDOVER_PASSWORD"]
 # A NetworkPolicy can refuse a new pod's connections for some seconds. Until then, a refusal says nothing about PgBouncer.
 ADMITTED_AT = time.monotonic() + 10
+# A webhook may give every pod HTTP_PROXY, and Python ignores CIDRs in NO_PROXY. That proxy must not get the password.
+DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 stopping = False
 
 
@@ -34,7 +36,7 @@ def patroni(path: str, body: dict[str, str] | None = None, host: str = POD_IP) -
     data = json.dumps(body).encode() if body else None
     request = urllib.request.Request(f"http://{host}:8008{path}", data, {"Authorization": f"Basic {credentials}"})
     try:
-        with urllib.request.urlopen(request, timeout=30) as response:
+        with DIRECT.open(request, timeout=30) as response:
             return bytes(response.read())
     except OSError as error:
         raise NotYet(f"Patroni's {path}: {error}") from error
