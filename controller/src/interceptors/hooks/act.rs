@@ -99,7 +99,7 @@ impl Actor {
         let found = match Box::pin(find(&api, &slot.job)).await {
             Err(error) if error.is_forbidden() => {
                 let what = format!("Job {} cannot be read", slot.job);
-                return Ok(Progress::Failed(jobs::describe(&error, &what, REMEDY)));
+                return Ok(Progress::Unreadable(jobs::describe(&error, &what, REMEDY)));
             }
             found => found?,
         };

@@ -10,6 +10,7 @@ use kube::ResourceExt;
 
 use super::act::{Actor, cron_job, explain, namespace};
 use super::job;
+use super::model::Progress;
 use super::observe::Observed;
 use crate::controllers::evictionrequest::observe::selects;
 use crate::controllers::jobs::{self, Unusable};
@@ -64,13 +65,14 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
     let mut slot = Slot::default();
     "dry-run".clone_into(&mut slot.pod);
     slot.job = job::name(hook, &slot, 0);
-    let job = Box::new(job::of(
-        hook,
-        (&slot, ""),
-        &template,
-        &context.labels,
-        &job::Nodes::default(),
-    ));
+    // The role for the Jobs of rollouts passes all other checks, but lacks `get`.
+    let nodes = job::Nodes::default();
+    if let Progress::Unreadable(message) =
+        Box::pin(actor.job_progress(namespace(hook), &slot, &[], &nodes)).await?
+    {
+        return Ok(Some((AcceptedReason::Forbidden, message)));
+    }
+    let job = Box::new(job::of(hook, (&slot, ""), &template, &context.labels, &nodes));
     let labels = job
         .spec
         .as_ref()

@@ -172,6 +172,8 @@ pub(super) enum Progress {
     Succeeded,
     /// The Job ran and failed. With a whole sentence.
     JobFailed(String),
+    /// The controller may not read the Job, which may have any result. With a whole sentence.
+    Unreadable(String),
     /// Any other failure, with a whole sentence.
     Failed(String),
 }

@@ -301,6 +301,28 @@ async fn a_job_that_cannot_be_created_fails_the_attempt() {
 }
 
 #[tokio::test]
+async fn a_hook_whose_jobs_cannot_be_read_is_not_accepted_and_creates_one_job() {
+    let mut scene = Scene::new();
+    let forbidden = failure(403, "Forbidden", r#"cannot get resource "jobs""#, json!({})).1;
+    for (pod, request, attempt) in [("dry-run", "", 0), ("db-0", "of-db-0", 1)] {
+        let slot = typed(slot(&json!({"pod": pod, "requestUID": request})));
+        let name = super::job::name(&scene.stored("db"), &slot, attempt);
+        scene.serve(&format!("jobs/{name}"), forbidden.clone());
+    }
+    let _verdict = scene.request("db-0", &[DB], &json!({})).await;
+    let mut writes = Vec::new();
+    for _ in 0..4 {
+        writes.extend(scene.reconcile("db").await);
+        scene.clock.advance(std::time::Duration::from_secs(40));
+    }
+    assert_eq!(writes.iter().filter(|write| *write == "POST jobs").count(), 1);
+    let conditions = scene.stored("db").status.unwrap().conditions;
+    let accepted = conditions.iter().find(|one| one.type_ == "Accepted").unwrap();
+    assert_eq!((&*accepted.status, &*accepted.reason), ("False", "Forbidden"));
+    assert!(accepted.message.contains("cannot get") && accepted.message.contains("drydock-job-runner"));
+}
+
+#[tokio::test]
 async fn a_slot_that_appears_after_a_failed_write_needs_its_pdb_unless_another_leader_wrote_it() {
     for (code, reason, is_kept) in [(504, "Timeout", false), (409, "Conflict", true)] {
         let mut scene = Scene::new();
@@ -572,7 +594,7 @@ async fn an_eviction_waits_for_the_deletion_of_a_job_that_has_not_begun_but_not_
 }
 
 #[tokio::test]
-async fn a_job_that_may_not_be_read_has_failed_and_a_missing_one_is_absent() {
+async fn a_job_that_may_not_be_read_is_unreadable_and_a_missing_one_is_absent() {
     let (scene, slot) = (Scene::new(), typed(slot(&json!({}))));
     let progress = async || {
         scene
@@ -584,7 +606,7 @@ async fn a_job_that_may_not_be_read_has_failed_and_a_missing_one_is_absent() {
     };
     assert_eq!(progress().await, Progress::Absent);
     scene.serve("jobs/j", failure(403, "Forbidden", "no", json!({})).1);
-    assert!(matches!(progress().await, Progress::Failed(_)));
+    assert!(matches!(progress().await, Progress::Unreadable(_)));
 }
 
 #[tokio::test]

@@ -68,6 +68,7 @@ impl<'a> Round<'a> {
                 return self.fail(slot, state, SlotCause::JobFailed, message);
             }
             Some(Progress::Failed(message)) => return self.fail(slot, state, SlotCause::Error, message),
+            Some(Progress::Unreadable(message)) => return self.await_read_permission(slot, state, message),
             _ if is_absent && !state.needs_hook() => {
                 slot.job.clear();
                 return self.settle(slot, state);
@@ -105,6 +106,31 @@ impl<'a> Round<'a> {
         Some(slot)
     }
 
+    /// A Job that cannot be read may still run, or may have succeeded, so no further attempt starts. The timeout ends this wait
+    /// only if no retry would follow it.
+    fn await_read_permission(
+        &mut self,
+        mut slot: Slot,
+        state: EvictionState<'a>,
+        message: &str,
+    ) -> Option<Slot> {
+        slot.deadline.take_if(|deadline| !self.is_future(deadline.0));
+        let deadline = slot.deadline.as_ref().map(|time| time.0);
+        let would_retry = match state {
+            EvictionState::Active(member) => self.continues_after_failure(member, message).is_none(),
+            _ => state.needs_hook(),
+        };
+        if deadline.is_none() && !would_retry {
+            self.decision.obsolete_jobs.push(slot.job.clone());
+            return self.fail(slot, state, SlotCause::Error, message);
+        }
+        self.wake_at(deadline);
+        if let EvictionState::Active(member) = state {
+            self.wait(member, Some(Reason::HookFailed), message.to_owned(), deadline);
+        }
+        Some(slot)
+    }
+
     fn cancel_job(
         &mut self,
         mut slot: Slot,
@@ -122,6 +148,9 @@ impl<'a> Round<'a> {
         let message = slot.message.clone();
         let has_timed_out = slot.cause != Some(SlotCause::Error);
         let progress = self.view.progress.get(&slot.uid);
+        if let Some(Progress::Unreadable(message)) = progress {
+            return self.await_read_permission(slot, state, message);
+        }
         let has_ended = matches!(
             progress,
             Some(Progress::Absent | Progress::Failed(_) | Progress::JobFailed(_))

@@ -49,8 +49,9 @@ pub(super) fn is_acting(slot: &Slot) -> bool {
     matches!(slot.phase, Phase::Running | Phase::Canceling)
 }
 
+/// A Job that cannot be read loses its deadline at the timeout, and from then on no longer forbids a cancellation.
 pub(super) fn runs_job(slot: &Slot) -> bool {
-    slot.phase == Phase::Running && !slot.job.is_empty()
+    slot.phase == Phase::Running && !slot.job.is_empty() && slot.deadline.is_some()
 }
 
 /// Whether the hook has let the pod go.

@@ -261,3 +261,50 @@ fn a_job_gets_its_timeout_again_unless_this_leader_has_tried_to_create_it() {
         assert_eq!(world.slots(), [("db-0", phase)]);
     }
 }
+
+/// The Job of `db-0` has started, and cannot be read any more.
+fn with_unreadable_job(on_failure: &str) -> World {
+    let mut world = requested(2, job(&json!({"onFailure": on_failure})), &["db-0"]);
+    world.settle();
+    world.finish(Progress::Unreadable("It cannot be read.".to_owned()));
+    assert_eq!(
+        world.blocked("db-0"),
+        (Some(Reason::HookFailed), "It cannot be read.")
+    );
+    assert!(world.pod("db-0").member.request.is_locked);
+    world
+}
+
+#[test]
+fn a_job_that_cannot_be_read_is_not_started_again_and_its_result_counts_later() {
+    let mut world = with_unreadable_job("Block");
+    for _ in 0..3 {
+        world.pass(600);
+        world.settle();
+        assert_eq!((world.slot().attempt, world.jobs.len()), (Some(1), 1));
+    }
+    world.finish(Progress::Succeeded);
+    assert_eq!(world.passed(), ["db-0"]);
+}
+
+#[test]
+fn after_its_timeout_a_job_that_cannot_be_read_yields_to_continue_an_escalation_and_a_cancellation() {
+    let ends: [(&str, Step, &[&str]); 3] = [
+        ("Continue", |_| (), &["db-0"]),
+        (
+            "Block",
+            |world| world.pod("db-0").member.request.is_escalated = true,
+            &["db-0"],
+        ),
+        ("Block", |world| world.cancel("db-0"), &[]),
+    ];
+    for (on_failure, end, passed) in ends {
+        let mut world = with_unreadable_job(on_failure);
+        world.pass(101);
+        world.settle();
+        end(&mut world);
+        world.settle();
+        assert_eq!(world.passed(), passed);
+        assert_eq!((world.slots().len(), world.jobs.len()), (passed.len(), 0));
+    }
+}
