@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
 
-use drydock_connect::{Options, Target, with_causes};
+use drydock_connect::{Options, Protocol, Target, with_causes};
 use k8s_openapi::NamespaceResourceScope;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
@@ -20,6 +20,13 @@ const CLIENT: Options = Options {
     names_server: true,
     ..Options::new(concat!("drydock-installer/", env!("CARGO_PKG_VERSION")))
 };
+/// A proxy can keep a dead connection open. Pings reveal that within 30 s.
+const WATCHES: Options = Options {
+    protocol: Protocol::Http2 {
+        ping: Duration::from_secs(15),
+    },
+    ..CLIENT
+};
 const PAGE: u32 = 250;
 
 pub(crate) trait Object: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug {}
@@ -28,6 +35,8 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug> Object fo
 /// The cluster, and Drydock's namespace in it.
 pub(crate) struct Host {
     pub(crate) client: Client,
+    /// The client for watches.
+    pub(crate) watches: Client,
     pub(crate) namespace: String,
 }
 
@@ -38,6 +47,7 @@ impl Host {
             .map_err(|error| Error::Config(error.to_string()))?;
         Ok(Self {
             client: target.client(CLIENT),
+            watches: target.client(WATCHES),
             namespace: namespace.to_owned(),
         })
     }

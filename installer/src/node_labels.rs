@@ -32,12 +32,16 @@ type Failed = Mutex<BTreeSet<String>>;
 /// Runs for ever. A write that fails is repeated, and holds up no other node.
 pub(crate) async fn keep(host: &Host) {
     let (api, failed) = (host.all::<Node>(), Failed::default());
-    tokio::join!(Box::pin(follow(&api, &failed)), Box::pin(retry(&api, &failed)));
+    let watched = Api::all(host.watches.clone());
+    tokio::join!(
+        Box::pin(follow(&watched, &api, &failed)),
+        Box::pin(retry(&api, &failed))
+    );
 }
 
-async fn follow(api: &Api<Node>, failed: &Failed) {
+async fn follow(watched: &Api<Node>, api: &Api<Node>, failed: &Failed) {
     loop {
-        let watch = watcher(api.clone(), watcher::Config::default().page_size(PAGE))
+        let watch = watcher(watched.clone(), watcher::Config::default().page_size(PAGE))
             .applied_objects()
             .try_for_each_concurrent(CONCURRENT_WRITES, |node| async move {
                 // A conflict means that the watch brings a newer version.

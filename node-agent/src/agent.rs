@@ -32,6 +32,8 @@ pub(crate) struct Offer {
 
 pub(crate) struct Agent {
     pub(crate) client: Client,
+    /// The client for watches.
+    pub(crate) watches: Client,
     pub(crate) node_name: String,
     pub(crate) boot_id: String,
     /// The last version that was seen.
@@ -42,9 +44,10 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) fn new(client: Client, node_name: &str, boot_id: &str) -> Self {
+    pub(crate) fn new(client: Client, watches: Client, node_name: &str, boot_id: &str) -> Self {
         Self {
             client,
+            watches,
             node_name: node_name.to_owned(),
             boot_id: boot_id.to_owned(),
             node: watch::Sender::default(),
@@ -100,7 +103,8 @@ impl Agent {
     }
 
     pub(crate) async fn watch_node(&self) -> Infallible {
-        let mut nodes = watcher(self.nodes(), by_name(&self.node_name))
+        let api = Api::<Node>::all(self.watches.clone());
+        let mut nodes = watcher(api, by_name(&self.node_name))
             .applied_objects()
             .default_backoff()
             .boxed();

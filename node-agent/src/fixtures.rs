@@ -86,7 +86,8 @@ impl FakeApi {
                 Ok::<_, Infallible>(response.body(Body::from(body.to_string().into_bytes())).unwrap())
             }
         });
-        let agent = Agent::new(kube::Client::new(service, "default"), "n1", BOOT_ID);
+        let client = kube::Client::new(service, "default");
+        let agent = Agent::new(client.clone(), client, "n1", BOOT_ID);
         let node = self.0.lock().unwrap().objects["nodes/n1"].clone();
         agent.node.send_replace(Some(Arc::new(object(node))));
         Arc::new(agent)

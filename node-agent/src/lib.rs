@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::nodeagent::Duty;
-use drydock_connect::{Options, Target};
+use drydock_connect::{Options, Protocol, Target};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::agent::Agent;
@@ -35,6 +35,13 @@ use self::static_pods::Manifests;
 const CLIENT: Options = Options {
     names_server: true,
     ..Options::new(concat!("drydock-node-agent/", env!("CARGO_PKG_VERSION")))
+};
+/// A proxy can keep a dead connection open. Pings reveal that within 30 s.
+const WATCHES: Options = Options {
+    protocol: Protocol::Http2 {
+        ping: Duration::from_secs(15),
+    },
+    ..CLIENT
 };
 const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 
@@ -57,7 +64,12 @@ pub async fn execute(arguments: &Arguments) -> Result<(), Error> {
         None => String::new(),
     };
     let target = Target::load(arguments.kubeconfig.as_deref()).await?;
-    let agent = Arc::new(Agent::new(target.client(CLIENT), node, &boot_id));
+    let agent = Arc::new(Agent::new(
+        target.client(CLIENT),
+        target.client(WATCHES),
+        node,
+        &boot_id,
+    ));
     tracing::info!(node, version = env!("CARGO_PKG_VERSION"), "starting");
     let stop_pods = async {
         match manifests {

@@ -76,7 +76,8 @@ async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
 
 /// Waits until the maintenance asks for the end of this boot, and tries until that is done or no longer asked for.
 async fn follow(agent: &Agent, logind: &impl Logind, name: &str) {
-    let mut versions = watcher(agent.maintenances(), by_name(name).labels(UID_LABEL))
+    let api = Api::<NodeMaintenance>::all(agent.watches.clone());
+    let mut versions = watcher(api, by_name(name).labels(UID_LABEL))
         .applied_objects()
         .default_backoff()
         .boxed();

@@ -24,8 +24,15 @@ use tokio_rustls::TlsAcceptor;
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 type Stream = BufReader<Box<dyn Io>>;
-/// The user agent and the message of each request.
-type Log = Vec<(String, String)>;
+type Log = Vec<Logged>;
+
+pub(super) struct Logged {
+    pub(super) agent: String,
+    pub(super) path: String,
+    pub(super) version: http::Version,
+    /// The message of the response.
+    pub(super) seen: String,
+}
 
 pub(super) struct Mock {
     pub(super) port: u16,
@@ -83,7 +90,13 @@ async fn serve(mut stream: Stream, tls: TlsAcceptor, log: watch::Sender<Log>) ->
             "kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "Forbidden", "code": 403,
             "message": format!("<<{seen}>>"),
         });
-        log.send_modify(|log| log.push((format!("{:?}", request.headers().get("user-agent")), seen)));
+        let logged = Logged {
+            agent: format!("{:?}", request.headers().get("user-agent")),
+            path: request.uri().path().to_owned(),
+            version: request.version(),
+            seen,
+        };
+        log.send_modify(|log| log.push(logged));
         async move {
             drop(http_body_util::BodyExt::collect(request.into_body()).await);
             Response::builder()

@@ -15,7 +15,7 @@ use serde_json::json;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use self::mock::Mock;
+use self::mock::{Logged, Mock};
 use crate::fixture::TIMEOUT;
 
 const OTHER: &str = "current-context: other
@@ -198,7 +198,7 @@ async fn the_services_use_a_proxy_and_a_v1_certificate_and_print_no_secret() -> 
         let running = setup
             .command(&program, arguments, &case(".kube/config"))?
             .output();
-        let is_expected = |(agent, seen): &(String, String)| {
+        let is_expected = |Logged { agent, seen, .. }: &Logged| {
             agent.contains(name) && seen.starts_with("connect 0.0.0.0 mtls")
         };
         let arrived = timeout(
@@ -208,6 +208,35 @@ async fn the_services_use_a_proxy_and_a_v1_certificate_and_print_no_secret() -> 
         tokio::select! {
             biased;
             arrived = arrived => drop(arrived.context(name)??),
+            output = running => bail!("{name} ended: {output:?}"),
+        }
+    }
+    Ok(())
+}
+
+/// Only HTTP/2 has pings, and only those reveal a dead connection that a proxy keeps open.
+#[tokio::test]
+async fn the_installer_and_the_node_agent_watch_nodes_over_http2() -> Result<()> {
+    let (mut setup, binaries) = (Setup::new().await?, own_binaries().await?);
+    let case = Case {
+        flags: "--kubeconfig=.kube/config".to_owned(),
+        ..Case::default()
+    };
+    for (name, arguments) in [
+        ("drydock-installer", "run --namespace=x --health-port=0"),
+        (
+            "drydock-node-agent",
+            "--node-name=n --pod=x/a --sentinel-file=absent",
+        ),
+    ] {
+        let running = setup.command(&binaries.join(name), arguments, &case)?.output();
+        // A watch begins with a list.
+        let is_list = |call: &&Logged| call.agent.contains(name) && call.path == "/api/v1/nodes";
+        let version = |log: &[Logged]| log.iter().find(is_list).map(|call| call.version);
+        let arrived = timeout(TIMEOUT, setup.mock.log.wait_for(|log| version(log).is_some()));
+        tokio::select! {
+            biased;
+            log = arrived => assert_eq!(version(&log.context(name)??), Some(http::Version::HTTP_2), "{name}"),
             output = running => bail!("{name} ended: {output:?}"),
         }
     }
