@@ -2,6 +2,8 @@
 
 mod overrides;
 
+use std::collections::BTreeMap;
+
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
     BlockedReason, Cause, Gate, GateTime, NodeReason, NodeRollout, Phase, RolloutNode, TRIGGER_GUARD, Until,
@@ -43,6 +45,8 @@ pub(crate) struct Skippable {
     pub(crate) unavailable: Vec<String>,
     /// That limit as a number. With a trigger, the counts of the status do not cover the pool.
     pub(crate) limit: Option<usize>,
+    /// The nodes on which the Job's pod cannot start, each with the rule of the pod that the node does not match.
+    pub(crate) unmatched: BTreeMap<String, String>,
 }
 
 impl Skippable {
@@ -60,6 +64,7 @@ impl Skippable {
                 .map(|member| member.name.to_owned()),
             unavailable: unavailable.into_keys().map(str::to_owned).collect(),
             limit: Some(pool.limit()),
+            unmatched: BTreeMap::new(),
         }
     }
 }
@@ -505,7 +510,18 @@ impl Adviser<'_> {
         }
     }
 
+    /// The output of the node's Job, or why there is none.
     fn logs(&self, node: &RolloutNode) -> Option<Advice> {
+        if let Some(rule) = self.skippable.unmatched.get(&node.name) {
+            return Some(does(
+                format!(
+                    "The Job's pod has the {}, which {} does not match, so the pod cannot start. Label the node, or skip it. See its labels:",
+                    printable(rule),
+                    node.name
+                ),
+                format!("kubectl get node {} --show-labels", quoted(&node.name)),
+            ));
+        }
         let job = self
             .rollout
             .spec

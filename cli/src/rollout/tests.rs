@@ -83,7 +83,7 @@ fn explained(rollout: &NodeRollout) -> Explained {
         &Skippable {
             next: Some("node-f".to_owned()),
             unavailable: vec!["node-g".to_owned()],
-            limit: None,
+            ..Skippable::default()
         },
         &SameCluster::default(),
         now(),

@@ -4,6 +4,7 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
 use kube::api::ListParams;
 
+use super::job;
 use super::read::{observe, or_too_old, own_nodes, postponed, prefixed};
 use crate::api::Session;
 use crate::args::ExplainFlags;
@@ -68,6 +69,7 @@ async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Exp
             &postponed,
         );
     }
+    skippable.unmatched = Box::pin(job::unmatched_nodes(session, &rollout)).await;
     Ok(Explained::new(
         &rollout,
         progress,
@@ -75,4 +77,49 @@ async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Exp
         session.same_cluster(),
         clock.now(),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_machinery::clock::SystemClock;
+    use serde_json::json;
+
+    use super::*;
+    use crate::mock;
+
+    #[tokio::test]
+    async fn the_selector_replaces_the_log_of_a_pod_that_never_started() {
+        for (disk, reason, names_selector) in [
+            ("hdd", Some("NodeAffinity"), true),
+            ("hdd", None, false),
+            ("ssd", None, false),
+        ] {
+            let session = mock::session(move |path| {
+                let object = match path.rsplit('/').next().unwrap() {
+                    "kernel" => json!({
+                        "metadata": {"name": "kernel"},
+                        "spec": {"action": {"job": {"namespace": "ops", "fromCronJob": "patch"}}},
+                        "status": {"nodes": [{"name": "a", "phase": "Failed", "reason": "JobFailed", "maintenance": "m", "job": "j"}]},
+                    }),
+                    "j" => json!({"spec": {"template": {"spec": {"nodeSelector": {"disk": "ssd"}}}}}),
+                    "a" => json!({"metadata": {"name": "a", "labels": {"disk": disk}}}),
+                    "pods" => json!({"metadata": {}, "items": [
+                        {"status": {"phase": "Failed", "reason": reason, "startTime": "2026-01-02T12:00:00Z"}},
+                    ]}),
+                    _ => return (403, json!({"code": 403})),
+                };
+                (200, object)
+            });
+            let explained = Box::pin(explain(&session, "kernel", &SystemClock)).await.unwrap();
+            let advice = json!(explained.advice).to_string();
+            assert_eq!(
+                (
+                    advice.contains("nodeSelector disk=ssd"),
+                    advice.contains("kubectl logs")
+                ),
+                (names_selector, !names_selector),
+                "{advice}"
+            );
+        }
+    }
 }

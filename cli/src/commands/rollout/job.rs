@@ -1,20 +1,28 @@
-//! Whether the controller can run the Job of a rollout. It checks that itself before it drains a node, but not in a dry run.
+//! Whether the Job of a rollout can run. The controller checks its permission and the CronJob itself before it drains a node, but
+//! not in a dry run.
 
-use drydock_client::noderollout::JobAction;
+use std::collections::BTreeMap;
+
+use drydock_client::noderollout::{JobAction, NodeRollout, Phase, RolloutNode};
+use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
-use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
-use kube::api::PostParams;
+use kube::api::{ListParams, PostParams};
 use serde_json::json;
 
 use crate::api::{DryRun, Session, typed};
 use crate::commands::installation;
 use crate::controller::CONTROLLER;
+use crate::rollout::job_selector;
 
+/// How many Jobs are examined at a time.
+const CONCURRENT_JOBS: usize = 8;
 const FIX: &str = "the chart value rollouts.jobNamespaces (without Helm: docs/operations/rbac.md#rollouts)";
 
-/// Why no node would start, as far as the user may find out.
-pub(super) async fn warnings(session: &Session, job: &JobAction) -> Vec<String> {
+/// Why no node would start, or the Job would fail on some of the `members`, as far as the user may find out.
+pub(super) async fn warnings(session: &Session, job: &JobAction, members: &[&Node]) -> Vec<String> {
     let (namespace, name) = (&job.namespace, &job.from_cron_job);
     let mut warnings = Vec::new();
     match may_create_jobs(session, namespace).await {
@@ -26,7 +34,8 @@ pub(super) async fn warnings(session: &Session, job: &JobAction) -> Vec<String> 
         )),
         _ => {}
     }
-    let awaited = match session.find::<CronJob>(Some(namespace), name).await {
+    let cron_job = session.find::<CronJob>(Some(namespace), name).await;
+    let awaited = match &cron_job {
         Ok(None) => Some("exists"),
         Ok(Some(found)) if found.spec.suspend != Some(true) => Some("is suspended"),
         _ => None,
@@ -34,7 +43,38 @@ pub(super) async fn warnings(session: &Session, job: &JobAction) -> Vec<String> 
     warnings.extend(
         awaited.map(|what| format!("Warning: no node starts until the CronJob {namespace}/{name} {what}.")),
     );
+    if let Ok(Some(found)) = &cron_job
+        && let Some(template) = &found.spec.job_template.spec
+    {
+        warnings.extend(job_selector::warnings(template, members));
+    }
     warnings
+}
+
+/// The nodes on which the pod of their Job cannot start, each with the rule that it does not match, as far as the user may find out.
+pub(super) async fn unmatched_nodes(session: &Session, rollout: &NodeRollout) -> BTreeMap<String, String> {
+    let Some(action) = &rollout.spec.action.job else {
+        return BTreeMap::new();
+    };
+    let entries = rollout.status.iter().flat_map(|status| &status.nodes);
+    let reads: Vec<_> = entries
+        .filter(|entry| matches!(entry.phase, Phase::Acting | Phase::Failed))
+        .map(|entry| Box::pin(unmatched_node(session, &action.namespace, entry)))
+        .collect();
+    let found: Vec<_> = stream::iter(reads).buffered(CONCURRENT_JOBS).collect().await;
+    found.into_iter().flatten().collect()
+}
+
+async fn unmatched_node(session: &Session, namespace: &str, entry: &RolloutNode) -> Option<(String, String)> {
+    let job = session.get::<Job>(Some(namespace), &entry.job).await.ok()?.spec?;
+    let node = session.get::<Node>(None, &entry.name).await.ok()?;
+    let rule = job_selector::unmatched(&job, &node)?;
+    let of_job = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={}", entry.job));
+    let pods = session
+        .list::<Pod>(Some(namespace), &of_job)
+        .await
+        .unwrap_or_default();
+    (!pods.iter().any(job_selector::was_admitted)).then(|| (entry.name.clone(), rule))
 }
 
 /// `None` if it is unknown: `drydock-node-operator` may not ask for the permissions of others.
@@ -98,9 +138,28 @@ mod tests {
                 ),
             });
             session.dry_run = dry_run;
-            let found = warnings(&session, &job).await;
+            let found = warnings(&session, &job, &[]).await;
             assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
             assert!(found.concat().contains(expected.unwrap_or_default()), "{found:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_warning_names_the_members_that_the_selector_of_the_job_does_not_match() {
+        let job = typed(json!({"namespace": "ops", "fromCronJob": "patch"})).unwrap();
+        let session = mock::session(|_| {
+            let template = json!({"spec": {"template": {"spec": {"nodeSelector": {"disk": "ssd"}}}}});
+            (200, json!({"spec": {"suspend": true, "jobTemplate": template}}))
+        });
+        let node =
+            |disk| typed(json!({"metadata": {"name": format!("node-{disk}"), "labels": {"disk": disk}}}));
+        let (matching, other) = (node("ssd").unwrap(), node("hdd").unwrap());
+        assert!(warnings(&session, &job, &[&matching]).await.is_empty());
+        let found = warnings(&session, &job, &[&matching, &other]).await.concat();
+        assert!(
+            found.contains("disk=ssd") && found.contains("node-hdd"),
+            "{found}"
+        );
+        assert!(!found.contains("node-ssd"), "{found}");
     }
 }

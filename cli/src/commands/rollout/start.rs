@@ -49,7 +49,9 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         note(&printable(&warning));
     }
     if let Some(job) = &rollout.spec.action.job {
-        for warning in Box::pin(job::warnings(session, job)).await {
+        let is_skipped = |node: &Node| rollout.spec.skipped_nodes.contains(&node.name_any());
+        let members: Vec<_> = nodes.iter().filter(|node| !is_skipped(node)).collect();
+        for warning in Box::pin(job::warnings(session, job, &members)).await {
             note(&printable(&warning));
         }
     }

@@ -1,0 +1,107 @@
+//! The nodes on which a rollout's Job cannot run. The controller binds the Job's pod to its node, and the kubelet rejects a pod
+//! whose node selector or required node affinity does not match.
+
+use std::collections::BTreeMap;
+
+use drydock_drain::surge::Constraints;
+use k8s_openapi::api::batch::v1::JobSpec;
+use k8s_openapi::api::core::v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, Pod};
+use kube::ResourceExt as _;
+
+/// How many nodes a warning names.
+const MOST_NODES: usize = 5;
+
+/// The rule of the Job's pod that the node does not match, such as `nodeSelector disk=ssd`.
+pub(crate) fn unmatched(job: &JobSpec, node: &Node) -> Option<String> {
+    let pod = job.template.spec.as_ref()?;
+    let selector = || pod.node_selector.iter().flatten();
+    if selector().any(|(key, value)| node.labels().get(key) != Some(value)) {
+        let labels: Vec<_> = selector().map(|(key, value)| format!("{key}={value}")).collect();
+        return Some(format!("nodeSelector {}", labels.join(",")));
+    }
+    let affinity = pod.affinity.as_ref()?.node_affinity.as_ref()?;
+    let required = affinity
+        .required_during_scheduling_ignored_during_execution
+        .as_ref()?;
+    // With the node as a host, its taints count as tolerated, as they are for a rollout's Job.
+    if Constraints::of(pod).allow_any([node], [node]) {
+        return None;
+    }
+    let terms: Vec<_> = required.node_selector_terms.iter().map(describe).collect();
+    Some(format!("required node affinity ({})", terms.join(", or ")))
+}
+
+fn describe(term: &NodeSelectorTerm) -> String {
+    let describe = |one: &NodeSelectorRequirement| {
+        let values = one.values.as_deref().unwrap_or_default().join(",");
+        format!("{} {} {values}", one.key, one.operator)
+            .trim_end()
+            .to_owned()
+    };
+    let requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+    requirements.map(describe).collect::<Vec<_>>().join(" and ")
+}
+
+/// Whether a kubelet has admitted the pod. Its node has then matched, even if the Job has changed the node's labels since.
+pub(crate) fn was_admitted(pod: &Pod) -> bool {
+    pod.status
+        .as_ref()
+        .is_some_and(|status| status.start_time.is_some() && status.reason.as_deref() != Some("NodeAffinity"))
+}
+
+/// One warning for each rule that some of the nodes do not match.
+pub(crate) fn warnings(job: &JobSpec, nodes: &[&Node]) -> Vec<String> {
+    let mut by_rule = BTreeMap::<_, Vec<_>>::new();
+    for node in nodes {
+        if let Some(rule) = unmatched(job, node) {
+            by_rule.entry(rule).or_default().push(node.name_any());
+        }
+    }
+    let warning = |(rule, mut names): (String, Vec<String>)| {
+        if let more @ 1.. = names.len().saturating_sub(MOST_NODES) {
+            names.truncate(MOST_NODES);
+            names.push(format!("and {more} more"));
+        }
+        format!(
+            "Warning: the Job's pod has the {rule}, and cannot start on these nodes: {}. Such a node is drained, fails, and stays cordoned. Label the nodes, or leave them out with rollout skip.",
+            names.join(", ")
+        )
+    };
+    by_rule.into_iter().map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::typed;
+
+    #[test]
+    fn only_the_selector_and_the_required_affinity_keep_the_job_off_a_node() {
+        let node = typed(json!({
+            "metadata": {"name": "a", "labels": {"disk": "hdd"}},
+            "spec": {"unschedulable": true, "taints": [{"key": "gpu", "effect": "NoExecute"}]},
+            "status": {"conditions": [{"type": "Ready", "status": "False"}]},
+        }))
+        .unwrap();
+        let affinity = |disk: &str| {
+            let term = json!({"matchExpressions": [{"key": "disk", "operator": "In", "values": [disk]}]});
+            let required = json!({"nodeSelectorTerms": [term]});
+            json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}})
+        };
+        for (pod, expected) in [
+            (json!({}), None),
+            (json!({"nodeSelector": {"disk": "hdd"}}), None),
+            (
+                json!({"nodeSelector": {"disk": "ssd"}}),
+                Some("nodeSelector disk=ssd"),
+            ),
+            (affinity("hdd"), None),
+            (affinity("ssd"), Some("required node affinity (disk In ssd)")),
+        ] {
+            let job = typed(json!({"template": {"spec": pod}})).unwrap();
+            assert_eq!(unmatched(&job, &node).as_deref(), expected, "{pod}");
+        }
+    }
+}
