@@ -247,6 +247,7 @@ test-packages: tools ## Installs the plugin with Cargo and krew, and builds the 
 
 .PHONY: test-api
 test-api: tools ## Compares the Rust API of the library crates with that of the last release, for each of its features
+	@tests/releases/public_crates.py
 	@tests/releases/api.sh
 
 .PHONY: test-oldest

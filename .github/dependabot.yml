@@ -1,0 +1,64 @@
+version: 2
+updates:
+# Rust's version stays that of rust-toolchain.toml. CI builds with it, and so fails an update that needs a newer one.
+- package-ecosystem: cargo
+  # The fuzz targets have a lock file of their own, which must match the workspace's manifests.
+  directories: [/, /tests/fuzz]
+  schedule: {interval: monthly}
+  commit-message: {prefix: deps}
+  allow:
+  - dependency-type: all
+  groups:
+    crates: {update-types: [minor, patch]}
+  ignore:
+  # Unoptimized builds link conda-forge's RocksDB and jemalloc, whose versions these crates must match: see storage/rocksdb/cargo.sh.
+  - {dependency-name: rocksdb}
+  - {dependency-name: librocksdb-sys}
+  - {dependency-name: tikv-jemallocator}
+  - {dependency-name: tikv-jemalloc-sys}
+  # The crates in our public signatures. tests/releases/public_crates.py compares these lines with docs/reference/compatibility.md.
+  - {dependency-name: bytes, versions: [">= 2"]}
+  - {dependency-name: fastrand, versions: [">= 3"]}
+  - {dependency-name: jiff, versions: [">= 0.3"]}
+  - {dependency-name: k8s-openapi, versions: [">= 0.30"]}
+  - {dependency-name: kube, versions: [">= 6"]}
+  - {dependency-name: prometheus-client, versions: [">= 0.27"]}
+  - {dependency-name: prost, versions: [">= 0.15"]}
+  - {dependency-name: schemars, versions: [">= 2"]}
+  - {dependency-name: semver, versions: [">= 2"]}
+  - {dependency-name: serde, versions: [">= 2"]}
+  - {dependency-name: serde_json, versions: [">= 2"]}
+  - {dependency-name: tokio, versions: [">= 2"]}
+  - {dependency-name: uuid, versions: [">= 2"]}
+  - {dependency-name: zeroize, versions: [">= 2"]}
+
+# The modules in tests/cluster and tests/clients/gitops are left out. Each builds a chosen release of another project's program,
+# which the tests need with the dependencies of that release.
+- package-ecosystem: gomod
+  # tests/clients/go imports clients/go, so one pull request updates all three.
+  directories: [/clients/go, /examples/go, /tests/clients/go]
+  schedule: {interval: monthly}
+  commit-message: {prefix: deps}
+  groups:
+    go: {patterns: ["*"]}
+  ignore:
+  # Their minor version is that of Kubernetes: see development/kubernetes-release.md.
+  - {dependency-name: k8s.io/*, update-types: ["version-update:semver-major", "version-update:semver-minor"]}
+
+# If an update changes the embedded page, CI fails until you run cli/ui/run.sh build and commit the result.
+- package-ecosystem: npm
+  directory: /cli/ui
+  schedule: {interval: monthly}
+  commit-message: {prefix: deps}
+  groups:
+    web-page: {update-types: [minor, patch]}
+  ignore:
+  # These types describe the oldest Node.js that must run the page's tests.
+  - {dependency-name: "@types/node", update-types: ["version-update:semver-major"]}
+
+- package-ecosystem: github-actions
+  directories: [/, /.github/actions/*]
+  schedule: {interval: monthly}
+  commit-message: {prefix: ci}
+  groups:
+    actions: {patterns: ["*"]}
