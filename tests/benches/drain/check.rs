@@ -21,8 +21,8 @@ use super::usage::{FLAT, run_measured};
 use super::workload::node_name;
 
 /// Each namespace has Deployments of these sizes.
-const REPLICAS: [u64; 10] = [1, 1, 1, 1, 2, 3, 3, 5, 8, 25];
-const PODS_PER_NAMESPACE: u64 = 50;
+pub(crate) const REPLICAS: [u64; 10] = [1, 1, 1, 1, 2, 3, 3, 5, 8, 25];
+pub(crate) const PODS_PER_NAMESPACE: u64 = 50;
 const RUNS: usize = 3;
 
 /// The most memory that `check` may take.
@@ -38,9 +38,9 @@ struct Cost {
 }
 
 /// Every other Deployment has a PDB. Those of three replicas have anti-affinity, and those of five a spread over zones.
-fn objects(namespace: &str) -> Vec<(String, Value)> {
+fn objects(namespace: &str, sizes: &[u64]) -> Vec<(String, Value)> {
     let mut all = Vec::new();
-    for (number, replicas) in (0..).zip(REPLICAS) {
+    for (number, &replicas) in (0..).zip(sizes) {
         let (name, pod) = (
             format!("app-{number}"),
             workload("check", 1).pod_object(number, 1),
@@ -82,13 +82,18 @@ fn objects(namespace: &str) -> Vec<(String, Value)> {
     all
 }
 
-/// Adds these nodes and namespaces, and waits until all pods run.
-async fn grow(host: &Endpoint, nodes: Range<u64>, namespaces: Range<u64>) -> Result<()> {
+/// Adds these nodes, and these namespaces with Deployments of these sizes, and waits until all pods run.
+pub(crate) async fn grow(
+    host: &Endpoint,
+    nodes: Range<u64>,
+    namespaces: Range<u64>,
+    sizes: &[u64],
+) -> Result<()> {
     let nodes = nodes.map(|number| {
         let node = node(&node_name(number), &[("zone", &format!("zone-{}", number % 3))]);
         ("/api/v1/nodes".to_owned(), json!(node))
     });
-    let wanted = namespaces.end * PODS_PER_NAMESPACE;
+    let wanted = namespaces.end * sizes.iter().sum::<u64>();
     let names: Vec<String> = namespaces.map(|number| format!("check-{number}")).collect();
     let namespace = |name| {
         (
@@ -98,7 +103,7 @@ async fn grow(host: &Endpoint, nodes: Range<u64>, namespaces: Range<u64>) -> Res
     };
     let cluster: Vec<_> = nodes.chain(names.iter().map(namespace)).collect();
     host.create_all(&cluster).await?;
-    let workloads: Vec<_> = names.iter().flat_map(|name| objects(name)).collect();
+    let workloads: Vec<_> = names.iter().flat_map(|name| objects(name, sizes)).collect();
     host.create_all(&workloads).await?;
     eventually("all pods to run", PATIENCE, async || {
         let exist = count(host, "/api/v1/pods").await? == wanted;
@@ -140,7 +145,7 @@ pub(crate) async fn measure(settings: &Settings, report: &mut Report) -> Result<
     );
     let (mut before, mut costs) = ((0, 0), Vec::new());
     for (nodes, namespaces) in [tenth, (tenth.0 * 10, tenth.1 * 10)] {
-        grow(&host, before.0..nodes, before.1..namespaces).await?;
+        grow(&host, before.0..nodes, before.1..namespaces, &REPLICAS).await?;
         before = (nodes, namespaces);
         let theirs = cost(&kubectl, &kubectl.binary, &["get", "pods", "-A", "-o", "json"], 0).await?;
         let dump = write_dump(&kubectl).await?;

@@ -22,6 +22,8 @@
 //! | `rollout` | writes and CPU per node for rollouts of 100 and 1,000 nodes |
 //! | `quorums` | a rollout of 100 nodes with quorums on local volumes, compared with its lower bound |
 //! | `check` | time and memory of `kubectl drydock check`, compared with `kubectl get pods` and with a tenth of the cluster; its growth in generated dumps |
+//! | `remote` | over 150 ms and 10 Mbit/s: the round trips of `check`, `doctor` and `drain`, and the time and bytes of `check`, compared with `kubectl get pods`; on loopback, `check` compared with an older plugin |
+//! | `doctor` | the time of `doctor`, with and without its rehearsal of surges |
 //! | `large-plugin` | memory of `drain`, `preflight` and `check` in generated clusters of 500 and 5,000 nodes |
 //! | `large-controller` | the controller's start and memory in those, and reviews of pods with and without placement rules |
 //!
@@ -42,6 +44,9 @@
 //! DRYDOCK_DRAIN_ROLLOUTS=100/10,1000/100,1000/10   for each rollout, its nodes and how many go at a time
 //! DRYDOCK_DRAIN_TRIGGER=0          1 gives those rollouts a trigger, a breaker and two gates
 //! DRYDOCK_DRAIN_SIZES=500,5000     the nodes of the generated clusters, from 500 to 10000
+//! DRYDOCK_DRAIN_OLD_PLUGIN=/PATH   an older kubectl-drydock; without one, `remote` leaves the comparison on loopback out
+//! DRYDOCK_DRAIN_LOOPBACK_PODS=10000   the pods of that comparison
+//! DRYDOCK_DRAIN_NAMESPACES=100     the namespaces for `doctor`, at most 100
 //! DRYDOCK_BIN_DIR=bin              the folder of the programs
 //! ```
 #![expect(
@@ -55,13 +60,17 @@ mod bridge;
 mod calls;
 mod check;
 mod check_growth;
+mod doctor;
 mod drains;
 mod herd;
 mod history;
 mod hooks;
 mod large;
+mod link;
+mod plugin;
 mod preemption;
 mod quorums;
+mod remote;
 mod rest;
 mod rollout;
 mod settings;
@@ -100,6 +109,47 @@ fn main() -> Result<()> {
 }
 
 async fn run(settings: &Settings) -> Result<()> {
+    let load = std::fs::read_to_string("/proc/loadavg").context("read the load average")?;
+    let cores = std::thread::available_parallelism().context("count the cores")?;
+    let mut report = Report::default();
+    report.note(format!(
+        "{cores} cores; load average at the start {}; {settings}",
+        load.trim()
+    ));
+    let failed = measure(settings, &mut report).await;
+    println!("{report}");
+    failed
+}
+
+async fn measure(settings: &Settings, report: &mut Report) -> Result<()> {
+    // The plugin reads the whole cluster, so these get clusters that no other scenario has used.
+    if settings.wants("remote") {
+        Box::pin(on_new_cluster(settings, async |bench| {
+            bench.measure_round_trips(report).await
+        }))
+        .await?;
+        Box::pin(on_new_cluster(settings, async |bench| {
+            bench.measure_transfer(report).await
+        }))
+        .await?;
+    }
+    if settings.wants("doctor") {
+        Box::pin(on_new_cluster(settings, async |bench| {
+            bench.measure_doctor(report).await
+        }))
+        .await?;
+    }
+    if settings.wants_other_than(&["remote", "doctor"]) {
+        Box::pin(on_new_cluster(settings, async |bench| bench.run(report).await)).await?;
+    }
+    Ok(())
+}
+
+/// The cluster has Drydock's server, and no controller yet.
+async fn on_new_cluster(
+    settings: &Settings,
+    scenario: impl AsyncFnOnce(&Bench<'_>) -> Result<()>,
+) -> Result<()> {
     let control_plane = ControlPlane::start(Options {
         frequent_cache_checks: false,
         etcd_fsync: true,
@@ -120,21 +170,11 @@ async fn run(settings: &Settings) -> Result<()> {
         host: Endpoint::new(host),
         ours: Endpoint::new(drydock.raw_client(Some(admin), Protocol::Http2)?),
     };
-    let mut report = Report::default();
-    let failed = bench.run(&mut report).await;
-    println!("{report}");
-    failed
+    Box::pin(scenario(&bench)).await
 }
 
 impl Bench<'_> {
     async fn run(&self, report: &mut Report) -> Result<()> {
-        let load = std::fs::read_to_string("/proc/loadavg").context("read the load average")?;
-        let cores = std::thread::available_parallelism().context("count the cores")?;
-        report.note(format!(
-            "{cores} cores; load average at the start {}; {}",
-            load.trim(),
-            self.settings
-        ));
         if self.settings.wants("check") {
             Box::pin(check::measure(self.settings, report)).await?;
         }

@@ -1,6 +1,7 @@
 //! The settings of a benchmark run, from the environment.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -8,7 +9,7 @@ use drydock_tests::cluster::Road;
 use drydock_tests::environment::number;
 
 /// The scenarios that `DRYDOCK_DRAIN` can select.
-const SCENARIOS: [&str; 18] = [
+const SCENARIOS: [&str; 20] = [
     "small",
     "bridge",
     "upgrade",
@@ -25,6 +26,8 @@ const SCENARIOS: [&str; 18] = [
     "rollout",
     "quorums",
     "check",
+    "remote",
+    "doctor",
     "large-plugin",
     "large-controller",
 ];
@@ -66,6 +69,12 @@ pub(crate) struct Settings {
     pub(crate) has_trigger: bool,
     /// The nodes of each generated cluster.
     pub(crate) sizes: Vec<u64>,
+    /// An older plugin, whose `check` is compared with ours on loopback.
+    pub(crate) old_plugin: Option<PathBuf>,
+    /// The pods of that comparison.
+    pub(crate) loopback_pods: u64,
+    /// The namespaces in which `doctor` rehearses a surge.
+    pub(crate) namespaces: u64,
 }
 
 impl Settings {
@@ -74,6 +83,11 @@ impl Settings {
         let scenarios = words("DRYDOCK_DRAIN", SCENARIOS.into_iter())?;
         let roads = words("DRYDOCK_DRAIN_ROADS", ROADS.into_iter().map(|(name, _)| name))?;
         let is_chosen = |name: &str| roads.is_empty() || roads.iter().any(|road| road == name);
+        let old_plugin = std::env::var_os("DRYDOCK_DRAIN_OLD_PLUGIN").map(PathBuf::from);
+        ensure!(
+            old_plugin.iter().all(|path| path.is_absolute() && path.is_file()),
+            "DRYDOCK_DRAIN_OLD_PLUGIN is not the absolute path of a file"
+        );
         Ok(Self {
             roads: ROADS.into_iter().filter(|(name, _)| is_chosen(name)).collect(),
             scenarios,
@@ -91,12 +105,22 @@ impl Settings {
             rollouts: rollouts("DRYDOCK_DRAIN_ROLLOUTS")?,
             has_trigger: number("DRYDOCK_DRAIN_TRIGGER", 0)? > 0,
             sizes: sizes("DRYDOCK_DRAIN_SIZES")?,
+            old_plugin,
+            loopback_pods: number("DRYDOCK_DRAIN_LOOPBACK_PODS", 10_000)?,
+            namespaces: number("DRYDOCK_DRAIN_NAMESPACES", 100)?.clamp(1, 100),
         })
     }
 
     /// Whether a scenario was selected; without a selection all are.
     pub(crate) fn wants(&self, scenario: &str) -> bool {
         self.scenarios.is_empty() || self.scenarios.iter().any(|chosen| chosen == scenario)
+    }
+
+    /// Whether a scenario other than these was selected.
+    pub(crate) fn wants_other_than(&self, scenarios: &[&str]) -> bool {
+        SCENARIOS
+            .iter()
+            .any(|one| !scenarios.contains(one) && self.wants(one))
     }
 }
 
