@@ -213,7 +213,8 @@ podAnnotations: {}
 priorityClassName: system-cluster-critical
 # Create the ResourceQuotas without which GKE admits no pod of a system priority class.
 priorityClassQuota: true
-# Create a FlowSchema, so that the server's access reviews do not queue behind a burst of requests. Left out on GKE.
+# Create a FlowSchema and a PriorityLevelConfiguration, so that the server's access reviews do not queue behind a burst of requests.
+# The chart leaves both out on GKE. `helm template` cannot detect GKE, and needs `platforms/gke.yaml` for that.
 flowSchema: true
 # How long pods without a volume stay on a node that is not ready or unreachable. Kubernetes' default is 300.
 nodeFailureTolerationSeconds: 30
@@ -341,7 +342,7 @@ nodeAgent:
   extraVolumeMounts: []
   # The agent ignores the top-level nodeSelector, and tolerates every taint.
   nodeSelector: {}
-  # It also ignores the top-level affinity.
+  # The agent also ignores the top-level affinity. It avoids Fargate and virtual-kubelet nodes, unless you set a required node affinity here.
   affinity: {}
   # Added to the top-level podLabels.
   podLabels: {}

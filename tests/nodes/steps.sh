@@ -127,7 +127,7 @@ namespace_can_be_deleted() {
 
 nothing_is_left() {
   eventually 60 is_unregistered
-  prints "" kubectl get validatingwebhookconfigurations,clusterroles,clusterrolebindings,flowschemas -l app.kubernetes.io/part-of=drydock -o name
+  prints "" kubectl get validatingwebhookconfigurations,clusterroles,clusterrolebindings,flowschemas,prioritylevelconfigurations -l app.kubernetes.io/part-of=drydock -o name
   nodes_are_in_service
   namespace_can_be_deleted
 }

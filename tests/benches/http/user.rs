@@ -130,7 +130,7 @@ impl Bench<'_> {
     }
 }
 
-/// An idle kube-apiserver gives service accounts few seats. A burst takes them all, and without our `FlowSchema` the reviews
+/// An idle kube-apiserver gives service accounts few seats. A burst takes them all, and without our priority level the reviews
 /// wait until kube-apiserver redistributes its seats, every 10 s. This row would show that stall.
 async fn first_burst(user: &Subject, report: &mut Report) -> Result<()> {
     let period = Duration::from_secs(11);

@@ -30,9 +30,12 @@ spec:
       priorityClassName: {{ quote $agent.priorityClassName }}
       enableServiceLinks: false
       {{- include "drydock.nodeSelector" (list . $agent.nodeSelector) | nindent 6 }}
-      {{- with $agent.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- /* Fargate and virtual-kubelet nodes run no DaemonSet pod. The default is here, so that --reuse-values gets it too. */}}
+      {{- $fargate := dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate") }}
+      {{- $virtual := dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet") }}
+      {{- $required := dict "nodeSelectorTerms" (list (dict "matchExpressions" (list $fargate $virtual))) }}
+      {{- $default := dict "nodeAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" $required) }}
+      affinity: {{- merge (deepCopy ($agent.affinity | default dict)) $default | toYaml | nindent 8 }}
       # A drain leaves the pod of a DaemonSet alone if it tolerates the drain taint.
       tolerations:
       - operator: Exists

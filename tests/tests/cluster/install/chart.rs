@@ -101,9 +101,21 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     ("{installer: {standIn: false}, monitoring: {enabled: true}}", &[], &["name: drydock-stand-in", "--stand-in-port"]),
-    ("{flowSchema: null}", &["kind: FlowSchema"], &[]),
-    ("{flowSchema: false}", &[], &["kind: FlowSchema"]),
+    ("{flowSchema: null}", &["kind: FlowSchema", "kind: PriorityLevelConfiguration"], &[]),
+    ("{flowSchema: false}", &[], &["flowcontrol.apiserver.k8s.io"]),
     ("{nodeAgent: null}", &[], &["hostPath"]),
+    (
+        "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true}, affinity: null}}",
+        &["key: eks.amazonaws.com/compute-type", "- fargate", "- virtual-kubelet"],
+        &[],
+    ),
+    (
+        "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true},
+          affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution:
+          {nodeSelectorTerms: [{matchExpressions: [{key: own-pool, operator: Exists}]}]}}}}}",
+        &["key: own-pool"],
+        &["- fargate"],
+    ),
     (
         "{nodeAgent: {enabled: true, namespace: default, createNamespace: false, sentinel: {enabled: true}}, admissionPolicies: {enabled: false}}",
         &["--sentinel-file=/host/sentinel/reboot-required", "path: \"/var/run\"", "[Deny]"],
@@ -255,6 +267,20 @@ async fn bad_values_are_rejected_by_name() -> Result<()> {
         let error = shell.ends(&format!("{TEMPLATE} --set '{value}' 2>&1"), 1).await?;
         ensure!(error.contains(expected), "{value}: {error}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_flow_schema_precedes_that_of_the_accounts_in_kube_system() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let shell = shell(cluster.control_plane()).await?;
+    let built_in =
+        "kubectl get flowschema kube-system-service-accounts -o jsonpath={.spec.matchingPrecedence}";
+    let built_in: u64 = shell.run(built_in).await?.trim().parse()?;
+    let objects = rendered(&shell, "-n kube-system").await?;
+    let ours = objects.iter().find(|object| object["kind"] == "FlowSchema");
+    let ours = ours.and_then(|schema| schema["spec"]["matchingPrecedence"].as_u64());
+    ensure!(ours.is_some_and(|ours| ours < built_in), "{ours:?}");
     Ok(())
 }
 

@@ -195,6 +195,9 @@ async fn the_flow_schema_is_left_out_on_gke() -> Result<()> {
         schema["spec"]["rules"][0]["subjects"][0]["serviceAccount"]["namespace"],
         "flows"
     );
+    release
+        .get("prioritylevelconfiguration drydock-apiserver")
+        .await?;
     let kind = (
         "networking.gke.io",
         "v1",
@@ -204,7 +207,7 @@ async fn the_flow_schema_is_left_out_on_gke() -> Result<()> {
     serve_kind(&release.plane.admin(), kind).await?;
     release.upgrade("").await?;
     let left = release
-        .get("flowschemas -l app.kubernetes.io/part-of=drydock")
+        .get("flowschemas,prioritylevelconfigurations -l app.kubernetes.io/part-of=drydock")
         .await?;
     assert_eq!(left["items"], json!([]));
     Ok(())

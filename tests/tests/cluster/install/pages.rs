@@ -292,7 +292,7 @@ async fn drydock_is_installed_operated_and_removed_as_the_pages_say() -> Result<
     // Nothing of it is left, and namespaces can be deleted.
     let left = shell
         .run(
-            "kubectl get apiservices,clusterroles,clusterrolebindings,flowschemas,validatingwebhookconfigurations \
+            "kubectl get apiservices,clusterroles,clusterrolebindings,flowschemas,prioritylevelconfigurations,validatingwebhookconfigurations \
              -l app.kubernetes.io/part-of=drydock -o name
              kubectl create namespace afterwards >&2
              kubectl delete namespace afterwards --timeout=50s >&2",
