@@ -180,6 +180,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         is_bridge_reached: Ok(None),
         network: Ok(None),
         rehearsal: None,
+        self_test: None,
         cordon_denial: None,
         prerequisites: None,
     })
@@ -230,14 +231,16 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
             Box::pin(rehearse(session, &facts, flags, settings)),
         )
     };
-    let (cordon_denial, is_bridge_reached, network, (denied, rehearsal)) = tokio::join!(
+    let (cordon_denial, is_bridge_reached, self_test, network, (denied, rehearsal)) = tokio::join!(
         Box::pin(probe_cordon(session, &facts)),
         Box::pin(probe_bridge(session, &facts)),
+        Box::pin(installation::bridge_failure(session, &facts.namespace)),
         Box::pin(probe_network(session, &facts)),
         Box::pin(for_surges),
     );
     Facts {
         is_bridge_reached,
+        self_test,
         rehearsal,
         network,
         denied,

@@ -68,6 +68,9 @@ pub(crate) fn probe_namespace(facts: &Facts) -> Option<&str> {
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![reachability(facts)];
+    if findings.iter().all(|one| one.status != Status::Failed) {
+        findings.extend(self_test(facts));
+    }
     findings.extend(exclusions(facts));
     findings.extend(pinned_server(facts));
     findings
@@ -240,6 +243,16 @@ fn covers_evictions(rule: &RuleWithOperations) -> bool {
             &["pods/eviction", "pods/*", "*/eviction", "*/*"],
         )
         && rule.scope.as_deref() != Some("Cluster")
+}
+
+/// The leader may call another kube-apiserver than `doctor`, and may probe where this user may not.
+fn self_test(facts: &Facts) -> Option<Finding> {
+    let failure = facts.self_test.as_ref()?;
+    let fix = Fix::advice(
+        "If you have just repaired the bridge, wait 30 s for the next self-test. Otherwise let every kube-apiserver reach the \
+         controller's port, and check that the webhook selects that namespace: see docs/operations/alerts.md#drydockbridgeunreachable.",
+    );
+    Some(CHECK.warning(failure.to_string(), fix).leaves_unprotected(true))
 }
 
 /// An exclusion is the administrator's choice, so it is no warning. Drydock's own namespace is always excluded.

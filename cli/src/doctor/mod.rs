@@ -32,6 +32,7 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
+use drydock_drain::self_test::BridgeFailure;
 use drydock_machinery::own_pods::API_SERVICE;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -94,6 +95,8 @@ pub(crate) struct Facts {
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
     /// Whether a dry run of an eviction has reached the bridge; `None` if there is no namespace to send one in.
     pub(crate) is_bridge_reached: Read<Option<bool>>,
+    /// What the leader has noted on its Lease, while its own test of the bridge fails.
+    pub(crate) self_test: Option<BridgeFailure>,
     pub(crate) namespaces: Read<Vec<Namespace>>,
     /// `None` if the API is unavailable.
     pub(crate) rehearsal: Option<rehearsal::Rehearsal>,

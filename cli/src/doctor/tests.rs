@@ -105,6 +105,7 @@ fn installed(data: Certificates) -> Facts {
         is_bridge_reached: Ok(None),
         namespaces: Ok(Vec::new()),
         rehearsal: None,
+        self_test: None,
         authentication: Ok(Some(front_proxy())),
         network: Ok(None),
         cordon_denial: None,

@@ -136,8 +136,14 @@ fn excluded_namespaces_are_listed_without_a_warning() {
 #[test]
 fn the_last_line_says_healthy_only_if_drains_are_protected() {
     type Change = fn(&mut Facts);
-    let cases: [(Change, bool); 5] = [
+    let cases: [(Change, bool); 6] = [
         (|_| {}, true),
+        (
+            |facts| {
+                facts.self_test = typed(json!({"leader": "c", "namespace": "default", "since": facts.now}));
+            },
+            false,
+        ),
         (
             |facts| facts.denied_to_user = Ok(vec!["list pods".to_owned()]),
             true,
