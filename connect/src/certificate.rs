@@ -86,8 +86,12 @@ pub(crate) fn unusual_form(leaf: &X509Certificate<'_>) -> Option<&'static str> {
     }
 }
 
+pub(crate) fn has_weak_key(leaf: &X509Certificate<'_>) -> bool {
+    matches!(leaf.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < MIN_RSA_BYTES)
+}
+
 fn advice(leaf: &X509Certificate<'_>, cause: &Error) -> String {
-    if matches!(leaf.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < MIN_RSA_BYTES) {
+    if has_weak_key(leaf) {
         return "has a weak RSA key: reissue it with at least 2048 bits".to_owned();
     }
     match cause {

@@ -95,11 +95,9 @@ impl Dialer {
             ServerVerifier::insecure()
         };
         let name: Arc<dyn ResolveServerName + Send + Sync> = match cluster.tls_server_name.clone() {
-            Some(name) => {
-                Arc::new(FixedServerNameResolver::new(name.try_into().map_err(|_| {
-                    Error::Invalid("tls-server-name", "a DNS name or an IP address")
-                })?))
-            }
+            Some(name) => Arc::new(FixedServerNameResolver::new(
+                name.try_into().map_err(|_| Error::ServerName)?,
+            )),
             None => Arc::new(DefaultServerNameResolver::default()),
         };
         let reloads = needs_ca && cluster.certificate_authority_data.is_none();
@@ -168,19 +166,12 @@ impl Dialer {
         identity: Option<Arc<CertifiedKey>>,
     ) -> Result<Stream, BoxError> {
         let mut tls = self.verifier().client_config(identity)?;
-        let (tcp, server) = (tcp(options.connect_timeout), self.server.origin.clone());
-        let hop = match &self.proxy {
-            Some(proxy) => self
-                .through(proxy, tcp, tls.clone())
-                .await
-                .map_err(|error| format!("proxy {}: {}", proxy.origin, with_causes(&*error)))?,
-            None => Hop::Http(tcp.oneshot(server.clone()).await?),
-        };
+        let hop = self.hop(options.connect_timeout, &tls).await?;
         if options.protocol != Protocol::Http1 {
             tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         }
         let inner = if self.server.is_https() {
-            let name = self.name.resolve(&server)?;
+            let name = self.name.resolve(&self.server.origin)?;
             let handshake = tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(name, TokioIo::new(hop));
             MaybeHttpsStream::Https(TokioIo::new(
                 handshake.await.map_err(crate::tls::handshake_error)?,
@@ -191,6 +182,25 @@ impl Dialer {
         Ok(Stream {
             inner: Box::new(inner),
             is_forwarded: self.forwarding_proxy().is_some(),
+        })
+    }
+
+    /// Whether the server's address accepts a connection in time. It needs no credential, and sends nothing to the server.
+    pub(crate) async fn accepts_connections(&self, timeout: Duration) -> bool {
+        let Ok(tls) = self.verifier().client_config(None) else {
+            return false;
+        };
+        let hop = tokio::time::timeout(timeout, Box::pin(self.hop(timeout, &tls)));
+        matches!(hop.await, Ok(Ok(_)))
+    }
+
+    async fn hop(&self, timeout: Duration, tls: &ClientConfig) -> Result<Hop, BoxError> {
+        Ok(match &self.proxy {
+            Some(proxy) => self
+                .through(proxy, tcp(timeout), tls.clone())
+                .await
+                .map_err(|error| format!("proxy {}: {}", proxy.origin, with_causes(&*error)))?,
+            None => Hop::Http(tcp(timeout).oneshot(self.server.origin.clone()).await?),
         })
     }
 

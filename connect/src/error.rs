@@ -29,6 +29,12 @@ pub enum Error {
     /// A setting, and what it must be.
     #[error("{0} must be {1}")]
     Invalid(&'static str, &'static str),
+    /// rustls rejects the name, though Go may accept it.
+    #[error(
+        "tls-server-name must be an IP address, or a DNS name whose labels have at most 63 characters. If kubectl accepts \
+         it, as with Teleport, run kubectl proxy, and pass --kubeconfig=/dev/null --server=http://127.0.0.1:8001"
+    )]
+    ServerName,
     /// A credential plugin, and how it failed.
     #[error("the credential plugin {0:?} {1}")]
     Plugin(String, String),
@@ -51,6 +57,11 @@ impl Error {
         }
     }
 }
+
+/// The error of a call for which the credential could not be renewed. The server may be fine.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub struct LoginFailed(pub String);
 
 /// An error and its sources.
 pub(crate) fn chain<'a>(

@@ -59,6 +59,7 @@ pub struct Cluster {
     pub tls_server_name: Option<String>,
     pub insecure_skip_tls_verify: Option<bool>,
     pub certificate_authority: Option<String>,
+    pub disable_compression: Option<bool>,
     pub(crate) certificate_authority_data: Option<String>,
     pub(crate) extensions: Option<Vec<Value>>,
 }

@@ -21,7 +21,7 @@ mod transport;
 mod url;
 
 pub use self::dial::{Options, Protocol};
-pub use self::error::{Error, with_causes};
+pub use self::error::{Error, LoginFailed, with_causes};
 pub use self::kubeconfig::{Cluster, Context, User};
 pub use self::log_line::LogLine;
 pub use self::select::Overrides;

@@ -98,6 +98,7 @@ fn override_cluster(cluster: &mut Cluster, flags: Cluster) {
     }
     replace(&mut cluster.tls_server_name, flags.tls_server_name);
     replace(&mut cluster.proxy_url, flags.proxy_url);
+    replace(&mut cluster.disable_compression, flags.disable_compression);
 }
 
 fn override_user(user: &mut User, flags: User) {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use rustix::net::sockopt;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject as _};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WantsServerCert;
 use rustls::{ConfigBuilder, ServerConfig};
 use tokio::net::{TcpListener, TcpSocket};
@@ -204,7 +204,7 @@ impl Certificates {
         if chain.is_empty() {
             return Err(TlsError::NoCertificate);
         }
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::KeyPem)?;
+        let key = crate::tls::private_key(key).map_err(TlsError::KeyPem)?;
         let mut config = builder.with_single_cert(chain, key).map_err(TlsError::Pair)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use drydock_machinery::clock::{Clock, SystemClock};
 use http::header::USER_AGENT;
@@ -31,6 +32,7 @@ pub struct Target {
     headers: ExtraHeadersLayer,
     base: Uri,
     namespace: String,
+    allows_compression: bool,
 }
 
 impl Target {
@@ -107,6 +109,7 @@ impl Target {
         }
         Ok(Self {
             dialer,
+            allows_compression: cluster.disable_compression != Some(true),
             credentials: Credentials::load(user, cluster, clock).await?,
             headers,
             base: server.uri,
@@ -136,6 +139,23 @@ impl Target {
             headers: headers(&self.dialer, &user)?,
             ..self.clone()
         })
+    }
+
+    /// False with `disable-compression`. Asking for compressed responses is up to the caller.
+    #[must_use]
+    pub const fn allows_compression(&self) -> bool {
+        self.allows_compression
+    }
+
+    /// Whether calls are waiting for a new credential.
+    #[must_use]
+    pub fn is_logging_in(&self) -> bool {
+        self.credentials.is_renewing()
+    }
+
+    /// Whether the server's address accepts a connection in time, through the proxy if there is one.
+    pub async fn accepts_connections(&self, timeout: Duration) -> bool {
+        self.dialer.accepts_connections(timeout).await
     }
 
     /// A client with connections of its own. Deadlines, and retries after 429 or 5xx, are up to the caller.

@@ -364,3 +364,34 @@ async fn a_server_that_goes_silent_is_noticed_within_45_seconds() {
     let result = tokio::time::timeout(Duration::from_secs(45), call).await.unwrap();
     assert!(result.unwrap().unwrap_err().contains("keep-alive"));
 }
+
+#[tokio::test]
+async fn concurrent_calls_share_a_failed_login() {
+    let scene = Scene::serving().await;
+    scene.issue(json!({"token": "first"}), 10);
+    let script = "echo >> \"$1\"; cat \"$0\" && rm \"$0\"";
+    let args = json!(["-c", script, scene.path("issued"), scene.path("runs")]);
+    let user = json!({"exec": {"command": "sh", "args": args}});
+    let client = scene.client(user, Protocol::Http1).await;
+    scene.at(10);
+    let call = || client.request_text(Request::new(Vec::new()));
+    let results: [_; 3] = tokio::join!(call(), call(), call()).into();
+    for result in results {
+        assert!(matches!(result, Err(kube::Error::Service(cause)) if cause.is::<crate::LoginFailed>()));
+    }
+    assert_eq!(scene.take("runs").unwrap().lines().count(), 2);
+}
+
+#[tokio::test]
+async fn an_address_accepts_connections_once_it_listens() {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let mut flags = Overrides::default();
+    flags.cluster.server = Some(format!("http://{}", socket.local_addr().unwrap()));
+    let selection = select(Kubeconfig::default(), flags, None).unwrap();
+    let clock = Arc::new(ManualClock::new(Timestamp::UNIX_EPOCH));
+    let target = Target::new(selection, false, clock).await.unwrap();
+    assert!(!target.accepts_connections(Duration::from_mins(1)).await);
+    let _listener = socket.listen(1).unwrap();
+    assert!(target.accepts_connections(Duration::from_mins(1)).await);
+}

@@ -112,6 +112,7 @@ fn cluster_info(cluster: &Cluster) -> Result<Value, Error> {
             json!(cluster.ca()?.map(|pem| STANDARD.encode(pem))),
         ),
         ("proxy-url", json!(cluster.proxy_url)),
+        ("disable-compression", json!(cluster.disable_compression)),
         ("config", json!(config.and_then(|one| one.get("extension")))),
     ];
     Ok(fields.into_iter().filter(|(_, value)| !value.is_null()).collect())

@@ -16,7 +16,7 @@ use tower::BoxError;
 
 use crate::authorization::{basic, bearer};
 use crate::kubeconfig::{data_or_file, read};
-use crate::{Cluster, Error, User, lock, tls};
+use crate::{Cluster, Error, LoginFailed, User, lock, tls, with_causes};
 
 /// How often token and certificate files are read.
 const RELOAD_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
@@ -41,6 +41,8 @@ pub(crate) struct Credentials {
     cached: Mutex<Arc<Credential>>,
     /// Concurrent requests share one renewal.
     renewal: Arc<Semaphore>,
+    /// How many renewals have failed, and why the last one did.
+    failures: Mutex<(u64, String)>,
 }
 
 impl Credentials {
@@ -56,6 +58,7 @@ impl Credentials {
             clock,
             cached: Mutex::default(),
             renewal: Arc::new(Semaphore::new(1)),
+            failures: Mutex::default(),
         };
         credentials.update().await?;
         Ok(Arc::new(credentials))
@@ -73,17 +76,31 @@ impl Credentials {
         self: &Arc<Self>,
         stale: &Arc<Credential>,
     ) -> Result<Arc<Credential>, BoxError> {
+        let failures = lock(&self.failures).0;
         let permit = Arc::clone(&self.renewal).acquire_owned().await?;
         if Arc::ptr_eq(stale, &self.cached()) {
+            // Requests that have waited for a renewal share its failure too, or each would open a browser.
+            let (count, cause) = lock(&self.failures).clone();
+            if count != failures {
+                return Err(LoginFailed(cause).into());
+            }
             let credentials = Arc::clone(self);
             // It outlives a call that times out: a slow plugin would never finish, and a rotated refresh token would be lost.
             let renewal = tokio::spawn(async move {
                 let _permit = permit;
-                credentials.update().await
+                credentials.update().await.map_err(|error| {
+                    let cause = with_causes(&error);
+                    *lock(&credentials.failures) = (count.wrapping_add(1), cause.clone());
+                    LoginFailed(cause)
+                })
             });
             renewal.await??;
         }
         Ok(self.cached())
+    }
+
+    pub(crate) fn is_renewing(&self) -> bool {
+        self.renewal.available_permits() == 0
     }
 
     fn cached(&self) -> Arc<Credential> {

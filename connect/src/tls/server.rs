@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -68,10 +68,13 @@ impl ServerVerifier {
             .map_err(Error::Tls)?
             .dangerous()
             .with_custom_certificate_verifier(self);
-        Ok(match identity {
+        let mut config = match identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => builder.with_no_client_auth(),
-        })
+        };
+        // AKS forgets the client's certificate in a resumed session. client-go resumes none either.
+        config.resumption = Resumption::disabled();
+        Ok(config)
     }
 }
 

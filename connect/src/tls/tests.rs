@@ -158,3 +158,56 @@ async fn both_sides_must_have_the_key_of_their_certificate() {
         }
     }
 }
+
+#[test]
+fn the_bytes_of_a_key_decide_its_format() {
+    use base64::Engine as _;
+    let key = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+    let certificate = params("leaf", UNCHANGED).self_signed(&key).unwrap().pem();
+    let load = |label: &str, der: &[u8]| {
+        let text = base64::engine::general_purpose::STANDARD.encode(der);
+        let pem = format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n");
+        identity(certificate.as_bytes(), pem.as_bytes())
+    };
+    // PKCS#8 puts 26 bytes before an RSA key in PKCS#1.
+    let (pkcs8, pkcs1) = (key.serialized_der(), &key.serialized_der()[26..]);
+    for label in ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"] {
+        load(label, pkcs8).unwrap();
+        load(label, pkcs1).unwrap();
+        let error = load(label, &pkcs1[..100]).unwrap_err();
+        assert!(matches!(error, Error::Invalid("the client key", _)), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn no_session_is_resumed() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let own = self_signed("leaf", UNCHANGED);
+    let identity = identity(own.pem().as_bytes(), own.key().serialize_pem().as_bytes()).unwrap();
+    for version in rustls::ALL_VERSIONS {
+        let server =
+            rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity))));
+        let server = tokio_rustls::TlsAcceptor::from(Arc::new(server));
+        let client = ServerVerifier::insecure().client_config(None).unwrap();
+        let client = tokio_rustls::TlsConnector::from(Arc::new(client));
+        for _ in 0..2 {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (mut near, mut far) = tokio::try_join!(
+                client.connect("leaf".try_into().unwrap(), near),
+                server.accept(far)
+            )
+            .unwrap();
+            // The tickets of TLS 1.3 arrive after the handshake.
+            far.write_u8(0).await.unwrap();
+            near.read_u8().await.unwrap();
+            assert_eq!(
+                near.get_ref().1.handshake_kind(),
+                Some(rustls::HandshakeKind::Full)
+            );
+        }
+    }
+}
