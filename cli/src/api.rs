@@ -23,6 +23,8 @@ use crate::transport::Transport;
 const FIELD_MANAGER: &str = "kubectl-drydock";
 /// How many objects a page of a list has.
 const PAGE: u32 = 500;
+/// How many objects are parsed before the connection gets a turn on the one thread.
+const ITEMS_PER_TURN: usize = 16;
 /// The path of Drydock's API.
 pub(crate) const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
 
@@ -69,8 +71,6 @@ pub struct Session {
     client: Client,
     /// For headers that HTTP/2 forbids. Its calls have no deadline.
     pub(crate) http1: Client,
-    /// `None` in tests.
-    pub(crate) target: Option<drydock_connect::Target>,
     transport: Arc<Transport>,
     same_cluster: SameCluster,
     /// How many objects a page of a list has; 0 for all.
@@ -85,7 +85,6 @@ impl Session {
         Self {
             http1: client.clone(),
             client,
-            target: None,
             transport,
             same_cluster,
             chunk_size: PAGE,
@@ -115,6 +114,11 @@ impl Session {
     /// The time of the last response by the cluster's clock, or else the local time.
     pub(crate) fn cluster_time(&self, clock: &dyn Clock) -> Timestamp {
         self.transport.received().date.unwrap_or_else(|| clock.now())
+    }
+
+    /// The layer that all calls pass.
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
     }
 
     /// Repeats reads that fail with a server's error, a few times.
@@ -276,17 +280,29 @@ impl Session {
     ) -> Result<Vec<T>, Error> {
         let mut params = selectors.clone().limit(self.chunk_size);
         let mut items = Vec::new();
-        loop {
-            let text = self.page::<K>(namespace, &params).await?;
+        let mut next = Some(Box::pin(self.page::<K>(namespace, &params)).await?);
+        while let Some(text) = next {
             let page: Page<'_> = decoded(serde_json::from_str(&text))?;
-            for item in page.items.unwrap_or_default() {
-                items.extend(decoded(keep(item.get()))?);
-            }
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if params.continue_token.is_none() {
-                return Ok(items);
-            }
+            // The server encodes and compresses the next page while this one is parsed.
+            let fetch = async {
+                match params.continue_token {
+                    Some(_) => Box::pin(self.page::<K>(namespace, &params)).await.map(Some),
+                    None => Ok(None),
+                }
+            };
+            let parse = async {
+                for (index, item) in page.items.iter().flatten().enumerate() {
+                    items.extend(decoded(keep(item.get()))?);
+                    if index % ITEMS_PER_TURN == ITEMS_PER_TURN - 1 {
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Ok::<_, Error>(())
+            };
+            next = tokio::try_join!(fetch, parse)?.0;
         }
+        Ok(items)
     }
 
     /// Creates a cluster-scoped object; [`Error::Conflict`] when it exists already.
@@ -412,7 +428,6 @@ fn decoded<T>(result: serde_json::Result<T>) -> Result<T, Error> {
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
-    use std::time::Duration;
 
     use drydock_client::nodemaintenance::NodeMaintenance;
     use http::Request;
@@ -425,7 +440,7 @@ mod tests {
 
     fn over(client: Client) -> Session {
         Session::new(
-            Transport::new(client, Duration::from_secs(30), false),
+            Transport::new(client, crate::transport::Settings::default()),
             SameCluster::default(),
         )
     }

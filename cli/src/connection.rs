@@ -12,10 +12,8 @@ use crate::api::Session;
 use crate::error::Error;
 use crate::same_cluster::SameCluster;
 use crate::switch::Switch as _;
-use crate::transport::Transport;
+use crate::transport::{Settings, Transport};
 
-/// How long one call may take when `--request-timeout` does not say it.
-const DEFAULT_CALL_DEADLINE: Duration = Duration::from_secs(30);
 pub(crate) const CLIENT: Options = Options {
     protocol: Protocol::Http2 {
         ping: Duration::from_secs(15),
@@ -51,7 +49,7 @@ pub struct ConnectionFlags {
     /// The UID to impersonate.
     #[arg(long = "as-uid", global = true, value_name = "UID")]
     pub impersonate_uid: Option<String>,
-    /// How long a single call may take, such as 10s or 1m; 0 is the default of 30s.
+    /// How long a single call may take, such as 10s or 1m; with 0, the default, 30s of silence or 10m in all.
     #[arg(long, global = true, value_name = "DURATION", value_parser = parse_request_timeout)]
     pub request_timeout: Option<Duration>,
     /// The address of the API server.
@@ -75,6 +73,9 @@ pub struct ConnectionFlags {
     /// Do not check the server's certificate. Insecure.
     #[arg(long, global = true, hide_short_help = true, switch())]
     pub insecure_skip_tls_verify: bool,
+    /// Do not ask for compressed responses.
+    #[arg(long, global = true, hide_short_help = true, switch())]
+    disable_compression: bool,
     /// An extra of the impersonated user; can be repeated.
     #[arg(long, global = true, value_name = "KEY=VALUE", hide_short_help = true, value_parser = parse_extra)]
     as_user_extra: Vec<(String, String)>,
@@ -104,7 +105,7 @@ pub struct ConnectionFlags {
     pub ignored: IgnoredFlags,
 }
 
-/// Global flags that concern only the kubectl binary. The plugin never asks for compression.
+/// Global flags that concern only the kubectl binary.
 #[derive(Debug, Clone, Default, Args)]
 pub struct IgnoredFlags {
     #[arg(long, global = true, hide = true)]
@@ -120,8 +121,6 @@ pub struct IgnoredFlags {
     #[arg(long, global = true, hide = true)]
     vmodule: Option<String>,
     #[arg(long, global = true, hide = true, switch())]
-    disable_compression: bool,
-    #[arg(long, global = true, hide = true, switch())]
     match_server_version: bool,
 }
 
@@ -135,15 +134,15 @@ impl ConnectionFlags {
         let target = Target::like_kubectl(self.kubeconfig.as_deref(), self.clone().overrides())
             .await
             .map_err(|error| Error::Kubeconfig(error.to_string()))?;
-        let deadline = self.request_timeout.filter(|timeout| !timeout.is_zero());
-        let transport = Transport::new(
-            target.client(CLIENT),
-            deadline.unwrap_or(DEFAULT_CALL_DEADLINE),
-            self.verbosity >= Some(6),
-        );
+        let settings = Settings {
+            deadline: self.request_timeout.filter(|timeout| !timeout.is_zero()),
+            logs_calls: self.verbosity >= Some(6),
+            asks_for_gzip: target.allows_compression(),
+            target: Some(target.clone()),
+        };
+        let transport = Transport::new(target.client(CLIENT), settings);
         let mut session = Session::new(transport, self.same_cluster());
         session.http1 = target.client(Options::new(CLIENT.agent));
-        session.target = Some(target);
         Ok(session)
     }
 
@@ -173,6 +172,7 @@ impl ConnectionFlags {
         cluster.tls_server_name = self.tls_server_name;
         cluster.certificate_authority = self.certificate_authority;
         cluster.insecure_skip_tls_verify = self.insecure_skip_tls_verify.then_some(true);
+        cluster.disable_compression = self.disable_compression.then_some(true);
         user.token = self.token;
         user.username = self.username;
         user.password = self.password;
@@ -264,5 +264,49 @@ current-context: c"
                 .command("helm get manifest d | kubectl apply -f -"),
             "helm --kube-context='my prod' get manifest d | kubectl --context='my prod' apply -f -"
         );
+    }
+
+    #[tokio::test]
+    async fn a_server_name_that_only_go_accepts_names_the_way_around() {
+        let cluster = format!(
+            "insecure-skip-tls-verify: true, tls-server-name: {}.test",
+            "a".repeat(64)
+        );
+        let error = connect(&cluster, "{}").await.err().unwrap().to_string();
+        assert!(error.contains("kubectl proxy"), "{error}");
+        let flags = error.split(' ').filter(|word| word.starts_with("--"));
+        let program =
+            <crate::args::Program as clap::Parser>::parse_from(["d", "status"].into_iter().chain(flags));
+        program.connection.connect().await.map(drop).unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_flag_or_the_kubeconfig_turns_compression_off() {
+        for (flag, setting) in [(false, false), (true, false), (false, true)] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let cluster = format!("{{server: 'http://cluster.invalid', disable-compression: {setting}}}");
+            std::fs::write(&file, format!("clusters: [{{name: '', cluster: {cluster}}}]")).unwrap();
+            let flags = ConnectionFlags {
+                disable_compression: flag,
+                ..ConnectionFlags::default()
+            };
+            let target = Target::like_kubectl(Some(file.path()), flags.overrides()).await;
+            assert_eq!(target.unwrap().allows_compression(), !flag && !setting);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_login_that_hangs_is_not_taken_for_a_silent_cluster() {
+        let directory = tempfile::tempdir().unwrap();
+        let expired = r#"{"status": {"token": "t", "expirationTimestamp": "2000-01-01T00:00:00Z"}}"#;
+        let script = r#"mkdir "$0" 2>/dev/null || exec sleep 600; echo "$1""#;
+        let args = serde_json::json!(["-c", script, directory.path().join("ran"), expired]);
+        let user = serde_json::json!({"exec": {"command": "sh", "args": args}});
+        let session = connect("insecure-skip-tls-verify: true", &user.to_string())
+            .await
+            .unwrap();
+        tokio::time::pause();
+        let error = session.get_path("/version").await.unwrap_err();
+        assert!(matches!(error, Error::LoginFailed(_)), "{error}");
     }
 }

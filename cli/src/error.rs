@@ -114,6 +114,26 @@ pub enum Error {
         "the cluster does not accept the credential of this kubeconfig, which may have expired. Log in again ({0})"
     )]
     Unauthorized(String),
+    /// The credential has expired, and no new one was issued.
+    #[error("the login failed: {0}")]
+    LoginFailed(String),
+    /// In a wait, a 403 or a 404 without an object's name for a call that the cluster served before, or for a write. It is
+    /// neither [`Self::Forbidden`] nor [`Self::NotFound`], so that no command goes on without what it could not read.
+    #[error("{message} ({code})")]
+    NoLongerServed {
+        /// The HTTP status.
+        code: u16,
+        /// The message of the server.
+        message: String,
+    },
+    /// A wait has given up.
+    #[error("{cause}\n{advice}")]
+    WaitEnded {
+        /// Why its last poll failed.
+        cause: Box<Self>,
+        /// What continues, and how to resume the wait.
+        advice: String,
+    },
     /// The server has refused the write.
     #[error("{0}")]
     Refused(String),
@@ -188,13 +208,18 @@ pub enum Error {
 impl Error {
     /// The exit code.
     #[must_use]
-    pub const fn exit_status(&self) -> ExitStatus {
+    pub fn exit_status(&self) -> ExitStatus {
         match self {
+            Self::WaitEnded { cause, .. } => cause.exit_status(),
             Self::Usage(_) => ExitStatus::Usage,
             Self::Kubeconfig(_) | Self::Unreachable(_) | Self::NoResponse(_) => ExitStatus::Unreachable,
             Self::NotInstalled | Self::NotAvailable(_) | Self::NoRollouts => ExitStatus::NotInstalled,
-            Self::NotFound(_) => ExitStatus::NotFound,
-            Self::Forbidden(_) | Self::Unauthorized(_) | Self::IncompleteDump(_) => ExitStatus::Forbidden,
+            Self::NotFound(_) | Self::NoLongerServed { code: 404, .. } => ExitStatus::NotFound,
+            Self::Forbidden(_)
+            | Self::Unauthorized(_)
+            | Self::LoginFailed(_)
+            | Self::NoLongerServed { .. }
+            | Self::IncompleteDump(_) => ExitStatus::Forbidden,
             Self::Refused(_) | Self::UnknownField(_) | Self::Several(_) | Self::Conflict(_) => {
                 ExitStatus::Refused
             }
@@ -253,10 +278,21 @@ impl Error {
 
     /// The error of a call. `is_ours` tells whether it went to Drydock's API.
     pub(crate) fn of_call(error: &kube::Error, is_ours: bool) -> Self {
-        if let kube::Error::Service(cause) = error
-            && let Some(Self::NoResponse(seconds)) = cause.downcast_ref()
-        {
-            return Self::NoResponse(*seconds);
+        if let kube::Error::Service(cause) = error {
+            // These come from the plugin's own transport.
+            match cause.downcast_ref() {
+                Some(Self::NoResponse(seconds)) => return Self::NoResponse(*seconds),
+                Some(Self::LoginFailed(why)) => return Self::LoginFailed(why.clone()),
+                Some(Self::Decode(why)) => return Self::Decode(why.clone()),
+                Some(Self::NoLongerServed { code: 404, .. }) if is_ours => return Self::NotInstalled,
+                Some(Self::NoLongerServed { code, message }) => {
+                    return Self::NoLongerServed {
+                        code: *code,
+                        message: message.clone(),
+                    };
+                }
+                _ => {}
+            }
         }
         match error {
             kube::Error::Api(status) => Self::of_status(status, is_ours),
@@ -268,10 +304,8 @@ impl Error {
 
     fn of_status(status: &Status, is_ours: bool) -> Self {
         let message = printable(&status.message);
-        // A missing object has a name; a missing API has none.
-        let names_an_object = status.details.iter().any(|details| !details.name.is_empty());
         match status.code {
-            404 if is_ours && !names_an_object => Self::NotInstalled,
+            404 if is_ours && !names_an_object(status) => Self::NotInstalled,
             // Its message has advice of its own, for other clients.
             503 if is_ours && has_cause(status, stand_in::CAUSE, stand_in::MESSAGE) => Self::of_stand_in(),
             503 if is_ours => Self::NotAvailable(message),
@@ -296,6 +330,11 @@ impl Error {
             source,
         }
     }
+}
+
+/// In a 404, a missing object has a name; a missing API has none.
+pub(crate) fn names_an_object(status: &Status) -> bool {
+    status.details.iter().any(|details| !details.name.is_empty())
 }
 
 /// Whether a response has this cause, or the message that release 0.2 sends in its place.

@@ -17,6 +17,7 @@ mod check;
 mod commands;
 mod completion;
 mod components;
+mod concurrent;
 pub mod connection;
 pub mod controller;
 mod doctor;

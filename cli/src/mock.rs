@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::api::Session;
 use crate::same_cluster::SameCluster;
-use crate::transport::Transport;
+use crate::transport::{Settings, Transport};
 
 /// A session whose server responds to each path with a status code and a body.
 pub(crate) fn session(respond: impl Fn(&str) -> (u16, Value) + Send + Sync + 'static) -> Session {
@@ -19,6 +19,14 @@ pub(crate) fn session(respond: impl Fn(&str) -> (u16, Value) + Send + Sync + 'st
 pub(crate) fn session_with_bodies(
     respond: impl Fn(&http::Uri, Value) -> (u16, Value) + Send + Sync + 'static,
 ) -> Session {
+    distant_session(Duration::ZERO, respond)
+}
+
+/// A session whose calls each take this long.
+pub(crate) fn distant_session(
+    round_trip: Duration,
+    respond: impl Fn(&http::Uri, Value) -> (u16, Value) + Send + Sync + 'static,
+) -> Session {
     let respond = Arc::new(respond);
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let respond = Arc::clone(&respond);
@@ -26,11 +34,14 @@ pub(crate) fn session_with_bodies(
             let (head, body) = request.into_parts();
             let sent = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
             let (code, body) = respond(&head.uri, sent);
+            if !round_trip.is_zero() {
+                tokio::time::sleep(round_trip).await;
+            }
             let body = Body::from(body.to_string().into_bytes());
             http::Response::builder().status(code).body(body)
         }
     });
     let client = kube::Client::new(service, "default");
-    let transport = Transport::new(client, Duration::from_secs(30), false);
+    let transport = Transport::new(client, Settings::default());
     Session::new(transport, SameCluster::default())
 }

@@ -1,19 +1,37 @@
-//! What kubectl does for every call and kube does not: a deadline, retries of a 429, and the server's warnings.
+//! What kubectl does for every call and kube does not: a deadline, compression, retries of a 429, and the server's warnings.
+
+mod body;
+mod login;
+mod served;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use http::{Request, Response};
+use drydock_connect::{LoginFailed, Target};
+use http::{HeaderValue, Request, Response};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use kube::Client;
 use kube::client::Body;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tower::BoxError;
 
+use self::body::in_time;
+use self::login::Backoff;
+use self::served::Served;
+use crate::concurrent::MOST_CALLS;
 use crate::error::Error;
 use crate::terminal::{note, printable};
+
+/// Without `--request-timeout`, how long a call waits for its response to begin, and then for each further part.
+const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+/// Without `--request-timeout`, how long a response may keep arriving.
+const LONGEST_CALL: Duration = Duration::from_mins(10);
+/// How long the cluster's address may take to accept a connection, after a failed login.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often a request is repeated that a busy server has refused.
 const MAX_REPEATS: usize = 5;
@@ -46,24 +64,70 @@ impl Received {
     }
 }
 
-/// The layer beneath [`kube::Api`]. The deadline covers the whole response, but of a watch only its headers.
+/// What the command line and the kubeconfig choose.
+#[derive(Default)]
+pub(crate) struct Settings {
+    /// `--request-timeout`. It covers the whole response, but of a watch only its headers.
+    pub(crate) deadline: Option<Duration>,
+    pub(crate) logs_calls: bool,
+    pub(crate) asks_for_gzip: bool,
+    pub(crate) target: Option<Target>,
+}
+
+/// The layer beneath [`kube::Api`].
 pub(crate) struct Transport {
     inner: Client,
-    deadline: Duration,
-    logs_calls: bool,
+    settings: Settings,
+    slots: Semaphore,
     received: Mutex<Received>,
+    served: Mutex<Served>,
+    login: Mutex<Backoff>,
     retries_reads: AtomicBool,
 }
 
+/// While it exists, calls can fail with [`Error::NoLongerServed`].
+pub(crate) struct Polling<'a>(&'a Transport);
+
+impl Drop for Polling<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.served).polls -= 1;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Transport {
-    pub(crate) fn new(inner: Client, deadline: Duration, logs_calls: bool) -> Arc<Self> {
+    pub(crate) fn new(inner: Client, settings: Settings) -> Arc<Self> {
         Arc::new(Self {
             inner,
-            deadline,
-            logs_calls,
+            settings,
+            slots: Semaphore::new(MOST_CALLS),
             received: Mutex::default(),
+            served: Mutex::default(),
+            login: Mutex::default(),
             retries_reads: AtomicBool::new(false),
         })
+    }
+
+    /// The cluster, unless a dump or a mock stands for it.
+    pub(crate) const fn target(&self) -> Option<&Target> {
+        self.settings.target.as_ref()
+    }
+
+    /// Marks the calls that follow as those of a wait.
+    pub(crate) fn polling(&self) -> Polling<'_> {
+        lock(&self.served).polls += 1;
+        Polling(self)
+    }
+
+    /// Whether the cluster's address accepts a connection.
+    pub(crate) async fn is_online(&self) -> bool {
+        match self.target() {
+            Some(target) => target.accepts_connections(PROBE_TIMEOUT).await,
+            None => true,
+        }
     }
 
     /// A client whose calls pass through this layer.
@@ -79,13 +143,20 @@ impl Transport {
     }
 
     pub(crate) fn received(&self) -> MutexGuard<'_, Received> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.received)
     }
 
     async fn call(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        let response = tokio::time::timeout(self.deadline, self.exchange(request))
-            .await
-            .map_err(|_| Error::NoResponse(self.deadline.as_secs()))??;
+        // The wait for a slot does not count against the deadline.
+        let _slot = self.slots.acquire().await?;
+        lock(&self.login).check(Instant::now())?;
+        let deadline = self.settings.deadline.unwrap_or(LONGEST_CALL);
+        let response = match in_time(deadline, self.exchange(request)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return Err(self.blame_login(error)),
+            Err(error) => return Err(self.blame_login(error.into())),
+        };
+        *lock(&self.login) = Backoff::default();
         let headers = response.headers();
         let date = headers.get(http::header::DATE);
         self.received().date = date.and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());
@@ -99,19 +170,36 @@ impl Transport {
         Ok(response)
     }
 
-    async fn exchange(&self, request: Request<Body>) -> Result<Response<Body>, kube::Error> {
+    /// Names the login as the cause of a failed call, if it is.
+    fn blame_login(&self, error: BoxError) -> BoxError {
+        if let Some(kube::Error::Service(cause)) = error.downcast_ref()
+            && let Some(LoginFailed(why)) = cause.downcast_ref()
+        {
+            return lock(&self.login).fail(why, Instant::now()).into();
+        }
+        match (error.downcast_ref(), self.target()) {
+            (Some(Error::NoResponse(seconds)), Some(target)) if target.is_logging_in() => {
+                Error::LoginFailed(format!("it has not finished within {seconds} s")).into()
+            }
+            _ => error,
+        }
+    }
+
+    async fn exchange(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         let (head, body) = request.into_parts();
-        let request = Request::from_parts(head, body.collect_bytes().await?);
+        let mut request = Request::from_parts(head, body.collect_bytes().await?);
         let query = request.uri().query().unwrap_or_default();
         let is_watch = query.split('&').any(|pair| pair == "watch=true");
+        if self.settings.asks_for_gzip && !is_watch {
+            let gzip = HeaderValue::from_static("gzip");
+            request.headers_mut().insert(http::header::ACCEPT_ENCODING, gzip);
+        }
+        let silence = self.settings.deadline.unwrap_or(LONGEST_SILENCE);
         let mut repeats = 0;
         loop {
-            let (head, body) = self
-                .inner
-                .send(request.clone().map(Body::from))
-                .await?
-                .into_parts();
-            if self.logs_calls {
+            let sent = self.inner.send(request.clone().map(Body::from));
+            let (mut head, body) = in_time(silence, sent).await??.into_parts();
+            if self.settings.logs_calls {
                 note(&format!("{} {} {}", request.method(), request.uri(), head.status));
             }
             let is_transient = [500, 502, 503, 504].contains(&head.status.as_u16())
@@ -121,7 +209,11 @@ impl Transport {
             match retry_after(&head).or(pause) {
                 Some(pause) if repeats < MAX_REPEATS => tokio::time::sleep(pause).await,
                 _ if is_watch && head.status.is_success() => return Ok(Response::from_parts(head, body)),
-                _ => return Ok(Response::from_parts(head, body.collect_bytes().await?.into())),
+                _ => {
+                    let body = body::read(&mut head.headers, body, silence).await?;
+                    lock(&self.served).check(request.method(), request.uri(), head.status, &body)?;
+                    return Ok(Response::from_parts(head, body.into()));
+                }
             }
             repeats += 1;
         }
@@ -176,5 +268,74 @@ mod tests {
                 ([!has_named_own_pods, true, false], 2)
             );
         }
+    }
+
+    /// Its server sends a byte after each of these numbers of seconds.
+    async fn read_slowly(deadline: Option<u64>, pauses: Vec<u64>) -> Result<usize, u64> {
+        use futures_util::StreamExt as _;
+        let service = tower::service_fn(move |_: Request<Body>| {
+            let frames = futures_util::stream::iter(pauses.clone()).then(|seconds| async move {
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                http_body_util::BodyExt::frame(&mut Body::from(vec![b'x']))
+                    .await
+                    .unwrap()
+            });
+            std::future::ready(Response::builder().body(http_body_util::StreamBody::new(frames)))
+        });
+        let settings = Settings {
+            deadline: deadline.map(Duration::from_secs),
+            ..Settings::default()
+        };
+        let client = Transport::new(Client::new(service, "default"), settings).client();
+        let read = client.request_text(Request::new(Vec::new())).await;
+        read.map(|text| text.len())
+            .map_err(|error| match Error::of_call(&error, false) {
+                Error::NoResponse(seconds) => seconds,
+                error => panic!("{error}"),
+            })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_keeps_arriving_gets_minutes_unless_a_timeout_is_given() {
+        assert_eq!(read_slowly(None, vec![20; 10]).await, Ok(10));
+        assert_eq!(read_slowly(None, vec![20, 31]).await, Err(30));
+        assert_eq!(read_slowly(None, vec![20; 31]).await, Err(600));
+        assert_eq!(read_slowly(Some(30), vec![20; 2]).await, Err(30));
+        assert_eq!(read_slowly(Some(900), vec![800]).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn responses_are_compressed_on_request_but_no_watch() {
+        for (asks_for_gzip, uri, expected) in [
+            (true, "/pods", "was compressed"),
+            (true, "/pods?&watch=true", "plain"),
+            (false, "/pods", "plain"),
+        ] {
+            let service = tower::service_fn(|request: Request<Body>| {
+                std::future::ready(match request.headers().get("accept-encoding") {
+                    Some(gzip) => Response::builder()
+                        .header("content-encoding", gzip)
+                        .body(Body::from(body::tests::gzip(b"was compressed"))),
+                    None => Response::builder().body(Body::from(b"plain".to_vec())),
+                })
+            });
+            let settings = Settings {
+                asks_for_gzip,
+                ..Settings::default()
+            };
+            let client = Transport::new(Client::new(service, "default"), settings).client();
+            let request = Request::get(uri).body(Vec::new()).unwrap();
+            assert_eq!(client.request_text(request).await.unwrap(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_beyond_the_limit_wait_for_a_slot_without_timing_out() {
+        let session =
+            crate::mock::distant_session(Duration::from_secs(20), |_, _| (200, serde_json::json!({})));
+        let began = Instant::now();
+        let calls = (0..=MOST_CALLS * 2).map(|_| session.get_path("/version"));
+        futures_util::future::try_join_all(calls).await.unwrap();
+        assert_eq!(began.elapsed().as_secs(), 60);
     }
 }

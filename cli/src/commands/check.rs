@@ -11,6 +11,7 @@ use drydock_drain::surge::Mode;
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{child_spec, max_unavailable};
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kube::ResourceExt;
 use kube::api::ListParams;
@@ -267,7 +268,7 @@ async fn forecast(
         unbridged_namespaces,
         bridge_failure,
         upgrade,
-        not_checked: read.unread,
+        not_checked: read.into_unread(),
         absent_kinds: None,
     };
     Ok((forecast, facts))
@@ -284,11 +285,12 @@ async fn read_facts(
     let mut owned = namespaces_of(&facts);
     owned.extend(scope.namespace.map(str::to_owned));
     let namespaces: BTreeSet<&str> = owned.iter().map(String::as_str).collect();
-    Box::pin(read_workloads(read, &mut facts, &namespaces)).await?;
-    let all: Vec<Namespace> = match (
-        session.list_trimmed(None, &ListParams::default(), Some).await,
-        scope.namespace,
-    ) {
+    let everything = ListParams::default();
+    let (all, ()) = tokio::try_join!(
+        session.list_trimmed(None, &everything, Some).map(Ok),
+        Box::pin(read_workloads(read, &mut facts, &namespaces)),
+    )?;
+    let all: Vec<Namespace> = match (all, scope.namespace) {
         (Err(error), Some(name)) if error.is_forbidden() => {
             let own = session.get(None, name).await.map(|own| vec![own]);
             read.or_default("namespaces", own)?
@@ -320,7 +322,7 @@ fn require_namespace(facts: &Facts, name: &str) -> Result<(), Error> {
 /// Reads Drydock's objects and settings. Where it is not installed, the recommended ones are assumed.
 async fn read_installation(
     session: &Session,
-    read: &mut Partial<'_>,
+    read: &Partial<'_>,
     facts: &mut Facts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
@@ -336,7 +338,7 @@ async fn read_installation(
             return Ok((Installation::NotInstalled, Some(bridge)));
         }
         Err(Error::NotAvailable(_)) => {
-            read.unread.explain(
+            read.unread().explain(
                 "Drydock",
                 "its server is not available; assuming the recommended settings",
             );
@@ -345,9 +347,13 @@ async fn read_installation(
         Err(error) if !error.is_forbidden() => return Err(error),
         _ => {}
     }
-    facts.requests = read.within("eviction requests", namespaces).await?;
-    Box::pin(read_drydock(session, read, facts, namespaces, clock)).await?;
-    Ok(match Box::pin(installation::bridge(session)).await {
+    let (requests, (), bridge) = tokio::try_join!(
+        read.within("eviction requests", namespaces),
+        Box::pin(read_drydock(session, read, facts, namespaces, clock)),
+        Box::pin(installation::bridge(session).map(Ok)),
+    )?;
+    facts.requests = requests;
+    Ok(match bridge {
         installation::Bridge::On(selector) if facts.controller_down.is_none() => {
             let names = namespaces.iter().copied();
             let left_out = names.filter(|name| !selector.matches(|key| facts.namespace_label(name, key)));
@@ -371,7 +377,7 @@ async fn read_installation(
 }
 
 /// The nodes and the pods. Those of other namespaces matter only for the room that they take on nodes.
-async fn read_pods(session: &Session, read: &mut Partial<'_>, scope: &mut Scope<'_>) -> Result<Facts, Error> {
+async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>) -> Result<Facts, Error> {
     let mut facts = Facts {
         spec: scope.spec.clone(),
         all_nodes: read.all_as(Subject::Nodes, |node| Some(trim::node(node))).await?,
@@ -389,7 +395,7 @@ async fn read_pods(session: &Session, read: &mut Partial<'_>, scope: &mut Scope<
         Some(pods) => pods,
         None => match list(within).await {
             Err(Error::Forbidden(_)) if within != scope.namespace => {
-                read.unread
+                read.unread()
                     .add("the room that other namespaces use", Why::Forbidden);
                 list(scope.namespace).await?
             }

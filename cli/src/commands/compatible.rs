@@ -18,12 +18,14 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Api, ResourceExt as _};
 
-use super::follow::{Goal, is_transient, observe, outage};
+use super::follow::{Goal, observe};
 use super::interrupt::{interruptible, within};
 use super::pause::Pause;
+use super::wait::{REPEAT, Wait};
 use super::{cordon, maintenance, read};
 use crate::api::{DryRun, Session};
 use crate::args::DrainFlags;
+use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::kubectl_filter::{Filtered, exceeded_limit, filter};
 use crate::progress::{Snapshot, is_routine};
@@ -100,7 +102,13 @@ impl Drain<'_> {
             self.stop().await?;
             match result {
                 Ok(()) => self.report(&format!("node/{node} drained"))?,
-                Err(error @ (Error::OutputClosed | Error::Forbidden(_) | Error::Unauthorized(_))) => {
+                Err(
+                    error @ (Error::OutputClosed
+                    | Error::Forbidden(_)
+                    | Error::Unauthorized(_)
+                    | Error::LoginFailed(_)
+                    | Error::WaitEnded { .. }),
+                ) => {
                     return Err(error);
                 }
                 Err(error) => {
@@ -231,6 +239,7 @@ impl Drain<'_> {
     ) -> Result<(), Error> {
         let known: BTreeSet<&str> = before.iter().map(pod_fields::uid).collect();
         let mut printed = Vec::new();
+        let mut wait = Wait::new(self.session, REPEAT);
         let mut pause = Pause::new(Api::all(self.session.client()));
         loop {
             let read = async {
@@ -239,14 +248,8 @@ impl Drain<'_> {
                     self.pods(node).await?,
                 ))
             };
-            let (observed, mut found) = match read.await {
-                // The drain may be moving Drydock's own server.
-                Err(error) if is_transient(&error) => {
-                    note_changes(&mut printed, vec![outage(self.session, &error)]);
-                    tokio::time::sleep(INTERVAL).await;
-                    continue;
-                }
-                read => read?,
+            let Some((observed, mut found)) = wait.poll(Box::pin(read)).await? else {
+                continue;
             };
             let (object, snapshot) = observed.ok_or_else(|| Error::Ended(format!("{name} was deleted")))?;
             self.report_gone(pending, &found)?;
@@ -302,9 +305,12 @@ impl Drain<'_> {
     /// What the dry run of each eviction would say, without the permission to evict.
     async fn check_budgets(&self, evicted: &[&Pod]) -> Result<(), Error> {
         let mut errors = Vec::new();
-        for of_namespace in evicted.chunk_by(|a, b| pod_fields::namespace(a) == pod_fields::namespace(b)) {
-            let namespace = of_namespace.first().map(|pod| pod_fields::namespace(pod));
-            let all = self.session.all::<PodDisruptionBudget>(namespace).await?;
+        let groups = || evicted.chunk_by(|a, b| pod_fields::namespace(a) == pod_fields::namespace(b));
+        let lists = try_each(groups(), |pods| {
+            let namespace = pods.first().map(|pod| pod_fields::namespace(pod));
+            self.session.all::<PodDisruptionBudget>(namespace)
+        });
+        for (of_namespace, all) in groups().zip(lists.await?) {
             for pod in of_namespace {
                 if let Some(reason) = budgets::rejection(Health::of(pod), &budgets::of_pod(pod, &all)) {
                     errors.push(format!(

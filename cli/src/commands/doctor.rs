@@ -189,7 +189,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
 /// The first call. The outer error means that no further call is worth making.
 async fn host_version(session: &Session) -> Result<Read<String>, Error> {
     match session.get_path("/version").await {
-        Err(error @ (Error::Unreachable(_) | Error::Unauthorized(_))) => Err(error),
+        Err(error @ (Error::Unreachable(_) | Error::Unauthorized(_) | Error::LoginFailed(_))) => Err(error),
         // kube-apiserver itself is silent, so the advice on an outage of Drydock does not apply.
         Err(error @ Error::NoResponse(_)) => Err(Error::Unreachable(error.to_string())),
         read => Ok(read.map(|version| text_at(&version, "/gitVersion").unwrap_or_default())),

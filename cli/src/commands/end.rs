@@ -15,6 +15,7 @@ use super::maintenance::{self, is_active};
 use super::read;
 use crate::api::Session;
 use crate::args::{EndFlags, node_name};
+use crate::concurrent::{try_each, try_flat};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, list, print, print_as};
@@ -156,11 +157,11 @@ async fn of_nodes(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenan
 pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
     let given: BTreeSet<String> = nodes.iter().map(Node::name_any).collect();
     let mut found = Vec::new();
-    for one in session.all::<NodeMaintenance>(None).await? {
-        if one.spec.stage == Stage::Idle || !node_state::selects_any(&one, nodes) {
-            continue;
-        }
-        let others = Vec::from_iter(&read::node_names_of(session, &one).await? - &given);
+    let mut all = session.all::<NodeMaintenance>(None).await?;
+    all.retain(|one| one.spec.stage != Stage::Idle && node_state::selects_any(one, nodes));
+    let selected = try_each(&all, |one| read::node_names_of(session, one)).await?;
+    for (one, selected) in all.into_iter().zip(selected) {
+        let others = Vec::from_iter(&selected - &given);
         if others.is_empty() {
             found.push(one);
         } else if is_active(&one) {
@@ -184,19 +185,18 @@ async fn still_cordoned(
     let statuses = ended.iter().flat_map(|one| &one.status);
     let before: BTreeSet<&String> = statuses.flat_map(|status| &status.cordoned_before).collect();
     let mut causes = BTreeMap::<_, BTreeSet<_>>::new();
-    for selector in ended.iter().flat_map(|one| &one.spec.node_selector) {
-        for node in read::selected_nodes(session, selector).await? {
-            let mut holders = node_state::holders(&node);
-            holders.retain(|holder| !names.contains(holder));
-            let why = if !holders.is_empty() {
-                format!("still under maintenance: {}", holders.join(", "))
-            } else if before.contains(&node.name_any()) && node_state::is_cordoned(&node) {
-                "cordoned before the maintenance; use kubectl uncordon".to_owned()
-            } else {
-                continue;
-            };
-            causes.entry(why).or_default().insert(node.name_any());
-        }
+    let selectors = ended.iter().flat_map(|one| &one.spec.node_selector);
+    for node in try_flat(selectors, |selector| read::selected_nodes(session, selector)).await? {
+        let mut holders = node_state::holders(&node);
+        holders.retain(|holder| !names.contains(holder));
+        let why = if !holders.is_empty() {
+            format!("still under maintenance: {}", holders.join(", "))
+        } else if before.contains(&node.name_any()) && node_state::is_cordoned(&node) {
+            "cordoned before the maintenance; use kubectl uncordon".to_owned()
+        } else {
+            continue;
+        };
+        causes.entry(why).or_default().insert(node.name_any());
     }
     Ok(causes)
 }

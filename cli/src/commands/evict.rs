@@ -12,16 +12,18 @@ use kube::Api;
 use serde_json::{Value, json};
 
 use super::explain::{explain_one, one_line};
-use super::follow::{Frame, is_transient, outage};
+use super::follow::Frame;
 use super::installation;
 use super::interrupt::within;
 use super::pause::Pause;
+use super::wait::Wait;
 use crate::api::Session;
 use crate::args::{EvictFlags, Format};
+use crate::concurrent::try_flat;
 use crate::error::Error;
 use crate::explain::render;
 use crate::output::{list, print, print_as};
-use crate::terminal::{Terminal, note};
+use crate::terminal::Terminal;
 
 /// The name under which the plugin asks.
 pub(crate) const REQUESTER: &str = "kubectl.drydock";
@@ -120,21 +122,26 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
     let mut frame = Frame::default();
     let mut before: Vec<String> = Vec::new();
     let mut pause = Pause::new(Api::namespaced(session.client(), session.namespace()));
-    let mut is_away = false;
+    // Not `evict` again, which would evict a replacement of the same name.
+    let commands = asked.iter().map(|one| {
+        let namespace = session.namespace();
+        session.for_same_cluster(&format!(
+            "kubectl drydock explain er/{} -n {namespace} --watch",
+            one.uid
+        ))
+    });
+    let commands = commands.collect::<Vec<_>>().join("\n  ");
+    let mut wait = Wait::new(
+        session,
+        format!("The evictions continue. To follow them:\n  {commands}"),
+    );
     loop {
-        let explanations = match explain_all(session, asked, clock).await {
-            Ok(explanations) => explanations,
-            Err(error) if is_transient(&error) && !before.is_empty() => {
-                if !std::mem::replace(&mut is_away, true) {
-                    note(&outage(session, &error));
-                    frame = Frame::default();
-                }
-                tokio::time::sleep(INTERVAL * 5).await;
-                continue;
+        let Some(explanations) = wait.poll(Box::pin(explain_all(session, asked, clock))).await? else {
+            if wait.has_printed() {
+                frame = Frame::default();
             }
-            Err(error) => return Err(error),
+            continue;
         };
-        is_away = false;
         let now = clock.now();
         if terminal.is_live && !is_quiet {
             let (columns, rows) = Terminal::size();
@@ -153,9 +160,6 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
                 print(&format!("{} {line}\n", now.strftime("%H:%M:%S")))?;
             }
             before = lines;
-        }
-        if terminal.is_live && before.is_empty() {
-            before.push(String::new());
         }
         if let Some(canceled) = explanations.iter().find(|one| one.state == State::Canceled) {
             return Err(Error::Ended(format!(
@@ -184,21 +188,17 @@ async fn explain_all(
     clock: &dyn Clock,
 ) -> Result<Vec<Explanation>, Error> {
     let controller = installation::controller(session, clock).await;
-    let mut explanations = Vec::new();
-    for one in asked {
-        explanations.extend(
-            explain_one(
-                session,
-                session.namespace(),
-                &one.name,
-                &one.uid,
-                &controller,
-                clock,
-            )
-            .await?,
-        );
-    }
-    Ok(explanations)
+    try_flat(asked, |one| {
+        explain_one(
+            session,
+            session.namespace(),
+            &one.name,
+            &one.uid,
+            &controller,
+            clock,
+        )
+    })
+    .await
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use drydock_drain::plain_names;
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::node_release::{Mark, release};
+use futures_util::TryFutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
@@ -27,6 +28,7 @@ use super::selection::{Selection, nodes_under, one_node};
 use super::surroundings::surroundings;
 use crate::api::Session;
 use crate::args::ExplainFlags;
+use crate::concurrent::try_flat;
 use crate::controller::Liveness;
 use crate::error::Error;
 use crate::node_state::{is_active_on, reported_nodes};
@@ -93,7 +95,7 @@ pub(super) async fn run(session: &Session, flags: &ExplainFlags, clock: &dyn Clo
     let subject = Box::pin(resolve(session, &flags.what, clock)).await?;
     let limit = if flags.limit == 0 { usize::MAX } else { flags.limit };
     if flags.watch {
-        return repeat(async || {
+        return repeat(session, async || {
             let explained = Box::pin(explain_subject(session, &subject, limit, Vec::new(), clock)).await?;
             Ok((render(&explained, clock), Is::GoingOn))
         })
@@ -170,26 +172,17 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
     }
     let pod = Subject::Pod(namespace.to_owned(), what.to_owned());
     let (mut found, mut forbidden) = (Vec::new(), None);
+    let reads = tokio::join!(
+        Box::pin(session.get::<NodeMaintenance>(None, what).map_ok(drop)),
+        Box::pin(session.get::<Node>(None, what).map_ok(drop)),
+        Box::pin(session.get::<Pod>(Some(namespace), what).map_ok(drop)),
+        Box::pin(session.get::<EvictionRequest>(Some(namespace), what).map_ok(drop)),
+    );
     for (read, subject) in [
-        (
-            session.get::<NodeMaintenance>(None, what).await.map(drop),
-            Subject::Maintenance(what.to_owned()),
-        ),
-        (
-            session.get::<Node>(None, what).await.map(drop),
-            Subject::Node(what.to_owned()),
-        ),
-        (
-            session.get::<Pod>(Some(namespace), what).await.map(drop),
-            pod.clone(),
-        ),
-        (
-            session
-                .get::<EvictionRequest>(Some(namespace), what)
-                .await
-                .map(drop),
-            Subject::Request(what.to_owned()),
-        ),
+        (reads.0, Subject::Maintenance(what.to_owned())),
+        (reads.1, Subject::Node(what.to_owned())),
+        (reads.2, pod.clone()),
+        (reads.3, Subject::Request(what.to_owned())),
     ] {
         match read {
             Ok(()) => found.push(subject),
@@ -246,7 +239,11 @@ pub(super) async fn explain_subject(
         Subject::Node(name) => one_node(session, name).await?,
         Subject::Maintenance(name) => nodes_under(session, name).await?,
     };
-    let all = readable_maintenances(session).await?;
+    let (all, controller) = tokio::join!(
+        Box::pin(readable_maintenances(session)),
+        Box::pin(installation::controller(session, clock)),
+    );
+    let all = all?;
     let vanished = selection
         .nodes
         .iter()
@@ -257,7 +254,6 @@ pub(super) async fn explain_subject(
         mark_restored(session, maintenance).await;
     }
     let nothing = selection.nodes.first().map(|node| nothing_on(node, &all));
-    let controller = installation::controller(session, clock).await;
     let now = clock.now();
     let mut explained = explain_pods(session, selection, &all, &controller, limit, cached_nodes, now).await?;
     explained.vanished = vanished;
@@ -392,10 +388,7 @@ async fn explain_pods(
     if !is_named {
         pods.clone_from(&on_nodes);
     }
-    let (requests, budgets) = (
-        requests_of(session, &pods).await?,
-        budgets_of(session, &pods).await?,
-    );
+    let (requests, budgets) = tokio::try_join!(requests_of(session, &pods), budgets_of(session, &pods))?;
     let unread = Surroundings::default();
     let each = pods.iter().map(|pod| {
         let (request, node) = (
@@ -453,40 +446,30 @@ async fn nodes_of(session: &Session, pods: &[Pod]) -> Result<Vec<Node>, Error> {
         .map(pod_fields::node)
         .filter(|name| !name.is_empty())
         .collect();
-    let mut nodes = Vec::new();
-    for name in names {
-        match session.find(None, name).await {
-            Ok(found) => nodes.extend(found),
-            Err(error) if error.is_forbidden() => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(nodes)
+    try_flat(names, async |name| match session.find(None, name).await {
+        Err(error) if error.is_forbidden() => Ok(None),
+        found => found,
+    })
+    .await
 }
 
 /// The requests of pods, by the UID of the pod.
 async fn requests_of(session: &Session, pods: &[Pod]) -> Result<BTreeMap<String, EvictionRequest>, Error> {
-    let mut requests = BTreeMap::new();
     if pods.len() <= FEW_PODS {
-        for pod in pods {
-            let found = session
-                .find(Some(pod_fields::namespace(pod)), pod_fields::uid(pod))
-                .await?;
-            requests.extend(found.map(|request| (pod_fields::uid(pod).to_owned(), request)));
-        }
-        return Ok(requests);
+        let found = try_flat(pods, async |pod| {
+            let uid = pod_fields::uid(pod);
+            let found = session.find(Some(pod_fields::namespace(pod)), uid).await?;
+            Ok(found.map(|request| (uid.to_owned(), request)))
+        });
+        return Ok(found.await?.into_iter().collect());
     }
     let namespaces: BTreeSet<&str> = pods.iter().map(pod_fields::namespace).collect();
-    for namespace in namespaces {
-        let found: Vec<EvictionRequest> = session
-            .list_trimmed(Some(namespace), &ListParams::default(), Some)
-            .await?;
-        let named = found
-            .into_iter()
-            .filter_map(|request| Some((request.metadata.name.clone()?, request)));
-        requests.extend(named);
-    }
-    Ok(requests)
+    let everything = ListParams::default();
+    let named = |request: EvictionRequest| Some((request.metadata.name.clone()?, request));
+    let found = try_flat(namespaces, |namespace| {
+        session.list_trimmed(Some(namespace), &everything, named)
+    });
+    Ok(found.await?.into_iter().collect())
 }
 
 /// What a pod's explanation says in one line.
@@ -526,8 +509,7 @@ pub(super) async fn explain_one(
         return Ok(None);
     }
     let known: Vec<Pod> = pod.iter().cloned().collect();
-    let budgets = budgets_of(session, &known).await?;
-    let nodes = nodes_of(session, &known).await?;
+    let (budgets, nodes) = tokio::try_join!(budgets_of(session, &known), nodes_of(session, &known))?;
     Ok(Some(for_same_cluster(
         session,
         explain(&Facts {

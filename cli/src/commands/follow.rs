@@ -6,6 +6,7 @@ use std::time::Duration;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
+use futures_util::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
 
@@ -15,6 +16,7 @@ use super::interrupt::within;
 use super::pause::Pause;
 use super::read::{FEW_NODES, mark_restored, pods_on, selected_nodes};
 use super::report::epilogue;
+use super::wait::Wait;
 use crate::api::Session;
 use crate::args::Format;
 use crate::controller::{CONTROLLER_DOWN, DOCTOR, Liveness};
@@ -48,6 +50,17 @@ impl Goal {
             Self::Completed => "is not completed",
             Self::Gone => "still exists",
         }
+    }
+
+    /// What continues without the plugin, and the command that waits for it again.
+    fn resume(self, session: &Session, name: &str) -> String {
+        let (what, command) = match self {
+            Self::Drained => ("drain", format!("status {name} --watch")),
+            Self::Completed => ("completion", format!("complete nm/{name} --wait")),
+            Self::Gone => ("cancellation", format!("cancel nm/{name} --wait")),
+        };
+        let command = session.for_same_cluster(&format!("kubectl drydock {command}"));
+        format!("The {what} continues. To resume the wait:\n  {command}")
     }
 
     /// Whether the status alone says that it is reached, or can no longer be.
@@ -180,41 +193,29 @@ impl Follower<'_> {
         let mut history = History::default();
         let mut frame = Frame::default();
         let mut before: Option<Snapshot> = None;
-        let mut is_away = false;
+        let mut wait = Wait::new(self.session, self.goal.resume(self.session, self.name));
         let mut pause = Pause::new(Api::all(self.session.client()));
         loop {
-            let (maintenance, mut snapshot) = match self.observe(before.is_none()).await {
-                Ok(Some((maintenance, snapshot))) => (maintenance, snapshot.without_ended_drain()),
+            let Some(observed) = wait.poll(Box::pin(self.observe(before.is_none()))).await? else {
+                if wait.has_printed() {
+                    frame = Frame::default();
+                }
+                continue;
+            };
+            let (maintenance, mut snapshot) = match observed {
+                Some((maintenance, snapshot)) => (maintenance, snapshot.without_ended_drain()),
                 // A completed maintenance may be deleted by its TTL.
-                Ok(None) if self.goal != Goal::Drained => return Ok(()),
-                Ok(None) if before.is_some() => {
+                None if self.goal != Goal::Drained => return Ok(()),
+                None if before.is_some() => {
                     return Err(Error::Ended(format!("{} was deleted", self.name)));
                 }
-                Ok(None) => {
+                None => {
                     return Err(Error::NotFound(format!(
                         "nodemaintenances.coordination.k8s.io {:?} not found",
                         self.name
                     )));
                 }
-                // A drain takes hours, in which servers restart: say it once, and go on.
-                Err(error) if is_transient(&error) => {
-                    if !is_away {
-                        note(&outage(self.session, &error));
-                        frame = Frame::default();
-                        is_away = true;
-                    }
-                    // Drydock's own server moves last, so its return is often the end.
-                    tokio::time::sleep(if matches!(error, Error::NotAvailable(_)) {
-                        INTERVAL
-                    } else {
-                        INTERVAL_OF_MANY
-                    })
-                    .await;
-                    continue;
-                }
-                Err(error) => return Err(error),
             };
-            is_away = false;
             if let Some(before) = &before {
                 Box::pin(keep_earlier(self.session, &before.intercepted, &mut snapshot)).await;
             }
@@ -260,26 +261,6 @@ impl Follower<'_> {
     }
 }
 
-/// What a wait says about a [transient](is_transient) error. Every upgrade moves Drydock's server at some point.
-pub(super) fn outage(session: &Session, error: &Error) -> String {
-    match error {
-        Error::NotAvailable(_) => format!(
-            "waiting for Drydock's server, which may be moving to another node. If that lasts: {}",
-            session.for_same_cluster(DOCTOR)
-        ),
-        _ => format!("waiting for the cluster: {error}"),
-    }
-}
-
-/// Whether another try may succeed.
-pub(super) fn is_transient(error: &Error) -> bool {
-    match error {
-        Error::Unreachable(_) | Error::NoResponse(_) | Error::NotAvailable(_) => true,
-        Error::Response { code, .. } => *code == 429 || *code >= 500,
-        _ => false,
-    }
-}
-
 /// What the user may read of a drain.
 pub(super) struct Observed {
     maintenance: NodeMaintenance,
@@ -322,27 +303,29 @@ pub(super) async fn observe_permitted(
     };
     let mut maintenance: NodeMaintenance = maintenance;
     mark_restored(session, &mut maintenance).await;
-    let controller = installation::controller(session, clock).await;
     let reported = Snapshot::from_status(&maintenance);
     let is_large = Snapshot::selected(&maintenance) > FEW_NODES;
     // All pods of a large drain are read only to verify its end.
     let is_at_end = reported.is_drained && reported.stage == Stage::Drain;
+    let reads_nodes = !is_large || is_at_end;
+    let (controller, read, intercepted, hints) = tokio::join!(
+        Box::pin(installation::controller(session, clock)),
+        OptionFuture::from(reads_nodes.then(|| Box::pin(read_nodes(session, &maintenance)))),
+        Box::pin(intercepted(session, &maintenance)),
+        Box::pin(hook_hints(session, &maintenance)),
+    );
     let mut denied = None;
-    let snapshot = if is_large && !is_at_end {
-        reported
-    } else {
-        match read_nodes(session, &maintenance).await {
-            Err(Error::Forbidden(_)) if is_large && !matches!(controller, Liveness::Down(_)) => reported,
-            Err(error @ Error::Forbidden(_)) => {
-                denied = Some(error);
-                reported
-            }
-            read => read?,
+    let snapshot = match read {
+        None => reported,
+        Some(Err(Error::Forbidden(_))) if is_large && !matches!(controller, Liveness::Down(_)) => reported,
+        Some(Err(error @ Error::Forbidden(_))) => {
+            denied = Some(error);
+            reported
         }
+        Some(read) => read?,
     };
     let mut snapshot = snapshot.with_controller(&maintenance, &controller, session.cluster_time(clock));
-    snapshot.intercepted = intercepted(session, &maintenance).await;
-    snapshot.hook_hints = Box::pin(hook_hints(session, &maintenance)).await;
+    (snapshot.intercepted, snapshot.hook_hints) = (intercepted, hints);
     Ok(Some(Observed {
         maintenance,
         snapshot,

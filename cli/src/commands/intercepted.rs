@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::read::pods_on;
 use crate::api::Session;
+use crate::concurrent::each;
 use crate::error::Error;
 use crate::progress::{Intercepted, Snapshot};
 
@@ -46,16 +47,13 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
         Treatment::Evict(entry) | Treatment::Block(entry, _) => entry,
         Treatment::Stay(_) => usize::MAX,
     });
-    let mut found = Vec::new();
-    for pod in pods.iter().take(MOST_PODS) {
-        if let Ok(request) = session
+    let found = each(pods.iter().take(MOST_PODS), async |pod| {
+        let request = session
             .get(Some(pod_fields::namespace(pod)), pod_fields::uid(pod))
-            .await
-        {
-            found.extend(Intercepted::of(pod, &request));
-        }
-    }
-    found
+            .await;
+        Intercepted::of(pod, &request.ok()?)
+    });
+    found.await.into_iter().flatten().collect()
 }
 
 /// Who holds the slots that the drain waits for, which hooks fail, and how to see the logs of failed Jobs. A screen cuts
@@ -72,19 +70,19 @@ pub(super) async fn hook_hints(
         )
     });
     let namespaces: BTreeSet<&str> = blockers.clone().map(|one| one.namespace.as_str()).collect();
-    let mut found: Vec<EvictionHook> = Vec::new();
-    for namespace in namespaces.into_iter().take(MOST_HOOKS) {
-        found.extend(session.all(Some(namespace)).await.unwrap_or_default());
-    }
-    let mut failures = Vec::new();
-    for one in blockers
-        .filter(|one| one.reason == Reason::HookFailed.as_str())
-        .take(MOST_HOOKS)
-    {
-        if let Ok(request) = session.get(Some(&one.namespace), &one.request).await {
-            failures.extend(HookFailure::of(&request, &found).map(|failure| failure.describe(None)));
-        }
-    }
+    let failing = blockers.filter(|one| one.reason == Reason::HookFailed.as_str());
+    let (found, requests) = tokio::join!(
+        each(namespaces.into_iter().take(MOST_HOOKS), |namespace| session
+            .all(Some(namespace))),
+        each(failing.take(MOST_HOOKS), |one| session
+            .get(Some(&one.namespace), &one.request)),
+    );
+    let found: Vec<EvictionHook> = found.into_iter().flatten().flatten().collect();
+    let failures = requests
+        .iter()
+        .flatten()
+        .filter_map(|request| HookFailure::of(request, &found));
+    let failures = failures.map(|failure| failure.describe(None));
     let is_awaited = |hook: &&EvictionHook| hook.status.iter().any(|status| status.waiting_pods > Some(0));
     let holders = found.iter().filter(is_awaited).filter_map(hooks::holders);
     let failed = found.iter().flat_map(hooks::failed_jobs).take(MOST_HOOKS);

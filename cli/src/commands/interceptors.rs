@@ -35,7 +35,7 @@ struct Found {
 
 pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<(), Error> {
     if flags.watch {
-        return repeat(async || {
+        return repeat(session, async || {
             let found = find(session, flags, clock).await?;
             let mut text = render(&found, clock.now(), false);
             text.extend(found.notes.iter().map(|line| printable(line) + "\n"));
@@ -74,11 +74,15 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         .get_as::<Pod, FoundPod>(Some(namespace), bare(&flags.pod))
         .await?;
     let pod = &whole.pod;
-    let mut read = Partial::new(session);
-    let its_namespace = read.or_default("the namespace", session.find(None, namespace).await)?;
+    let (read, namespaces) = (Partial::new(session), [namespace].into());
+    let (its_namespace, rules, hooks) = tokio::try_join!(
+        Box::pin(async { read.or_default("the namespace", session.find(None, namespace).await) }),
+        read.all("EvictionInterceptors"),
+        Box::pin(read.hooks(&namespaces)),
+    )?;
     let mut facts = Facts {
-        rules: read.all("EvictionInterceptors").await?,
-        hooks: read.hooks(&[namespace].into()).await?,
+        rules,
+        hooks,
         namespaces: its_namespace
             .map(|one| (namespace.to_owned(), one))
             .into_iter()
@@ -86,8 +90,12 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         ..Facts::default()
     };
     if pod_fields::workload(pod).is_some() {
-        facts.workloads = read.workloads(&[namespace].into()).await?;
-        (facts.surge, _, facts.surges_rollouts) = read.controller_settings().await;
+        let (workloads, settings) = tokio::join!(
+            Box::pin(read.workloads(&namespaces)),
+            Box::pin(read.controller_settings())
+        );
+        facts.workloads = workloads?;
+        (facts.surge, _, facts.surges_rollouts) = settings;
     }
     // Whether an interceptor has been heard of is known from all requests that one may read.
     let all = ListParams::default();
@@ -119,7 +127,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
     );
     if own.is_none() {
         notes.extend(
-            read.unread
+            read.unread()
                 .iter()
                 .map(|what| format!("The list may be incomplete: not read: {what}")),
         );

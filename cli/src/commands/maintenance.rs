@@ -12,9 +12,12 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::ObjectMeta;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::read;
+use super::wait::{REPEAT, Wait};
 use crate::api::{DryRun, Session, optional};
+use crate::concurrent::try_flat;
 use crate::controller::DOCTOR;
 use crate::error::Error;
 use crate::terminal::{note, printable};
@@ -142,21 +145,27 @@ pub(super) async fn until(
     problem: &str,
     mut is_done: impl AsyncFnMut() -> Result<bool, Error>,
 ) -> Result<(), Error> {
-    let done = async {
-        while session.dry_run == DryRun::None && !is_done().await? {
-            tokio::time::sleep(INTERVAL).await;
+    if session.dry_run != DryRun::None {
+        return Ok(());
+    }
+    let mut wait = Wait::new(session, REPEAT).brief();
+    let mut deadline = Instant::now() + CONTROLLER_DEADLINE;
+    loop {
+        let began = Instant::now();
+        match wait.poll(Box::pin(is_done())).await? {
+            Some(true) => return Ok(()),
+            Some(false) if Instant::now() >= deadline => {
+                let doctor = session.for_same_cluster(DOCTOR);
+                return Err(Error::TimedOut(format!(
+                    "{problem} after {} s. See: {doctor}",
+                    CONTROLLER_DEADLINE.as_secs()
+                )));
+            }
+            Some(false) => tokio::time::sleep(INTERVAL).await,
+            // The controller cannot act during an outage either.
+            None => deadline += began.elapsed(),
         }
-        Ok(())
-    };
-    tokio::time::timeout(CONTROLLER_DEADLINE, done)
-        .await
-        .map_err(|_| {
-            let doctor = session.for_same_cluster(DOCTOR);
-            Error::TimedOut(format!(
-                "{problem} after {} s. See: {doctor}",
-                CONTROLLER_DEADLINE.as_secs()
-            ))
-        })?
+    }
 }
 
 /// Names the evictions that keep a maintenance from ending. Ending it needs no permission to read them.
@@ -187,15 +196,17 @@ async fn forbidden_cancellations(
     };
     let by_uid = BTreeMap::from_iter(read::pods_on_as(session, &Vec::from_iter(nodes), named).await?);
     let mut forbidden = Vec::new();
-    for namespace in &namespaces {
-        for request in session.all::<EvictionRequest>(Some(namespace)).await? {
-            if let (Some(pod), Some(status)) = (by_uid.get(request.name_any().as_str()), &request.status)
-                && let Some(why) = why_not_cancelable(status)
-            {
-                let step = status.active_interceptors.first();
-                let step = step.map(|name| format!(" ({})", plain_names::interceptor(name)));
-                forbidden.push((format!("{pod}{}", step.unwrap_or_default()), why));
-            }
+    for request in try_flat(&namespaces, |namespace| {
+        session.all::<EvictionRequest>(Some(namespace))
+    })
+    .await?
+    {
+        if let (Some(pod), Some(status)) = (by_uid.get(request.name_any().as_str()), &request.status)
+            && let Some(why) = why_not_cancelable(status)
+        {
+            let step = status.active_interceptors.first();
+            let step = step.map(|name| format!(" ({})", plain_names::interceptor(name)));
+            forbidden.push((format!("{pod}{}", step.unwrap_or_default()), why));
         }
     }
     Ok(forbidden)

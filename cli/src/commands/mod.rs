@@ -29,6 +29,7 @@ mod selection;
 mod status;
 mod surroundings;
 mod ui;
+mod wait;
 
 use drydock_machinery::clock::SystemClock;
 
@@ -213,5 +214,40 @@ mod tests {
             assert!(after(line).unwrap().ends_with(command), "{line}");
         }
         assert_eq!(after("d preflight a -w"), None);
+    }
+
+    /// The seconds of the paused clock count the round trips in sequence.
+    #[tokio::test(start_paused = true)]
+    async fn commands_wait_for_few_round_trips_in_ten_namespaces() {
+        use serde_json::json;
+        for line in ["d check", "d preflight a", "d drain a", "d explain node/a"] {
+            let session = crate::mock::distant_session(std::time::Duration::from_secs(1), |uri, body| {
+                let node = json!({"metadata": {"name": "a"}});
+                let pod = |number: usize| {
+                    let metadata = json!({"name": "p", "uid": format!("{number}"), "namespace": format!("n{}", number % 10)});
+                    json!({"metadata": metadata, "spec": {"nodeName": "a"}})
+                };
+                let service = json!({"namespace": "drydock", "name": "server"});
+                let object = match (uri.path().rsplit('/').next().unwrap(), uri.query()) {
+                    _ if !body.is_null() => body,
+                    ("a", _) => node,
+                    ("nodes", _) => json!({"items": [node]}),
+                    ("pods", _) => json!({"items": (0..40).map(pod).collect::<Vec<_>>()}),
+                    ("v1alpha3", _) => json!({"resources": [{"name": "evictionhooks"}]}),
+                    (drydock_machinery::own_pods::API_SERVICE, _) => json!({"spec": {"service": service}}),
+                    (name, None) => return (404, json!({"code": 404, "details": {"name": name}})),
+                    _ => json!({"items": []}),
+                };
+                (200, object)
+            });
+            let began = tokio::time::Instant::now();
+            let result = Box::pin(dispatch(&session, &Program::parse_from(line.split(' ')))).await;
+            assert!(
+                matches!(result, Ok(()) | Err(Error::Blocked)),
+                "{line}: {result:?}"
+            );
+            // That leaves five of 30 for TCP, TLS and a proxy.
+            assert!(began.elapsed().as_secs() <= 25, "{line}: {:?}", began.elapsed());
+        }
     }
 }

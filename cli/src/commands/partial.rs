@@ -1,5 +1,6 @@
 //! Reads for reports, which go on without what the user may not read, and say so.
 
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use serde::Deserialize;
 
 use super::installation;
 use crate::api::{DRYDOCK, Kind, Session, is_served};
+use crate::concurrent::try_flat;
 use crate::controller::CONTROLLER;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
@@ -36,31 +38,40 @@ fn lean<K: Kind>(mut object: K) -> K {
     object
 }
 
+/// Its reads may run concurrently.
 pub(super) struct Partial<'a> {
     session: &'a Session,
-    /// What is left out, and why.
-    pub(super) unread: Unread,
+    unread: RefCell<Unread>,
     /// What is assumed if the controller's `--surge` cannot be read.
     pub(super) default_surge: Mode,
     /// Whether that has happened.
-    pub(super) is_surge_assumed: bool,
+    pub(super) is_surge_assumed: Cell<bool>,
     /// The leader's `--surge-timeout`, once its settings are read.
-    pub(super) surge_timeout: Option<Duration>,
+    pub(super) surge_timeout: Cell<Option<Duration>>,
 }
 
 impl<'a> Partial<'a> {
     pub(super) fn new(session: &'a Session) -> Self {
         Self {
             session,
-            unread: Unread::default(),
+            unread: RefCell::default(),
             default_surge: Mode::Annotated,
-            is_surge_assumed: false,
-            surge_timeout: None,
+            is_surge_assumed: Cell::new(false),
+            surge_timeout: Cell::new(None),
         }
     }
 
+    /// What is left out, and why.
+    pub(super) fn unread(&self) -> RefMut<'_, Unread> {
+        self.unread.borrow_mut()
+    }
+
+    pub(super) fn into_unread(self) -> Unread {
+        self.unread.into_inner()
+    }
+
     pub(super) fn or_default<T: Default>(
-        &mut self,
+        &self,
         what: impl Into<Subject>,
         read: Result<T, Error>,
     ) -> Result<T, Error> {
@@ -70,17 +81,17 @@ impl<'a> Partial<'a> {
             Err(error) if error.is_not_found() => Why::NotServed,
             read => return read,
         };
-        self.unread.add(what, why);
+        self.unread().add(what, why);
         Ok(T::default())
     }
 
-    pub(super) async fn all<K: Kind>(&mut self, what: impl Into<Subject>) -> Result<Vec<K>, Error> {
+    pub(super) async fn all<K: Kind>(&self, what: impl Into<Subject>) -> Result<Vec<K>, Error> {
         self.all_as(what, |object| Some(lean(object))).await
     }
 
     /// What `keep` makes of them.
     pub(super) async fn all_as<K: Kind, T>(
-        &mut self,
+        &self,
         what: impl Into<Subject>,
         keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
@@ -93,7 +104,7 @@ impl<'a> Partial<'a> {
 
     /// At least the objects of these namespaces.
     pub(super) async fn within<K: Kind>(
-        &mut self,
+        &self,
         what: impl Into<Subject>,
         namespaces: &BTreeSet<&str>,
     ) -> Result<Vec<K>, Error> {
@@ -103,59 +114,55 @@ impl<'a> Partial<'a> {
 
     /// What `keep` makes of them. All namespaces are listed at once only where that costs less than a call for each.
     pub(super) async fn within_as<K: Kind, T>(
-        &mut self,
+        &self,
         what: impl Into<Subject>,
         namespaces: &BTreeSet<&str>,
         mut keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
         let (session, everything) = (self.session, ListParams::default());
         if namespaces.len() > FEW_NAMESPACES
-            && let Ok(count) = session.count::<K>().await
+            && let Ok(count) = Box::pin(session.count::<K>()).await
             && count.is_none_or(|count| count <= namespaces.len() * OBJECTS_PER_CALL)
-            && let Ok(all) = session.list_trimmed(None, &everything, &mut keep).await
+            && let Ok(all) = Box::pin(session.list_trimmed(None, &everything, &mut keep)).await
         {
             return Ok(all);
         }
-        let (what, mut all) = (what.into(), Vec::new());
-        for namespace in namespaces {
-            let read = session
-                .list_trimmed(Some(namespace), &everything, &mut keep)
-                .await;
-            all.extend(self.or_default(what, read)?);
-        }
-        Ok(all)
+        let (what, keep) = (what.into(), RefCell::new(keep));
+        try_flat(namespaces, async |namespace| {
+            let read = session.list_trimmed(Some(namespace), &everything, |one| keep.borrow_mut()(one));
+            self.or_default(what, read.await)
+        })
+        .await
     }
 
     /// An older server has no hooks, and its roles forbid to list them.
-    pub(super) async fn hooks(&mut self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
+    pub(super) async fn hooks(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
         if namespaces.is_empty() || !is_served::<EvictionHook>(&self.session.get_path(DRYDOCK).await?) {
             return Ok(Vec::new());
         }
         self.within("EvictionHooks", namespaces).await
     }
 
-    pub(super) async fn workloads(&mut self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
-        let deployments = self
-            .within_as("deployments", namespaces, |one: Deployment| {
-                Some(Workload::from(&one))
-            })
-            .await?;
-        let sets = self
-            .within_as("statefulsets", namespaces, |one: StatefulSet| {
-                Some(Workload::from(&one))
-            })
-            .await?;
+    pub(super) async fn workloads(&self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
+        let (deployments, sets, rollouts, autoscalers) = tokio::try_join!(
+            self.within_as("deployments", namespaces, |one: Deployment| Some(Workload::from(
+                &one
+            ))),
+            self.within_as("statefulsets", namespaces, |one: StatefulSet| Some(
+                Workload::from(&one)
+            )),
+            Box::pin(self.argo_rollouts(namespaces)),
+            self.within_as("autoscalers", namespaces, |one| Some(trim::autoscaler(one))),
+        )?;
         Ok(Workloads::join(
             deployments.into_iter().chain(sets),
-            &self.argo_rollouts(namespaces).await?,
-            &self
-                .within_as("autoscalers", namespaces, |one| Some(trim::autoscaler(one)))
-                .await?,
+            &rollouts,
+            &autoscalers,
         ))
     }
 
     /// The admission webhooks of other programs. Few users may read them, so their absence is reported only if `matter`.
-    pub(super) async fn webhooks(&mut self, matter: bool) -> Vec<Webhook> {
+    pub(super) async fn webhooks(&self, matter: bool) -> Vec<Webhook> {
         #[derive(Deserialize)]
         struct Configuration {
             metadata: ObjectMeta,
@@ -163,14 +170,11 @@ impl<'a> Partial<'a> {
         }
         let (session, everything) = (self.session, ListParams::default());
         let mut all: Vec<Configuration> = Vec::new();
-        for read in [
-            session
-                .list_as::<ValidatingWebhookConfiguration, _>(None, &everything)
-                .await,
-            session
-                .list_as::<MutatingWebhookConfiguration, _>(None, &everything)
-                .await,
-        ] {
+        let (validating, mutating) = tokio::join!(
+            session.list_as::<ValidatingWebhookConfiguration, _>(None, &everything),
+            session.list_as::<MutatingWebhookConfiguration, _>(None, &everything),
+        );
+        for read in [validating, mutating] {
             match read {
                 Ok(found) => all.extend(found),
                 Err(error) if matter && !error.is_not_found() => {
@@ -179,7 +183,7 @@ impl<'a> Partial<'a> {
                     } else {
                         Why::Other(error.to_string())
                     };
-                    self.unread.add("eviction webhooks", why);
+                    self.unread().add("eviction webhooks", why);
                 }
                 Err(_) => {}
             }
@@ -192,7 +196,7 @@ impl<'a> Partial<'a> {
     }
 
     /// Without the CRD a list would be forbidden to some users, and reported as missing.
-    async fn argo_rollouts(&mut self, namespaces: &BTreeSet<&str>) -> Result<Vec<ArgoRollout>, Error> {
+    async fn argo_rollouts(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<ArgoRollout>, Error> {
         let path = format!("/apis/{}", ArgoRollout::API_VERSION);
         match self.session.get_path(&path).await {
             Ok(discovery) if is_served::<ArgoRollout>(&discovery) => {
@@ -204,7 +208,7 @@ impl<'a> Partial<'a> {
     }
 
     /// The leader's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`.
-    pub(super) async fn controller_settings(&mut self) -> (Mode, bool, bool) {
+    pub(super) async fn controller_settings(&self) -> (Mode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // Standalone mode has its Lease in `default`.
         let guesses = service
@@ -217,14 +221,15 @@ impl<'a> Partial<'a> {
             if let Ok(lease) = lease
                 && let Some(mode) = Mode::published(&lease.metadata)
             {
-                self.surge_timeout = surge::timeout(&lease.metadata).ok().flatten();
+                self.surge_timeout
+                    .set(surge::timeout(&lease.metadata).ok().flatten());
                 let annotations = lease.metadata.annotations.unwrap_or_default();
                 let is_on = |key: &str| annotations.get(key).is_some_and(|on| on == "true");
                 return (mode, is_on(LEASE_ANNOTATION), is_on(ARGO_ROLLOUTS_ANNOTATION));
             }
         }
-        self.is_surge_assumed = true;
-        self.unread.explain(
+        self.is_surge_assumed.set(true);
+        self.unread().explain(
             "the controller's --surge",
             format!("assuming {}", self.default_surge),
         );
@@ -270,9 +275,9 @@ mod tests {
                 DRYDOCK => (200, json!({"resources": [{"name": resource}]})),
                 _ => (code, json!({"code": code, "message": "rejected"})),
             });
-            let mut read = Partial::new(&session);
+            let read = Partial::new(&session);
             assert_eq!(read.hooks(&["shop"].into()).await.unwrap(), []);
-            assert_eq!(read.unread.iter().next(), unread);
+            assert_eq!(read.unread().iter().next(), unread);
         }
     }
 }

@@ -16,6 +16,8 @@ pub(super) struct Pause<K> {
     /// The name of the watched object, and its events.
     watch: Option<(String, LocalBoxStream<'static, kube::Result<WatchEvent<K>>>)>,
     is_forbidden: bool,
+    /// After one watch has opened, a 403 more likely comes from a kube-apiserver that is starting.
+    has_watched: bool,
 }
 
 impl<K: Kind + Clone + Debug + 'static> Pause<K> {
@@ -24,6 +26,7 @@ impl<K: Kind + Clone + Debug + 'static> Pause<K> {
             api,
             watch: None,
             is_forbidden: false,
+            has_watched: false,
         }
     }
 
@@ -34,8 +37,8 @@ impl<K: Kind + Clone + Debug + 'static> Pause<K> {
                 match self.sees_end(name, is_end).await {
                     Ok(true) => return,
                     ended => {
-                        self.is_forbidden =
-                            matches!(ended, Err(kube::Error::Api(status)) if status.code == 403);
+                        self.is_forbidden = !self.has_watched
+                            && matches!(ended, Err(kube::Error::Api(status)) if status.code == 403);
                     }
                 }
             }
@@ -54,6 +57,7 @@ impl<K: Kind + Clone + Debug + 'static> Pause<K> {
                 let params = WatchParams::default().fields(&format!("metadata.name={name}"));
                 // Version 0 begins with the present state, so an end since the last poll is seen too.
                 let events = self.api.watch(&params, "0").await?.boxed_local();
+                self.has_watched = true;
                 &mut other.insert((name.to_owned(), events)).1
             }
         };

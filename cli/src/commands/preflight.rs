@@ -8,6 +8,7 @@ use drydock_drain::pods::Profile;
 use drydock_drain::preflight::{Check, Facts, Finding, PodPacker, Severity, predict};
 use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
+use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
 use kube::ResourceExt;
@@ -53,7 +54,7 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
     };
     let (output, colour) = (flags.nodes.output, Terminal::detect().colour);
     if flags.watch {
-        return repeat(async || {
+        return repeat(session, async || {
             let checked = check().await?;
             let is = if blocks(&checked)? { Is::GoingOn } else { Is::Over };
             Ok((checked.render(Terminal::size().0, colour), is))
@@ -143,28 +144,40 @@ async fn check(
         ..Facts::default()
     };
     let mut packer = PodPacker::default();
-    facts.pods = read::pods_on_as(session, nodes, |found| Some(packer.pack(&found))).await?;
+    let read = Partial::new(session);
+    (facts.pods, facts.all_nodes) = tokio::try_join!(
+        Box::pin(read::pods_on_as(session, nodes, |found| Some(
+            packer.pack(&found)
+        ))),
+        read.all_as("other nodes", |node| Some(trim::node(node))),
+    )?;
     let owned = namespaces_of(&facts);
     let namespaces = owned.iter().map(String::as_str).collect();
-    let mut read = Partial::new(session);
-    facts.all_nodes = read.all_as("other nodes", |node| Some(trim::node(node))).await?;
-    let resident = |pod| Some(packer.resident(&pod));
-    if facts.all_nodes.len() <= most_nodes {
-        facts.all_pods = read.all_as("other pods", resident).await?;
-        facts.requests = read.all("eviction requests").await?;
-    } else {
-        facts.all_pods = read.within_as("other pods", &namespaces, resident).await?;
-        read.unread.explain("free resources", "preflight checks them");
-    }
-    read_workloads(&mut read, &mut facts, &namespaces).await?;
-    let all = read.all::<Namespace>("namespaces").await?;
+    let is_small = facts.all_nodes.len() <= most_nodes;
+    let others = async {
+        let resident = |pod| Some(packer.resident(&pod));
+        if is_small {
+            return tokio::try_join!(read.all_as("other pods", resident), read.all("eviction requests"));
+        }
+        read.unread().explain("free resources", "preflight checks them");
+        Ok((
+            read.within_as("other pods", &namespaces, resident).await?,
+            Vec::new(),
+        ))
+    };
+    let (others, all, ()) = tokio::try_join!(
+        Box::pin(others),
+        read.all::<Namespace>("namespaces"),
+        Box::pin(read_workloads(&read, &mut facts, &namespaces)),
+    )?;
+    (facts.all_pods, facts.requests) = others;
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
-    read_drydock(session, &mut read, &mut facts, &namespaces, clock).await?;
+    Box::pin(read_drydock(session, &read, &mut facts, &namespaces, clock)).await?;
     let mut prediction = predict(&facts, session.cluster_time(clock));
     for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
         *command = session.for_same_cluster(command);
     }
-    let unread = read.unread;
+    let unread = read.into_unread();
     Ok((facts, Checked { prediction, unread }))
 }
 
@@ -176,21 +189,28 @@ pub(super) fn namespaces_of(facts: &Facts) -> BTreeSet<String> {
 
 /// Reads the workloads of these namespaces, and what limits or serves them.
 pub(super) async fn read_workloads(
-    read: &mut Partial<'_>,
+    read: &Partial<'_>,
     facts: &mut Facts,
     namespaces: &BTreeSet<&str>,
 ) -> Result<(), Error> {
-    facts.budgets = read.within(Subject::Budgets, namespaces).await?;
-    facts.quotas = read.within("quotas", namespaces).await?;
-    facts.limit_ranges = read.within("LimitRanges", namespaces).await?;
-    facts.services = read
-        .within_as("Services", namespaces, |one| Some(trim::service(one)))
-        .await?;
-    facts.workloads = read.workloads(namespaces).await?;
-    facts.webhooks = read.webhooks(facts.has_operated_pods()).await;
-    facts.claims = read
-        .within_as("volumes", namespaces, |one| Some(trim::claim(one)))
-        .await?;
+    let has_operated_pods = facts.has_operated_pods();
+    (
+        facts.budgets,
+        facts.quotas,
+        facts.limit_ranges,
+        facts.services,
+        facts.workloads,
+        facts.webhooks,
+        facts.claims,
+    ) = tokio::try_join!(
+        read.within(Subject::Budgets, namespaces),
+        read.within("quotas", namespaces),
+        read.within("LimitRanges", namespaces),
+        read.within_as("Services", namespaces, |one| Some(trim::service(one))),
+        Box::pin(read.workloads(namespaces)),
+        Box::pin(read.webhooks(has_operated_pods).map(Ok)),
+        read.within_as("volumes", namespaces, |one| Some(trim::claim(one))),
+    )?;
     if !facts.claims.is_empty() {
         let specs = facts.claims.iter().flat_map(|claim| &claim.spec);
         let bound: BTreeSet<_> = specs.map(|spec| &spec.volume_name).collect();
@@ -203,27 +223,45 @@ pub(super) async fn read_workloads(
 /// Reads Drydock's objects, and the state of its controller.
 pub(super) async fn read_drydock(
     session: &Session,
-    read: &mut Partial<'_>,
+    read: &Partial<'_>,
     facts: &mut Facts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
-    facts.rules = read.all("interceptors").await?;
-    facts.hooks = read.hooks(namespaces).await?;
-    facts.maintenances = read.all("maintenances").await?;
+    let own = async {
+        if facts.all_nodes.is_empty() {
+            return Ok(Vec::new());
+        }
+        read.or_default("Drydock's own pods", installation::own_pods(session).await)
+    };
+    let (settings, controller);
+    (
+        facts.own,
+        settings,
+        controller,
+        facts.rules,
+        facts.hooks,
+        facts.maintenances,
+    ) = tokio::try_join!(
+        Box::pin(own),
+        Box::pin(read.controller_settings().map(Ok)),
+        Box::pin(installation::controller(session, clock).map(Ok)),
+        read.all("interceptors"),
+        Box::pin(read.hooks(namespaces)),
+        read.all("maintenances"),
+    )?;
     for maintenance in &mut facts.maintenances {
         restored::mark(maintenance, &facts.all_nodes);
     }
-    (facts.surge, facts.has_gate, facts.surges_rollouts) = read.controller_settings().await;
-    (facts.is_surge_assumed, facts.surge_timeout) = (read.is_surge_assumed, read.surge_timeout);
-    if !facts.all_nodes.is_empty() {
-        facts.own = read.or_default("Drydock's own pods", installation::own_pods(session).await)?;
-    }
-    match installation::controller(session, clock).await {
+    (facts.surge, facts.has_gate, facts.surges_rollouts) = settings;
+    (facts.is_surge_assumed, facts.surge_timeout) = (read.is_surge_assumed.get(), read.surge_timeout.get());
+    match controller {
         Liveness::Running(_) | Liveness::Handover => {}
-        Liveness::NoLease => read.unread.explain("the controller", "it has no Lease"),
+        Liveness::NoLease => read.unread().explain("the controller", "it has no Lease"),
         Liveness::Down(why) => facts.controller_down = Some(why),
-        Liveness::Unknown(_) => read.unread.explain("the controller", "its Lease cannot be read"),
+        Liveness::Unknown(_) => read
+            .unread()
+            .explain("the controller", "its Lease cannot be read"),
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Reads that several commands need.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, PodType};
@@ -16,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api::Session;
 use crate::args::NodesFlags;
+use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::node_state::{is_active_on, matches};
 use crate::other_drains::PodsLeft;
@@ -42,11 +44,7 @@ pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<N
     if let Some(selector) = &flags.selector {
         return list_nodes(session, &ListParams::default().labels(selector)).await;
     }
-    let mut nodes = Vec::new();
-    for name in flags.names() {
-        nodes.push(node(session, name).await?);
-    }
-    Ok(nodes)
+    try_each(flags.names(), |name| node(session, name)).await
 }
 
 /// The nodes that a selector selects.
@@ -54,12 +52,8 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
     if let Some(names) = names_only(selector)
         && names.len() <= FEW_NODES
     {
-        let mut nodes = Vec::new();
-        for name in names {
-            // A node that is gone is no longer selected.
-            nodes.extend(session.find(None, name).await?);
-        }
-        return Ok(nodes);
+        // A node that is gone is no longer selected.
+        return try_flat(names, |name| session.find::<Node>(None, name)).await;
     }
     let matcher = NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
     let keep = |node| matches(&matcher, &node).then(|| trim::node(node));
@@ -101,21 +95,18 @@ pub(super) async fn left_by_others(session: &Session, nodes: Vec<String>) -> Pod
         let has_to_leave = Profile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
         has_to_leave.then(|| pod_fields::full_name(&pod))
     };
-    let mut left = PodsLeft::new();
-    for node in nodes.into_iter().take(FEW_NODES) {
-        let Ok(pods) = pods_on_as(session, std::slice::from_ref(&node), counts).await else {
-            break;
-        };
-        left.insert(node, pods);
-    }
-    left
+    let read = each(nodes.into_iter().take(FEW_NODES), async |node| {
+        let pods = pods_on_as(session, std::slice::from_ref(&node), counts).await;
+        Some((node, pods.ok()?))
+    });
+    read.await.into_iter().map_while(|left| left).collect()
 }
 
 /// What `keep` makes of the pods on nodes.
 pub(super) async fn pods_on_as<P: DeserializeOwned, T>(
     session: &Session,
     nodes: &[String],
-    mut keep: impl FnMut(P) -> Option<T>,
+    keep: impl FnMut(P) -> Option<T>,
 ) -> Result<Vec<T>, Error> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -128,24 +119,23 @@ pub(super) async fn pods_on_as<P: DeserializeOwned, T>(
         node_name: String,
     }
     let names: BTreeSet<&String> = nodes.iter().collect();
-    let mut read = |json: &str| {
+    let keep = RefCell::new(keep);
+    let read = |json: &str| {
         if !names.contains(&serde_json::from_str::<Bound>(json)?.spec.node_name) {
             return Ok(None);
         }
-        trim::parse(json).map(&mut keep)
+        trim::parse(json).map(&mut *keep.borrow_mut())
     };
     if nodes.len() > FEW_NODES {
         return session
             .list_with::<Pod, T>(None, &ListParams::default(), read)
             .await;
     }
-    let mut pods = Vec::new();
-    for name in nodes {
-        let selector = format!("spec.nodeName={name}");
-        let query = ListParams::default().fields(&selector);
-        pods.extend(session.list_with::<Pod, T>(None, &query, &mut read).await?);
-    }
-    Ok(pods)
+    try_flat(nodes, async |name| {
+        let query = ListParams::default().fields(&format!("spec.nodeName={name}"));
+        session.list_with::<Pod, T>(None, &query, read).await
+    })
+    .await
 }
 
 /// The maintenances that select a node, and are neither idle nor complete.
@@ -170,18 +160,16 @@ pub(super) async fn node_names_of(
 /// The budgets of the namespaces of pods. Who may not read them is told nothing about them.
 pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<PodDisruptionBudget>, Error> {
     let namespaces: BTreeSet<&str> = pods.iter().map(drydock_drain::pod_fields::namespace).collect();
-    let mut budgets = Vec::new();
-    for namespace in namespaces {
+    try_flat(namespaces, async |namespace| {
         match session
-            .list_trimmed::<PodDisruptionBudget, _>(Some(namespace), &ListParams::default(), Some)
+            .list_trimmed(Some(namespace), &ListParams::default(), Some)
             .await
         {
-            Ok(found) => budgets.extend(found),
-            Err(error) if error.is_forbidden() => {}
-            Err(error) => return Err(error),
+            Err(error) if error.is_forbidden() => Ok(Vec::new()),
+            found => found,
         }
-    }
-    Ok(budgets)
+    })
+    .await
 }
 
 /// The busy pods that only their mark protects: no hook that the user may read waits for them.
@@ -195,10 +183,8 @@ pub(super) async fn only_marked<'a>(
         .filter(|pod| Profile::of(pod).is_busy(now))
         .collect();
     let namespaces: BTreeSet<&str> = busy.iter().map(|pod| pod_fields::namespace(pod)).collect();
-    let mut hooks = Vec::new();
-    for namespace in namespaces {
-        hooks.extend(session.all(Some(namespace)).await.unwrap_or_default());
-    }
+    let hooks = each(namespaces, |namespace| session.all(Some(namespace))).await;
+    let hooks: Vec<_> = hooks.into_iter().flatten().flatten().collect();
     let allowance = Allowance::default();
     busy.retain(|pod| wait_hooks::profile(pod, &hooks, &allowance).is_busy(now));
     busy
@@ -208,8 +194,12 @@ pub(super) async fn only_marked<'a>(
 pub(super) async fn pod_warnings(session: &Session, namespaces: BTreeSet<&str>) -> Vec<Event> {
     let of_pods = ListParams::default().fields("type=Warning,involvedObject.kind=Pod");
     let mut events = Vec::new();
-    for namespace in namespaces {
-        match session.list::<Event>(Some(namespace), &of_pods).await {
+    for read in each(namespaces, |namespace| {
+        session.list::<Event>(Some(namespace), &of_pods)
+    })
+    .await
+    {
+        match read {
             Ok(found) => events.extend(found),
             Err(error) => note(&format!("the Events of pods are not shown: {error}")),
         }

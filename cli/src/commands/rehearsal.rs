@@ -113,7 +113,12 @@ async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<C
     review.pointer("/status/allowed")?.as_bool()?.then_some(())?;
     // A proxy in front of kube-apiserver may drop or reject the impersonation.
     let user = format!("system:serviceaccount:{namespace}:{name}");
-    let client = session.target.as_ref()?.impersonating(&user).ok()?.client(CLIENT);
+    let client = session
+        .transport()
+        .target()?
+        .impersonating(&user)
+        .ok()?
+        .client(CLIENT);
     let path = SelfSubjectReview::url_path(&(), None);
     let identity = send(&client, Method::POST, &path, &json!({})).await?.ok()?;
     (identity.pointer("/status/userInfo/username")?.as_str()? == user).then_some(client)

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::follow::{Frame, is_transient};
+use super::follow::Frame;
+use super::wait::{REPEAT, Wait};
+use crate::api::Session;
 use crate::error::Error;
 use crate::output::print;
 use crate::terminal::Terminal;
@@ -12,32 +14,36 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Shows what `look` returns until it says that it is over: in place on a terminal, and elsewhere each time that it changes. A failure
 /// that may pass is waited for.
-pub(super) async fn repeat(mut look: impl AsyncFnMut() -> Result<(String, Is), Error>) -> Result<(), Error> {
+pub(super) async fn repeat(
+    session: &Session,
+    mut look: impl AsyncFnMut() -> Result<(String, Is), Error>,
+) -> Result<(), Error> {
     let is_live = Terminal::detect().is_live;
     let mut frame = Frame::default();
     let mut before = String::new();
+    let mut wait = Wait::new(session, REPEAT).strict_at_first();
     loop {
-        match look().await {
-            Ok((text, is)) => {
-                if is_live {
-                    let (_, rows) = Terminal::size();
-                    let lines: Vec<String> = text
-                        .lines()
-                        .take(rows.saturating_sub(1).max(3))
-                        .map(str::to_owned)
-                        .collect();
-                    frame.draw(&lines)?;
-                } else if text != before {
-                    print(&text)?;
-                }
-                if is == Is::Over {
-                    return Ok(());
-                }
-                before = text;
+        let Some((text, is)) = wait.poll(Box::pin(look())).await? else {
+            if wait.has_printed() {
+                frame = Frame::default();
             }
-            Err(error) if is_transient(&error) && !before.is_empty() => {}
-            Err(error) => return Err(error),
+            continue;
+        };
+        if is_live {
+            let (_, rows) = Terminal::size();
+            let lines: Vec<String> = text
+                .lines()
+                .take(rows.saturating_sub(1).max(3))
+                .map(str::to_owned)
+                .collect();
+            frame.draw(&lines)?;
+        } else if text != before {
+            print(&text)?;
         }
+        if is == Is::Over {
+            return Ok(());
+        }
+        before = text;
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::installation;
 use super::interrupt::within;
+use super::wait::{REPEAT, Wait};
 use crate::api::Session;
 use crate::args::{Format, ReportFlags};
 use crate::controller::{DOCTOR, Liveness};
@@ -161,8 +162,12 @@ async fn read(session: &Session, clock: &dyn Clock) -> Result<Reading, Error> {
 async fn read_current(session: &Session, clock: &dyn Clock) -> Result<Reading, Error> {
     let (namespace, began) = (home(session).await?, Instant::now());
     let (mut called, mut has_seen_watermark) = (None, false);
+    let mut wait = Wait::new(session, REPEAT).strict_at_first().brief();
     loop {
-        let (mut reading, has_watermark) = read_in(session, &namespace, clock).await?;
+        let read = Box::pin(read_in(session, &namespace, clock));
+        let Some((mut reading, has_watermark)) = wait.poll(read).await? else {
+            continue;
+        };
         // One failed read of the Lease must not end the wait.
         has_seen_watermark |= has_watermark;
         // The time of a response has whole seconds.

@@ -28,6 +28,7 @@ use super::repeat::{Is, repeat};
 use super::report::store_loss;
 use crate::api::{Session, typed};
 use crate::args::{Format, StatusFlags};
+use crate::concurrent::each;
 use crate::controller::{DOCTOR, Liveness};
 use crate::error::Error;
 use crate::lost::{Lost, lost};
@@ -209,10 +210,8 @@ async fn marked_nodes(session: &Session) -> Vec<Node> {
     // Not all nodes, since a watch repeats this. No selector sees a taint, but the label stands for it.
     let labeled = ListParams::default().labels(CORDONED_LABEL);
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
-    let mut nodes: Vec<Node> = Vec::new();
-    for params in [labeled, cordoned] {
-        nodes.extend(list_nodes(session, &params).await.unwrap_or_default());
-    }
+    let lists = each([&labeled, &cordoned], |params| list_nodes(session, params)).await;
+    let mut nodes: Vec<Node> = lists.into_iter().flatten().flatten().collect();
     nodes.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     nodes.dedup_by(|one, other| one.metadata.name == other.metadata.name);
     nodes
@@ -287,16 +286,15 @@ struct Row {
 }
 
 async fn rows(session: &Session, maintenances: Vec<NodeMaintenance>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for mut maintenance in maintenances {
+    each(maintenances, async |mut maintenance| {
         mark_restored(session, &mut maintenance).await;
-        rows.push(Row {
+        Row {
             intercepted: intercepted(session, &maintenance).await.into_iter().next(),
             left: Box::pin(pods_left(session, &maintenance)).await,
             maintenance,
-        });
-    }
-    rows
+        }
+    })
+    .await
 }
 
 /// The status does not count the pods of the nodes that a restored maintenance skips.
@@ -318,7 +316,7 @@ async fn pods_left(session: &Session, maintenance: &NodeMaintenance) -> Option<u
 async fn watch_all(session: &Session, clock: &dyn Clock) -> Result<(), Error> {
     let terminal = Terminal::detect();
     let (mut loss, mut due) = (None, Instant::now());
-    repeat(async || {
+    repeat(session, async || {
         let maintenances = session.all(None).await?;
         let controller = installation::controller(session, clock).await;
         if Instant::now() >= due {

@@ -50,27 +50,34 @@ pub(super) async fn surroundings(
         .filter(|pod| pod.spec.as_ref().and_then(shared_volume).is_some())
         .map(pod_fields::namespace)
         .collect();
-    let mut read = Partial::new(session);
+    let read = Partial::new(session);
     let matters = neighbour_filter(shown);
-    let neighbours = read
-        .within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod)))
-        .await?;
-    let (requests, has_all_requests) = Box::pin(other_requests(session, shown)).await?;
+    let nodes = async {
+        if namespaces.is_empty() || !cached_nodes.is_empty() {
+            return Ok(cached_nodes);
+        }
+        read.all_as("nodes", |node| Some(trim::node(node))).await
+    };
+    let is_surge_off = async { Ok(!writing.is_empty() && read.controller_settings().await.0 == Mode::Off) };
+    let of_workloads = &namespaces | &writing;
+    let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, is_surge_off) = tokio::try_join!(
+        read.within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod))),
+        Box::pin(other_requests(session, shown)),
+        Box::pin(read.hooks(&hooked)),
+        Box::pin(nodes),
+        Box::pin(read.workloads(&of_workloads)),
+        read.within_as("volumes", &writing, |one| Some(trim::claim(one))),
+        Box::pin(is_surge_off),
+    )?;
     Ok(Surroundings {
-        hooks: read.hooks(&hooked).await?,
+        hooks,
         events: Box::pin(warnings(session, shown, &neighbours)).await,
         neighbours,
         on_nodes,
-        nodes: if namespaces.is_empty() || !cached_nodes.is_empty() {
-            cached_nodes
-        } else {
-            read.all_as("nodes", |node| Some(trim::node(node))).await?
-        },
-        workloads: read.workloads(&(&namespaces | &writing)).await?,
-        claims: read
-            .within_as("volumes", &writing, |one| Some(trim::claim(one)))
-            .await?,
-        is_surge_off: !writing.is_empty() && Box::pin(read.controller_settings()).await.0 == Mode::Off,
+        nodes,
+        workloads,
+        claims,
+        is_surge_off,
         requests,
         has_all_requests,
     })

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use drydock_drain::packed::Packed;
 use drydock_machinery::own_pods::API_SERVICE;
@@ -17,7 +16,7 @@ use serde_json::json;
 use super::kinds::KNOWN;
 use crate::api::{DRYDOCK, Session};
 use crate::same_cluster::SameCluster;
-use crate::transport::Transport;
+use crate::transport::{Settings, Transport};
 
 /// The JSON of objects: by resource, then by namespace and name.
 pub(super) type Objects = BTreeMap<&'static str, BTreeMap<(String, String), Packed>>;
@@ -40,10 +39,7 @@ pub(super) fn session(objects: Objects, time: Timestamp, same_cluster: SameClust
         std::future::ready(response.body(Body::from(body.into_bytes())))
     });
     let client = kube::Client::new(service, "default");
-    Session::new(
-        Transport::new(client, Duration::from_mins(1), false),
-        same_cluster,
-    )
+    Session::new(Transport::new(client, Settings::default()), same_cluster)
 }
 
 fn respond(objects: &Objects, uri: &Uri) -> Option<String> {

@@ -17,18 +17,16 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::api::{Session, optional};
-use crate::commands::follow::{Goal, is_transient, observe};
+use crate::commands::follow::{Goal, observe};
 use crate::commands::interrupt::interruptible;
 use crate::commands::maintenance::has_ended;
+use crate::commands::wait::{REPEAT, Wait};
 use crate::error::Error;
 use crate::terminal::note;
 
 /// The value of [`EXEC_ANNOTATION`] once the command has exited with 0. Before, it identifies the process.
 const SUCCEEDED: &str = "succeeded";
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How often an outcome is sent to an unavailable cluster before the program exits without it.
-const LAST_TRIES: u32 = 30;
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the command for the nodes of one rollout.
 pub(super) struct Runner<'a> {
@@ -270,7 +268,12 @@ impl<'a> Runner<'a> {
     pub(super) async fn finish(mut self, ended: Result<(), Error>) -> Result<(), Error> {
         let mut result = ended;
         if !matches!(result, Err(Error::Interrupted)) {
-            result = interruptible(self.settle()).await.and(result);
+            // An outage that has ended the wait gets no further five minutes.
+            let has_given_up = matches!(result, Err(Error::WaitEnded { .. }));
+            result = match interruptible(self.settle(has_given_up)).await {
+                Err(error) if !has_given_up || matches!(error, Error::Interrupted) => Err(error),
+                _ => result,
+            };
         }
         if matches!(result, Err(Error::Interrupted)) {
             // Ctrl-C has reached them too, and a script that handles it can exit with 0 half way.
@@ -278,7 +281,7 @@ impl<'a> Runner<'a> {
                 run.failure
                     .get_or_insert_with(|| "the command was interrupted.".to_owned());
             }
-            if let Err(error) = interruptible(self.settle()).await {
+            if let Err(error) = interruptible(self.settle(false)).await {
                 note(&format!("Outcomes were not recorded: {error}"));
             }
         }
@@ -291,19 +294,18 @@ impl<'a> Runner<'a> {
         result
     }
 
-    async fn settle(&mut self) -> Result<(), Error> {
+    async fn settle(&mut self, is_strict: bool) -> Result<(), Error> {
         if !self.runs.is_empty() {
             note("Waiting for the commands that have started. Ctrl-C interrupts.");
         }
-        let mut tries = 0;
+        let mut wait = Wait::new(self.session, REPEAT).brief();
+        if is_strict {
+            wait = wait.strict_at_first();
+        }
         while !self.runs.is_empty() {
             // First, so that a pending Ctrl-C is seen before an exit code is.
-            tokio::time::sleep(if tries == 0 { INTERVAL } else { RETRY_INTERVAL }).await;
-            match self.record().await {
-                Ok(()) => tries = 0,
-                Err(error) if is_transient(&error) && tries < LAST_TRIES => tries += 1,
-                Err(error) => return Err(error),
-            }
+            tokio::time::sleep(INTERVAL).await;
+            wait.poll(Box::pin(self.record())).await?;
         }
         Ok(())
     }
@@ -396,6 +398,49 @@ mod tests {
             );
             let again = turn(&self::rollout("Completed", "Acting", "m"), &after, "next");
             assert_eq!(again, Turn::Nothing, "no outcome lets the command run again");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outcome_is_written_once_kube_apiserver_has_started() {
+        for (code, seconds, is_recorded) in [
+            (401, 200, true),
+            (403, 200, true),
+            (404, 200, true),
+            (503, 400, false),
+        ] {
+            let ready = tokio::time::Instant::now() + Duration::from_secs(seconds);
+            let written = std::sync::Arc::new(std::sync::OnceLock::new());
+            let log = std::sync::Arc::clone(&written);
+            let session = crate::mock::session_with_bodies(move |_, body| {
+                if !body.is_null() && tokio::time::Instant::now() < ready {
+                    return (code, json!({"code": code}));
+                } else if !body.is_null() {
+                    log.set(body).unwrap();
+                }
+                (200, json!(rollout("Completed", "Acting", "m")))
+            });
+            let mut rollout = rollout("Completed", "Acting", "m");
+            rollout.metadata.name = Some("r".to_owned());
+            let mut runner = Runner::new(
+                &session,
+                &rollout,
+                "",
+                true,
+                &drydock_machinery::clock::SystemClock,
+            );
+            let run = Run {
+                maintenance: maintenance(&json!({})),
+                process: None,
+                failure: None,
+            };
+            runner.runs.insert("a".to_owned(), run);
+            let result = runner.settle(false).await;
+            assert_eq!(
+                (result.is_ok(), written.get().is_some()),
+                (is_recorded, is_recorded),
+                "{code}"
+            );
         }
     }
 }

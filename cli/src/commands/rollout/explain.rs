@@ -45,7 +45,10 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
         )
     };
     if flags.watch {
-        return repeat(async || Ok((render(&explain(session, name, clock).await?), Is::GoingOn))).await;
+        return repeat(session, async || {
+            Ok((render(&explain(session, name, clock).await?), Is::GoingOn))
+        })
+        .await;
     }
     let explained = explain(session, name, clock).await?;
     if print_as(flags.output, &explained)? {

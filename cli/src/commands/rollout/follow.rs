@@ -11,19 +11,19 @@ use super::exec::Runner;
 use super::read::observe;
 use crate::api::Session;
 use crate::args::Format;
-use crate::commands::follow::{Frame, is_transient, outage};
+use crate::commands::follow::Frame;
 use crate::commands::interrupt::within;
 use crate::commands::pause::Pause;
 use crate::commands::report::epilogue;
+use crate::commands::wait::Wait;
 use crate::error::Error;
 use crate::output::{abridged, print};
 use crate::report::Subject;
 use crate::rollout::progress::{Progress, State};
 use crate::rollout::text;
-use crate::terminal::{Terminal, note, printable};
+use crate::terminal::{Terminal, printable};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(5);
 
 /// What to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,7 @@ struct Follower<'a> {
 
 impl Follower<'_> {
     async fn run(&mut self, mut runner: Option<&mut Runner<'_>>) -> Result<(), Error> {
-        let mut is_unavailable = false;
+        let mut wait = Wait::new(self.session, self.resume(runner.is_some()));
         let mut pause = Pause::new(Api::all(self.session.client()));
         let goal = self.goal;
         let has_ended = |rollout: &NodeRollout| {
@@ -101,28 +101,32 @@ impl Follower<'_> {
                 )
         };
         loop {
-            match self.step(runner.as_deref_mut()).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => is_unavailable = false,
-                // A rollout takes hours, in which it reboots the nodes of the servers.
-                Err(error) if is_transient(&error) => {
-                    if !is_unavailable {
-                        note(&outage(self.session, &error));
-                        if let View::Screen(frame) = &mut self.view {
-                            *frame = Frame::default();
-                        }
-                    }
-                    is_unavailable = true;
-                }
-                Err(error) => return Err(error),
+            let step = Box::pin(self.step(runner.as_deref_mut()));
+            let polled = wait.poll(step).await?;
+            match (polled, &mut self.view) {
+                (Some(true), _) => return Ok(()),
+                (Some(false), _) => pause.until(self.name, has_ended, INTERVAL).await,
+                (None, View::Screen(frame)) if wait.has_printed() => *frame = Frame::default(),
+                (None, _) => {}
             }
-            let interval = if is_unavailable {
-                INTERVAL_AFTER_ERROR
-            } else {
-                INTERVAL
-            };
-            pause.until(self.name, has_ended, interval).await;
         }
+    }
+
+    /// What continues without the plugin, and how to wait for it again.
+    fn resume(&self, runs_commands: bool) -> String {
+        let (what, command) = match self.goal {
+            // Only the user's own command line has the text of `--exec`.
+            Goal::Complete if runs_commands => {
+                return "The rollout continues, and its drained nodes wait until you repeat this command."
+                    .to_owned();
+            }
+            Goal::Complete => ("rollout", format!("status {} --watch", self.name)),
+            Goal::Gone => ("cancellation", format!("cancel {} --wait", self.name)),
+        };
+        let command = self
+            .session
+            .for_same_cluster(&format!("kubectl drydock rollout {command}"));
+        format!("The {what} continues. To resume the wait:\n  {command}")
     }
 
     /// Returns whether the goal is reached.

@@ -6,15 +6,20 @@ use drydock_machinery::rollout::Gates;
 use serde_json::Value;
 
 use crate::api::Session;
+use crate::concurrent::each;
 use crate::terminal::printable;
 
 /// A line for each such gate.
 pub(super) async fn states(session: &Session, spec: &NodeRolloutSpec) -> String {
     let compiled = Gates::of(spec).unwrap_or_default();
     let mut text = String::new();
-    for gate in &spec.gates {
-        let Some(target) = &gate.objects else { continue };
-        let state = match list(session, target).await {
+    let gates = spec
+        .gates
+        .iter()
+        .filter_map(|gate| Some((gate, gate.objects.as_ref()?)));
+    let lists = each(gates.clone(), |(_, target)| list(session, target)).await;
+    for ((gate, target), listed) in gates.zip(lists) {
+        let state = match listed {
             Ok(found) => objects::check(&compiled, &gate.name, target, &found).map_or_else(
                 || "is open now.".to_owned(),
                 |cause| format!("is closed now. {cause}"),

@@ -15,6 +15,7 @@ use kube::api::ListParams;
 use crate::api::{DRYDOCK, Session, is_served};
 use crate::commands::{check, installation, read};
 use crate::components::component;
+use crate::concurrent::each;
 use crate::doctor::SERVER;
 use crate::error::Error;
 use crate::rollout::progress::Progress;
@@ -115,13 +116,13 @@ pub(super) async fn postponed(
     }
     let hooks = session.all(None).await.unwrap_or_default();
     let last = LastPods::of(&hooks);
-    for namespace in last.namespaces() {
+    let found = each(last.namespaces(), async |namespace| {
         let keep = |pod: Pod| node_of(&pod).filter(|_| last.contains(namespace, pod.labels()));
-        let found = session
+        session
             .list_trimmed(Some(namespace), &ListParams::default(), keep)
-            .await;
-        postponed.last.extend(found.unwrap_or_default());
-    }
+            .await
+    });
+    postponed.last.extend(found.await.into_iter().flatten().flatten());
     postponed
 }
 

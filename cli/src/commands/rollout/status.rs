@@ -34,7 +34,12 @@ pub(super) async fn run(
             follow(session, name, Goal::Complete, flags.timeout, None, None, clock).await
         }
         Some(name) if is_text => print(&one(session, name, is_wide, clock).await?),
-        None if flags.watch => repeat(async || Ok((all(session, false, clock).await?, Is::GoingOn))).await,
+        None if flags.watch => {
+            repeat(session, async || {
+                Ok((all(session, false, clock).await?, Is::GoingOn))
+            })
+            .await
+        }
         None if is_text => print(&all(session, is_wide, clock).await?),
         name => {
             print_as(flags.output, &objects(session, name).await?)?;

@@ -1,0 +1,200 @@
+//! What every wait does about a failed poll. A drain takes hours, in which servers restart and logins expire.
+
+use std::mem;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::api::Session;
+use crate::controller::DOCTOR;
+use crate::error::Error;
+use crate::terminal::note;
+
+/// How long a wait tolerates a cluster that rejects its calls, or a login that fails.
+const TOLERANCE: Duration = Duration::from_mins(5);
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// How to resume a wait that has no command of its own.
+pub(super) const REPEAT: &str = "To continue, repeat this command.";
+
+/// Why a poll has failed, if a later one may succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// Drydock's server does not respond. Every upgrade moves it at some point.
+    Server,
+    /// The cluster does not respond, or fails.
+    Cluster,
+    /// kube-apiserver responds with 401, 403 or 404 until it has loaded its roles and `APIServices`.
+    Rejected(u16),
+    Login,
+}
+
+impl Cause {
+    const fn of(error: &Error) -> Option<Self> {
+        Some(match error {
+            Error::NotAvailable(_) => Self::Server,
+            Error::Unreachable(_)
+            | Error::NoResponse(_)
+            | Error::Response {
+                code: 429 | 500.., ..
+            } => Self::Cluster,
+            Error::Unauthorized(_) => Self::Rejected(401),
+            Error::NoLongerServed { code, .. } => Self::Rejected(*code),
+            Error::NotInstalled => Self::Rejected(404),
+            Error::LoginFailed(_) => Self::Login,
+            _ => return None,
+        })
+    }
+
+    const fn max_pause(self) -> Duration {
+        match self {
+            // Drydock's own server moves last, so its return is often the end.
+            Self::Server => MIN_PAUSE,
+            // Each 401 runs the login again.
+            Self::Rejected(401) => Duration::from_secs(30),
+            _ => Duration::from_secs(5),
+        }
+    }
+
+    fn describe(self, session: &Session, error: &Error) -> String {
+        let minutes = TOLERANCE.as_secs() / 60;
+        match self {
+            Self::Server => format!(
+                "waiting for Drydock's server, which may be moving to another node. If that lasts: {}",
+                session.for_same_cluster(DOCTOR)
+            ),
+            Self::Cluster => format!("waiting for the cluster: {error}"),
+            Self::Rejected(401) => format!(
+                "waiting up to {minutes} minutes for the cluster to accept the credential. kube-apiserver may be \
+                 starting, or you may have to log in again"
+            ),
+            Self::Rejected(code) => format!(
+                "waiting up to {minutes} minutes for the cluster: it responds with {code}, as kube-apiserver does while \
+                 it starts"
+            ),
+            Self::Login => format!("waiting for you to log in again, since {error}"),
+        }
+    }
+}
+
+/// The failed polls since the last one that succeeded.
+#[derive(Default)]
+struct Outage {
+    /// The causes that the user has been told.
+    told: Vec<Cause>,
+    /// How much of [`TOLERANCE`] is used up.
+    counted: Duration,
+    /// The time of the last failure, if it counts.
+    counts_since: Option<Instant>,
+    pause: Duration,
+    /// Whether the last poll was denied a read that has never been served.
+    was_denied: bool,
+}
+
+impl Outage {
+    /// The pause before the next poll, or `None` to give up.
+    fn after(&mut self, cause: Cause, counts: bool, now: Instant) -> Option<Duration> {
+        if let Some(since) = mem::replace(&mut self.counts_since, counts.then_some(now)).filter(|_| counts) {
+            self.counted += now - since;
+        }
+        self.pause = (self.pause * 2).clamp(MIN_PAUSE, cause.max_pause());
+        let left = TOLERANCE.saturating_sub(self.counted);
+        (!left.is_zero()).then(|| self.pause.min(left))
+    }
+}
+
+/// The polls of one wait. An unreachable cluster is waited for without end, and one that rejects calls for [`TOLERANCE`].
+pub(super) struct Wait<'a> {
+    session: &'a Session,
+    /// What continues if the wait gives up, and how to resume it.
+    resume: String,
+    is_strict: bool,
+    is_brief: bool,
+    outage: Outage,
+}
+
+impl<'a> Wait<'a> {
+    /// For a command that has already read or written what it waits for.
+    pub(super) fn new(session: &'a Session, resume: impl Into<String>) -> Self {
+        Self {
+            session,
+            resume: resume.into(),
+            is_strict: false,
+            is_brief: false,
+            outage: Outage::default(),
+        }
+    }
+
+    /// Tolerates nothing before the first success: a wrong context or a missing role is not worth waiting for.
+    pub(super) const fn strict_at_first(mut self) -> Self {
+        self.is_strict = true;
+        self
+    }
+
+    /// For a wait that no `--timeout` ends: it also gives up on an unreachable cluster.
+    pub(super) const fn brief(mut self) -> Self {
+        self.is_brief = true;
+        self
+    }
+
+    /// Whether the wait has printed a line since the last success, which a live screen must not overwrite.
+    pub(super) const fn has_printed(&self) -> bool {
+        !self.outage.told.is_empty()
+    }
+
+    /// Runs one poll. After a failure that may pass it pauses and returns `None`, and the caller polls again.
+    pub(super) async fn poll<T>(
+        &mut self,
+        poll: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Option<T>, Error> {
+        let polling = (!self.is_strict).then(|| self.session.transport().polling());
+        let result = poll.await;
+        drop(polling);
+        match result {
+            Ok(found) => {
+                (self.is_strict, self.outage) = (false, Outage::default());
+                Ok(Some(found))
+            }
+            Err(error) if self.is_strict => Err(error),
+            Err(error) => Box::pin(self.tolerate(error)).await.map(|()| None),
+        }
+    }
+
+    async fn tolerate(&mut self, error: Error) -> Result<(), Error> {
+        let is_denied = matches!(error, Error::Forbidden(_) | Error::NotFound(_));
+        let was_denied = mem::replace(&mut self.outage.was_denied, is_denied);
+        let Some(cause) = Cause::of(&error) else {
+            // If a restart began in the middle of this poll, the next one fails at a read that has been served.
+            return if is_denied && !was_denied {
+                Ok(())
+            } else {
+                Err(error)
+            };
+        };
+        let counts = self.is_brief
+            || match cause {
+                Cause::Server | Cause::Cluster => false,
+                Cause::Rejected(_) => true,
+                // Logins also fail while a laptop is offline.
+                Cause::Login => self.session.transport().is_online().await,
+            };
+        if !self.outage.told.contains(&cause) {
+            self.outage.told.push(cause);
+            note(&cause.describe(self.session, &error));
+        }
+        let Some(pause) = self.outage.after(cause, counts, Instant::now()) else {
+            let minutes = TOLERANCE.as_secs() / 60;
+            return Err(Error::WaitEnded {
+                cause: Box::new(error),
+                advice: format!(
+                    "The wait has ended after {minutes} minutes of failures. {}",
+                    self.resume
+                ),
+            });
+        };
+        tokio::time::sleep(pause).await;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,36 @@
+//! Runs independent reads a few at a time: far from the cluster, each call in sequence costs a round trip.
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::error::Error;
+
+/// How many calls a command has in flight, without its open watches.
+pub(crate) const MOST_CALLS: usize = 16;
+
+/// The result of `read` for each item, in the order of the items.
+pub(crate) async fn each<I: IntoIterator, F: Future>(
+    items: I,
+    read: impl FnMut(I::Item) -> F,
+) -> Vec<F::Output> {
+    stream::iter(items).map(read).buffered(MOST_CALLS).collect().await
+}
+
+/// The same, or the error of the first item that has one.
+pub(crate) async fn try_each<I: IntoIterator, T, F: Future<Output = Result<T, Error>>>(
+    items: I,
+    read: impl FnMut(I::Item) -> F,
+) -> Result<Vec<T>, Error> {
+    stream::iter(items)
+        .map(read)
+        .buffered(MOST_CALLS)
+        .try_collect()
+        .await
+}
+
+/// The same for reads that each find any number of things.
+pub(crate) async fn try_flat<I: IntoIterator, T: IntoIterator, F: Future<Output = Result<T, Error>>>(
+    items: I,
+    read: impl FnMut(I::Item) -> F,
+) -> Result<Vec<T::Item>, Error> {
+    Ok(try_each(items, read).await?.into_iter().flatten().collect())
+}

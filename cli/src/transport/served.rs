@@ -1,0 +1,56 @@
+//! Remembers which reads the cluster has served, so that a wait can tell a restart from a missing permission or object.
+
+use std::collections::BTreeSet;
+
+use http::{Method, StatusCode, Uri};
+use kube::core::Status;
+
+use crate::error::{Error, names_an_object};
+use crate::terminal::printable;
+
+/// Further reads are not remembered. Each poll begins with one of the first.
+const MOST_READS: usize = 10_000;
+
+#[derive(Default)]
+pub(super) struct Served {
+    reads: BTreeSet<String>,
+    /// How many polls of waits are running.
+    pub(super) polls: usize,
+}
+
+impl Served {
+    /// Takes note of a response. In a poll it may fail with [`Error::NoLongerServed`].
+    pub(super) fn check(
+        &mut self,
+        method: &Method,
+        uri: &Uri,
+        code: StatusCode,
+        body: &[u8],
+    ) -> Result<(), Error> {
+        let (is_read, uri) = (method == Method::GET, uri.to_string());
+        // All pages of a list are one read.
+        let read = uri
+            .split_once("&continue=")
+            .map_or(uri.as_str(), |(first, _)| first);
+        let status = || serde_json::from_slice::<Status>(body).ok();
+        let is_missing = code == StatusCode::NOT_FOUND;
+        if code.is_success() || (is_missing && status().is_some_and(|status| names_an_object(&status))) {
+            if is_read && self.reads.len() < MOST_READS {
+                self.reads.insert(read.to_owned());
+            }
+        } else if (is_missing || code == StatusCode::FORBIDDEN)
+            && self.polls > 0
+            && (!is_read || self.reads.contains(read))
+        {
+            let message = status().map_or_else(
+                || String::from_utf8_lossy(body).into_owned(),
+                |status| status.message,
+            );
+            return Err(Error::NoLongerServed {
+                code: code.as_u16(),
+                message: printable(message.trim()),
+            });
+        }
+        Ok(())
+    }
+}
