@@ -12,6 +12,7 @@ mod page;
 mod prediction;
 mod recovery;
 mod rehearsal;
+mod restarts;
 mod rollout;
 mod triggers;
 mod ui;
