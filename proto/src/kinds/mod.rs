@@ -257,6 +257,17 @@ mod tests {
         }
     }
 
+    /// `kubectl explain` would print it ragged.
+    #[test]
+    fn no_description_breaks_a_line_within_a_paragraph() {
+        for face in KINDS.iter().flat_map(|kind| kind.faces) {
+            for schema in [(face.spec)(), (face.status)()] {
+                let text = schema.to_string().replace(r"\n\n", " ").replace(r"\n- ", " ");
+                assert_eq!(text.split(r"\n").nth(1), None, "{}", face.version);
+            }
+        }
+    }
+
     /// A custom resource's schema must have them, and generated clients rely on them.
     #[test]
     fn keys_of_list_maps_are_required() {
