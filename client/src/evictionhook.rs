@@ -94,34 +94,37 @@ pub struct EvictionHookSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::label_selector", extend("required" = true))]
     pub pod_selector: Option<LabelSelector>,
-    /// From 0 to 100000, except 10000. The interceptor with the highest priority becomes active first; at equal priority,
-    /// hooks with http or job come last. A surge precedes such a hook unless its priority is above 20000. Immutable.
+    /// Orders the interceptors of a pod: the highest priority runs first. Any value from 0 to 100000 except 10000 is
+    /// allowed. At equal priority, hooks with http or job run last. A surge runs before such a hook, unless the hook's
+    /// priority is above 20000. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("default" = 20000))]
     pub priority: Option<i32>,
-    /// A CEL expression over `pod`, evaluated when the pod's turn comes. If it is false, the action is skipped. An error
-    /// counts as a failure.
+    /// A CEL expression over the variable `pod`, evaluated when the hook is about to act on the pod. If the expression is
+    /// false, the hook skips its action. An evaluation error counts as a failure of the hook.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub when: String,
-    /// How many seconds one attempt of the action may take. The wait for a slot of the group does not count.
+    /// How many seconds one attempt of the action may take. Time that the pod waits because of the group's limit does not
+    /// count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("required" = true))]
     pub timeout_seconds: Option<i32>,
-    /// What follows a failure or the timeout: Block keeps the pod and retries, Continue evicts it. If unset, Continue for
-    /// wait, and Block otherwise.
+    /// What happens when the action fails or times out. Block keeps the pod and retries the action. Continue lets the
+    /// eviction proceed. The default is Continue for a wait hook, and Block for other hooks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<FailurePolicy>,
-    /// Waits for the pod. At most one of wait, http and job may be set.
+    /// Delays the eviction until the pod ends, or until an expression is true. At most one of wait, http and job may be
+    /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait: Option<WaitAction>,
-    /// Sends POST to the pod until it answers 200. Requires permission to create and delete pods/proxy.
+    /// Sends POST requests to the pod until it responds with 200. Requires permission to create and delete pods/proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpAction>,
-    /// Runs a Job. Requires permission to create Jobs.
+    /// Runs a Job before the pod is evicted. Requires permission to create Jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobAction>,
-    /// Limits and orders the evictions of the selected pods. If unset, http and job take one pod at a time, and wait has
-    /// no limit.
+    /// Limits how many of the selected pods are evicted at a time, and sets their order. If unset, a hook with http or
+    /// job handles one pod at a time, and a wait hook has no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<Group>,
 }
@@ -163,7 +166,8 @@ impl EvictionHookSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct WaitAction {
-    /// A CEL expression over `pod` that ends the wait when it is true. If empty, the wait ends with the pod.
+    /// A CEL expression over the variable `pod`. The wait ends when the expression is true. If empty, the hook waits
+    /// until the pod ends.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub until: String,
 }
@@ -204,10 +208,12 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::int_or_string")]
     pub max_unavailable: Option<IntOrString>,
-    /// A node label. Pods are evicted in one value of it at a time, and maxUnavailable applies within that value.
+    /// Groups the pods by this label of their nodes, such as topology.kubernetes.io/zone. Pods are evicted in one zone
+    /// (one value of the label) at a time, and maxUnavailable applies within that zone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub topology_key: String,
-    /// Among the pods whose eviction is requested, those that match go last, also in a surge and in their other hooks.
+    /// Selects pods, such as a leader, that are evicted after the other pods whose eviction is requested. This order also
+    /// applies to surges, and to the other hooks of those pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::label_selector")]
     pub last: Option<LabelSelector>,
@@ -281,21 +287,22 @@ pub struct EvictionHookStatus {
     /// The number of pods that the hook selects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched_pods: Option<i32>,
-    /// The number of pods that wait for a slot.
+    /// The number of pods that wait because of the group's limit or order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_pods: Option<i32>,
-    /// The pods that hold a slot of the group. At most 500.
+    /// The pods that the hook is working on. Each occupies one of the group's maxUnavailable slots. At most 500.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub slots: Vec<Slot>,
     /// Accepted is False while the hook cannot work. Protected is False while no PodDisruptionBudget selects the pods of
-    /// its group. Ordered is False while another hook wants other pods last.
+    /// the hook's group. Ordered is False while another hook's group.last selects other pods of the group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// A pod that holds a slot. It is stored before the action starts, so that a restarted controller continues from it.
+/// A pod that occupies a slot of the group. The entry is stored before the action starts, so that a restarted controller
+/// can continue the action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -314,7 +321,7 @@ pub struct Slot {
     /// The UID of the pod's controller, which is to replace it.
     #[serde(default, rename = "ownerUID", skip_serializing_if = "String::is_empty")]
     pub owner_uid: String,
-    /// How many pods that controller had when the slot was taken.
+    /// The number of pods of the owning workload at the time when this pod got its slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner_pods: Option<i32>,
     /// The node of the pod.
@@ -331,7 +338,7 @@ pub struct Slot {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub start_time: Option<Time>,
-    /// When the phase began. Replacing keeps the time of Evicting.
+    /// When the phase began. The phase Replacing keeps the time at which Evicting began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub since: Option<Time>,
@@ -341,7 +348,8 @@ pub struct Slot {
     /// The name of that attempt's Job.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub job: String,
-    /// What was called. DELETE goes there after a cancellation, even if the hook has changed.
+    /// The HTTP endpoint that the hook called. After a cancellation, the hook sends DELETE to this endpoint, even if its
+    /// spec has changed since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpAction>,
     /// When the attempt, or the wait for a replacement, times out.
@@ -359,7 +367,8 @@ pub struct Slot {
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<SlotCause>,
-    /// When a Job or call first began for the pod while it was ready. From then on the hook may be why the pod is not ready.
+    /// When the hook first started a Job or an HTTP call for the pod while the pod was ready. If the pod becomes unready
+    /// after this time, the hook may be the cause.
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]

@@ -45,11 +45,11 @@ string_enum! {
     }
 }
 
-/// The pods of an interceptor, and its place in their order of interceptors.
+/// Which pods get the interceptor, and when it runs among their other interceptors.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EvictionInterceptorSpec {
-    /// The interceptor: a fully qualified domain name, or a path prefixed by one.
+    /// The name of the interceptor: a fully qualified domain name, optionally followed by a path.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub interceptor_name: String,
@@ -61,19 +61,21 @@ pub struct EvictionInterceptorSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::label_selector")]
     pub pod_selector: Option<LabelSelector>,
-    /// CEL expressions over `pod` and `namespace` that must all be true.
+    /// CEL expressions over the variables `pod` and `namespace`. A pod gets the interceptor only if all expressions are
+    /// true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "name"))]
     pub match_conditions: Vec<MatchCondition>,
-    /// From 0 to 100000; the interceptor with the highest priority becomes active first. 10000 is reserved for the role
-    /// controller.
+    /// Orders the interceptors of a pod: the highest priority runs first. From 0 to 100000. The priority 10000 is
+    /// reserved for the role controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
-    /// The role of the interceptor for its pods: controller, or unset.
+    /// Set this to controller if the interceptor is the controller that owns the pods. Otherwise leave it unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<InterceptorRole>,
-    /// An upper bound for the heartbeat deadline while this interceptor is active, in seconds.
+    /// How many seconds this interceptor may go without a heartbeat before it is skipped. If the EvictionRequest has a
+    /// shorter heartbeatDeadlineSeconds, the shorter time applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_deadline_seconds: Option<i32>,
 }
@@ -111,7 +113,7 @@ pub struct EvictionInterceptorStatus {
     /// The number of pods that match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched_pods: Option<i32>,
-    /// Accepted, and other conditions.
+    /// The conditions of the rule. Accepted is True while the rule is valid and in effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

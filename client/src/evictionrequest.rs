@@ -112,14 +112,14 @@ pub struct EvictionRequestSpec {
     /// The object to evict. Its UID is the name of this request. Immutable.
     #[serde(default)]
     pub target: EvictionTarget,
-    /// The requesters that want the eviction. At least one when the request is created, at most 100; an empty list
-    /// cancels the request. Each requester manages its own entry, preferably with server-side apply.
+    /// Who wants the pod evicted. A new request needs at least one requester, and may have 100. Removing the last
+    /// requester cancels the request. Each requester manages its own entry, preferably with server-side apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "name"))]
     pub requesters: Vec<Requester>,
-    /// How long the active interceptor may go without a heartbeat before the next one becomes active, in seconds from
-    /// 600 to 86400. Immutable.
+    /// How many seconds the active interceptor may go without a heartbeat. After that, the next interceptor becomes
+    /// active. From 600 to 86400. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("default" = 1200))]
     pub heartbeat_deadline_seconds: Option<i32>,
@@ -128,7 +128,7 @@ pub struct EvictionRequestSpec {
     pub ttl_seconds_after_finished: Option<i32>,
 }
 
-/// The object to evict. A union: exactly one member must be set.
+/// The object to evict. Exactly one field must be set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EvictionTarget {
@@ -151,24 +151,26 @@ pub struct PodReference {
     pub uid: String,
 }
 
-/// A party that wants the eviction.
+/// A person or program that wants the pod evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct Requester {
-    /// A fully qualified domain name, or a path prefixed by one. Unique in the list.
+    /// The name of the requester: a fully qualified domain name, optionally followed by a path. Unique in the list.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
-    /// Overrides the pod's termination grace period, in seconds. The shortest among the requesters applies.
+    /// Overrides the pod's termination grace period, in seconds. If several requesters set this field, the shortest
+    /// period applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_period_seconds: Option<i64>,
-    /// When the remaining interceptors are skipped and the pod is evicted. The earliest among the requesters applies.
+    /// At this time, the remaining interceptors are skipped and the pod is evicted. If several requesters set this field,
+    /// the earliest time applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub deadline: Option<Time>,
-    /// From when the pod is deleted instead of evicted, which bypasses PodDisruptionBudgets. The earliest among the
-    /// requesters applies.
+    /// From this time on, the pod is deleted instead of evicted, which bypasses PodDisruptionBudgets. If several
+    /// requesters set this field, the earliest time applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub ignore_budgets_after: Option<Time>,
@@ -221,8 +223,8 @@ pub struct EvictionRequestStatus {
     /// The generation most recently processed by the controller. Never decreases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The controller sets Evicted and Canceled, which never change once True, and Blocked, which is True while the pod
-    /// cannot be evicted. Interceptors may set other types.
+    /// The controller sets the conditions Evicted, Canceled and Blocked. Evicted and Canceled never change once they are
+    /// True. Blocked is True while the pod cannot be evicted. Interceptors may set conditions of other types.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -232,7 +234,7 @@ pub struct EvictionRequestStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "name"))]
     pub target_interceptors: Vec<TargetInterceptor>,
-    /// The interceptor that currently acts. At most one.
+    /// The interceptor that is running now. The list has at most one entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub active_interceptors: Vec<String>,
@@ -272,7 +274,8 @@ pub struct InterceptorStatus {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
-    /// When the controller made the interceptor active. The first deadline counts from here. Kept if a write omits it.
+    /// When the controller made the interceptor active. The deadline for the first heartbeat counts from this time. If an
+    /// update omits this field, the server keeps its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub activation_time: Option<Time>,
@@ -280,8 +283,8 @@ pub struct InterceptorStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub start_time: Option<Time>,
-    /// The last heartbeat of the interceptor. May only be advanced, by at least 60 seconds at a time unless the same
-    /// write sets completionTime.
+    /// The last heartbeat of the interceptor. An update must move this time forward by at least 60 seconds, or by any
+    /// amount if the update also sets completionTime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub heartbeat_time: Option<Time>,
@@ -302,12 +305,12 @@ pub struct InterceptorStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodEvictionStatus {
-    /// The number of rejected calls. Never decreases.
+    /// How many calls the eviction API has rejected. Never decreases.
     #[serde(default, rename = "failedAPIEvictionCounter")]
     #[schemars(extend("required" = true))]
     pub failed_api_eviction_counter: i32,
-    /// When the eviction API was last called. The controller writes it before the call, so that a request that changed
-    /// meanwhile is not carried out. May only be advanced.
+    /// When the eviction API was last called. The controller writes this time before the call, so that it does not evict
+    /// the pod if the request has changed in the meantime. May only move forward.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub last_attempt_time: Option<Time>,

@@ -124,60 +124,66 @@ pub struct NodeMaintenanceSpec {
     /// The nodes to take out of service. May change only while the stage is Idle.
     #[serde(default)]
     pub node_selector: Option<NodeSelector>,
-    /// Idle, Cordon, Drain or Complete. May only move forward; stages may be skipped.
+    /// The stage that the maintenance is to reach. Idle changes nothing, Cordon cordons the nodes, Drain also evicts
+    /// their pods, and Complete returns the nodes to service. The stage may only move forward, and may skip stages.
     #[serde(default)]
     #[schemars(extend("default" = "Idle"))]
     pub stage: Stage,
-    /// The order in which pods are drained. On creation the server adds default entries and sorts the plan. Immutable.
+    /// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server
+    /// adds default entries and sorts the plan. Immutable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub drain_plan: Vec<DrainPlanEntry>,
     /// A human readable reason. Shown in events and messages.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Only pods that match are drained; the others stay. May change only before the stage Drain.
+    /// Limits the drain to pods that match this selector. Other pods stay on the node. May change only before the stage
+    /// Drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::label_selector")]
     pub pod_selector: Option<LabelSelector>,
-    /// Drain (if unset) or Ignore. Ignore leaves DaemonSet pods and static pods alone, and sets no taint. May change
-    /// only before the stage Drain.
+    /// Whether the drain includes DaemonSet pods and static pods: Drain (the default) or Ignore. With Ignore, those pods
+    /// keep running, and the node gets no drain taint. May change only before the stage Drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daemon_set_pods: Option<DaemonSetPods>,
-    /// Evict (if unset) or Block. With Block, a running pod without a controller and without an interceptor of its own
-    /// stays and blocks the drain.
+    /// What happens to running pods that have no controller: Evict (the default) or Block. With Block, such a pod stays
+    /// on the node and blocks the drain, unless the pod has an interceptor of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmanaged_pods: Option<PodPolicy>,
-    /// Evict (if unset) or Block. With Block, a running pod with an emptyDir volume and without an interceptor of its
-    /// own stays and blocks the drain.
+    /// What happens to running pods that have an emptyDir volume: Evict (the default) or Block. With Block, such a pod
+    /// stays on the node and blocks the drain, unless the pod has an interceptor of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_dir_pods: Option<PodPolicy>,
-    /// For a maintenance of one node: uncordoning the node completes the maintenance instead of being reverted.
+    /// If true, uncordoning the node completes the maintenance. Otherwise Drydock cordons the node again. Only for a
+    /// maintenance of one node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_on_uncordon: Option<bool>,
-    /// When only PodDisruptionBudgets have blocked a Default entry of the plan for this many seconds, the next Default
-    /// entry starts too.
+    /// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry
+    /// starts early. Applies only to entries with the podType Default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry_timeout_seconds: Option<i32>,
-    /// How many seconds at most the condition Drained waits for the volumes of evicted pods to detach. If unset, it
-    /// does not wait.
+    /// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True.
+    /// If unset, the drain does not wait for volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_detach_timeout_seconds: Option<i32>,
     /// Overrides the termination grace period of the pods, in seconds. Requires permission to delete pods in all
     /// namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_period_seconds: Option<i64>,
-    /// When the drain stops waiting. Requires permission to delete pods in all namespaces.
+    /// Timeouts after which the drain skips interceptors, bypasses PodDisruptionBudgets, or stops waiting for terminating
+    /// pods. Each applies to every pod on every selected node. Requires permission to delete pods in all namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalation: Option<Escalation>,
-    /// How many seconds the completed maintenance is kept. If unset, it is not deleted.
+    /// Deletes the maintenance this many seconds after it is completed. If unset, the maintenance is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_complete: Option<i32>,
     /// Takes drained nodes out of external load balancers. May change only before the stage Drain.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<LoadBalancers>,
-    /// How many seconds at most the drain waits for a pod that can finish and is marked as not to be disrupted. If
-    /// unset, it does not wait.
+    /// The longest wait, in seconds, for a busy pod to finish before it is evicted. A busy pod is one that can finish,
+    /// such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. If unset, the drain does not
+    /// wait for busy pods.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
@@ -188,11 +194,12 @@ pub struct NodeMaintenanceSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct LoadBalancers {
-    /// Once its pods are gone and until it returns, the node has the label
-    /// node.kubernetes.io/exclude-from-external-load-balancers. The last eligible node is never labeled.
+    /// If true, a node gets the label node.kubernetes.io/exclude-from-external-load-balancers once its pods are gone, and
+    /// keeps the label until it returns to service. The last node that load balancers can use is never labeled.
     #[serde(default)]
     pub exclude: bool,
-    /// How many seconds after that label the node counts as drained. Defaults to 30.
+    /// How many seconds the drain waits after it excludes a node from load balancers, before the node counts as drained.
+    /// Defaults to 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_seconds: Option<i32>,
 }
@@ -240,14 +247,16 @@ string_enum! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Escalation {
-    /// This many seconds after the stage Drain started, interceptors are skipped and pods are evicted.
+    /// This many seconds after the stage Drain started, pods are evicted without waiting for surges, hooks or other
+    /// interceptors. This also evicts pods that are marked do-not-disrupt. PodDisruptionBudgets still apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_interceptors_after_seconds: Option<i32>,
-    /// This many seconds after the stage Drain started, pods are deleted instead of evicted, which bypasses
-    /// PodDisruptionBudgets.
+    /// This many seconds after the stage Drain started, pods are deleted instead of evicted, including pods that are
+    /// marked do-not-disrupt. This bypasses PodDisruptionBudgets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ignore_budgets_after_seconds: Option<i32>,
-    /// This many seconds after a pod's deletionTimestamp, the drain no longer waits for it. It is never force-deleted.
+    /// The drain stops waiting for a terminating pod this many seconds after the pod's deletionTimestamp. The pod is
+    /// never force-deleted, and its processes may still run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ignore_terminating_after_seconds: Option<i32>,
 }
@@ -300,7 +309,7 @@ pub struct NodeSelectorRequirement {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainPlanEntry {
-    /// Default, DaemonSet or Static.
+    /// The type of pods that this entry selects: DaemonSet, Static, or Default for all other pods.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub pod_type: PodType,
@@ -322,10 +331,11 @@ pub struct NodeMaintenanceStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub stage_statuses: Vec<StageStatus>,
-    /// The drain of all selected nodes together.
+    /// The progress of the drain, summed over all selected nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_status: Option<DrainStatus>,
-    /// The drain of each node. Nodes that are not drained come first; with very many nodes, only those are listed.
+    /// The progress of the drain on each node. Nodes that are not yet drained come first. If there are very many nodes,
+    /// drained nodes are left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub node_statuses: Vec<NodeStatus>,
@@ -339,12 +349,12 @@ pub struct NodeMaintenanceStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub blockers: Vec<Blocker>,
-    /// The selected nodes that were unschedulable before this maintenance, or any other one, touched them. They stay
-    /// unschedulable when it completes. At most 5000.
+    /// The selected nodes that were already cordoned before any maintenance changed them. These nodes stay cordoned when
+    /// the maintenance completes. At most 5000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub cordoned_before: Vec<String>,
-    /// Drained, and other conditions.
+    /// The conditions of the maintenance. Drained is True when the selected nodes are drained.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -364,26 +374,26 @@ pub struct StageStatus {
     pub start_timestamp: Option<Time>,
 }
 
-/// The drain of all selected nodes together.
+/// The progress of the drain, summed over all selected nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainStatus {
-    /// The drain targets that all selected nodes have reached.
+    /// The entries of the drain plan that the drain has reached on all selected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub reached_drain_targets: Vec<DrainPlanEntry>,
     /// A human readable message: what the drain does or waits for.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub drain_message: String,
-    /// The number of targeted pods without an EvictionRequest.
+    /// The number of pods that the drain is to evict, and that have no EvictionRequest yet.
     #[serde(default)]
     pub pods_pending_eviction_request: i32,
-    /// The number of active EvictionRequests of targeted pods.
+    /// The number of active EvictionRequests for pods that the drain is to evict.
     #[serde(default)]
     pub active_eviction_requests: i32,
 }
 
-/// The drain of one node.
+/// The progress of the drain on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
@@ -397,15 +407,15 @@ pub struct NodeStatus {
     /// A human readable message: what the drain does or waits for.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub drain_message: String,
-    /// The number of targeted pods without an EvictionRequest.
+    /// The number of pods that the drain is to evict, and that have no EvictionRequest yet.
     #[serde(default)]
     pub pods_pending_eviction_request: i32,
-    /// The number of active EvictionRequests of targeted pods.
+    /// The number of active EvictionRequests for pods that the drain is to evict.
     #[serde(default)]
     pub active_eviction_requests: i32,
 }
 
-/// Something that holds the drain.
+/// Something that blocks the drain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Blocker {
@@ -425,10 +435,10 @@ pub struct Blocker {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub reason: String,
-    /// A human readable message with names. At most 1024 bytes.
+    /// A human readable message that names the objects involved. At most 1024 bytes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Since when the drain is blocked.
+    /// When this blocker first appeared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("required" = true), schema_with = "crate::schema::time")]
     pub since: Option<Time>,

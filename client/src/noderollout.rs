@@ -88,7 +88,8 @@ lean!(NodeRollout);
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeRolloutSpec {
-    /// The pool. Its members are the matching nodes that are older than the rollout. Immutable.
+    /// Selects the pool of nodes. The rollout's members are the matching nodes that are older than the rollout; a
+    /// continuous rollout also includes newer nodes. Immutable.
     #[serde(default)]
     pub node_selector: Option<NodeSelector>,
     /// The options of each node's NodeMaintenance. Immutable.
@@ -99,53 +100,60 @@ pub struct NodeRolloutSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::int_or_string")]
     pub max_unavailable: Option<IntOrString>,
-    /// A node label. The rollout works on one value of it at a time, and finishes that value first unless the rollout has both a trigger and windows.
+    /// Groups the nodes by this label, such as topology.kubernetes.io/zone. The rollout works on one group at a time. It
+    /// finishes each group before it starts the next, unless the rollout has both a trigger and windows.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub topology_key: String,
-    /// When a node may start. If empty, at any time. A node that has started finishes outside the windows too.
+    /// The maintenance windows in which a node's drain may start. If empty, a drain may start at any time. A node that is
+    /// in progress still finishes after its window has closed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub windows: Vec<Window>,
-    /// What happens to a drained node. Defaults to external, until Completed. Immutable.
+    /// What happens to each drained node. By default, the action is external: the rollout waits until somebody completes
+    /// the node's maintenance. Immutable.
     #[serde(default)]
     pub action: Action,
-    /// Conditions that must be met before a node starts, or before it is done.
+    /// Checks that must pass before a node's drain starts, or before a node counts as done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub gates: Vec<Gate>,
-    /// How many seconds a returned node, its DaemonSet pods and its After gates must be good before it is done.
+    /// After a node returns to service, the node and its DaemonSet pods must be ready, and its After gates must pass, for
+    /// this many seconds before the node counts as done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_ready_seconds: Option<i32>,
-    /// When a node has failed.
+    /// How long each phase may take before the rollout marks the node as failed.
     #[serde(default)]
     pub timeouts: Timeouts,
-    /// While more nodes than this have failed, no node starts. Defaults to 0.
+    /// The rollout starts no further node while more nodes than this have failed. Defaults to 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<i32>,
-    /// No node starts. Nodes that have started finish.
+    /// Pauses the rollout. Nodes that are in progress still finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
-    /// The rollout never completes, and takes a node each time it comes to match the selector. Immutable.
+    /// Keeps the rollout running indefinitely. Each time a node begins to match the selector, the rollout drains that
+    /// node and runs the action. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuous: Option<bool>,
-    /// Pending or failed nodes that the rollout leaves as they are. They count neither as failed nor as unavailable.
+    /// The names of pending or failed nodes that the rollout is to leave as they are. A skipped node counts neither as
+    /// failed nor as unavailable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub skipped_nodes: Vec<String>,
-    /// Failed nodes that start again.
+    /// Failed nodes that the rollout is to drain again, and whose action it is to repeat.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub retries: Vec<Retry>,
-    /// Which nodes of the pool need the action. The others still count against maxUnavailable. Requires continuous.
-    /// Cannot be removed.
+    /// Runs the action only on the nodes for which an expression becomes true. Unavailable nodes of the pool count
+    /// against maxUnavailable even if they are not triggered. Requires continuous to be true. A trigger cannot be
+    /// removed.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
-    /// Stops the rollout when too many nodes are triggered. Requires a trigger.
+    /// A circuit breaker, which stops the rollout when too many nodes are triggered. Requires a trigger.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker: Option<Breaker>,
-    /// As in a NodeMaintenance. A change applies to the nodes that start later.
+    /// Takes drained nodes out of external load balancers. A change applies only to nodes that start afterwards.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<LoadBalancers>,
@@ -155,42 +163,48 @@ pub struct NodeRolloutSpec {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceTemplate {
-    /// As in a NodeMaintenance.
+    /// The order in which pods are evicted, as in a NodeMaintenance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub drain_plan: Vec<DrainPlanEntry>,
-    /// As in a NodeMaintenance.
+    /// A human readable reason. Shown in events and messages.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// As in a NodeMaintenance.
+    /// Limits each drain to pods that match this selector. Other pods stay on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::label_selector")]
     pub pod_selector: Option<LabelSelector>,
-    /// As in a NodeMaintenance, but defaults to Ignore: Jobs and a booting node need DaemonSet pods.
+    /// Whether each drain includes DaemonSet pods and static pods: Drain or Ignore. Unlike in a NodeMaintenance, the
+    /// default is Ignore, because Jobs and a booting node need the DaemonSet pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daemon_set_pods: Option<DaemonSetPods>,
-    /// As in a NodeMaintenance.
+    /// Whether pods without a controller are evicted (Evict, the default) or block the drain (Block), as in a
+    /// NodeMaintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmanaged_pods: Option<PodPolicy>,
-    /// As in a NodeMaintenance.
+    /// Whether pods with an emptyDir volume are evicted (Evict, the default) or block the drain (Block), as in a
+    /// NodeMaintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_dir_pods: Option<PodPolicy>,
-    /// As in a NodeMaintenance. Only with the action external, until Completed.
+    /// If true, uncordoning a node completes its maintenance. Allowed only if action.external.until is Completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_on_uncordon: Option<bool>,
-    /// As in a NodeMaintenance, but defaults to 30.
+    /// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry
+    /// starts early, as in a NodeMaintenance. Defaults to 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry_timeout_seconds: Option<i32>,
-    /// As in a NodeMaintenance, but defaults to 300.
+    /// The longest wait, in seconds, for the volumes of evicted pods to detach. Defaults to 300.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_detach_timeout_seconds: Option<i32>,
-    /// As in a NodeMaintenance.
+    /// Overrides the termination grace period of the pods, in seconds, as in a NodeMaintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_period_seconds: Option<i64>,
-    /// As in a NodeMaintenance.
+    /// Timeouts after which a node's drain skips interceptors, bypasses PodDisruptionBudgets, or stops waiting for
+    /// terminating pods, as in a NodeMaintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalation: Option<Escalation>,
-    /// As in a NodeMaintenance. The wait does not count against timeouts.drainSeconds.
+    /// The longest wait, in seconds, for a job that is marked do-not-disrupt, as in a NodeMaintenance. This wait does not
+    /// count against timeouts.drainSeconds.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
@@ -204,11 +218,11 @@ pub struct Window {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub days: Vec<String>,
-    /// When it opens, as HH:MM.
+    /// When the window opens, as HH:MM.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub start: String,
-    /// When it closes, as HH:MM. A time that is not after the start is on the next day.
+    /// When the window closes, as HH:MM. If this time is not later than start, the window closes on the next day.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub end: String,
@@ -237,8 +251,9 @@ pub struct Action {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalAction {
-    /// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, it is
-    /// Drained and stays out of service, or it has Recovered, which means that the trigger is false again.
+    /// What the rollout waits for after it has drained a node. Completed: somebody completes the node's maintenance.
+    /// Rebooted: the node has rebooted. Deleted: the Node object is deleted. Drained: nothing, and the node stays out of
+    /// service. Recovered: the trigger is false again.
     #[serde(default)]
     #[schemars(extend("default" = "Completed"))]
     pub until: Until,
@@ -270,11 +285,12 @@ pub struct JobAction {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub namespace: String,
-    /// The name of a suspended CronJob whose job template is copied. No node starts after the template changes.
+    /// The name of a suspended CronJob, from whose job template each Job is created. If that template changes during the
+    /// rollout, the rollout starts no further node.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub from_cron_job: String,
-    /// The Job reboots the node: the action ends when the node has a new boot ID and is ready.
+    /// Set this if the Job reboots the node. The action then ends when the node has a new boot ID and is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect_reboot: Option<bool>,
 }
@@ -287,14 +303,16 @@ pub struct RebootAction {}
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Timeouts {
-    /// For the drain. A node that misses it returns to service. Defaults to 3600.
+    /// How many seconds a node's drain may take. After that, the node is marked as failed and returns to service.
+    /// Defaults to 3600.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_seconds: Option<i32>,
-    /// For the action. A node that misses it stays cordoned. Defaults to 1800.
+    /// How many seconds the action on a node may take. After that, the node is marked as failed and stays cordoned.
+    /// Defaults to 1800.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action_seconds: Option<i32>,
-    /// For the node, or its replacement, and the evicted workloads to be ready. A node that misses it is cordoned again.
-    /// Defaults to 900.
+    /// How many seconds the node (or its replacement) and the evicted workloads have to become ready after the action.
+    /// After that, the node is marked as failed and is cordoned again. Defaults to 900.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub return_seconds: Option<i32>,
 }
@@ -316,7 +334,8 @@ pub struct Retry {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
-    /// The startTime of the failed attempt in status.nodes, so that each failure is retried once.
+    /// The startTime of the failed attempt, copied from status.nodes. It identifies the attempt, so that each failure is
+    /// retried only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("required" = true), schema_with = "crate::schema::time")]
     pub start_time: Option<Time>,

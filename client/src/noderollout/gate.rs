@@ -16,26 +16,27 @@ pub const GATES_GUARD: &str = "gates-require-v0.2";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Gate {
-    /// A name for messages.
+    /// The name of the gate, which messages show.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
-    /// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
+    /// When the gate is checked. Before: a node's drain starts only if the gate passes. After: a node that has returned
+    /// to service counts as done only if the gate passes.
     #[serde(default)]
     #[schemars(extend("default" = "Before"))]
     pub when: GateTime,
-    /// A CEL expression that yields a boolean: over the variable node, or with objects over the variable object. An error
-    /// counts as false. Required, except with prometheus.
+    /// A CEL expression that must be true for the gate to pass. It reads the variable node or, if the field objects is
+    /// set, the variable object. An evaluation error counts as false. Required, unless the field prometheus is set.
     #[serde(default)]
     #[cfg_attr(feature = "v0_2", serde(skip_serializing_if = "String::is_empty"))]
     #[cfg_attr(not(feature = "v0_2"), schemars(extend("required" = true)))]
     pub expression: String,
-    /// The objects for each of which the expression must be true. If there is none, the gate fails. Requires permission
-    /// to list them.
+    /// Selects objects to check instead of the node. The gate passes if the expression is true for every selected object,
+    /// and fails if no object is selected. Requires permission to list the objects.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<GateObjects>,
-    /// A query that must return nothing.
+    /// A Prometheus query. The gate passes while the query returns no series.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prometheus: Option<GatePrometheus>,
@@ -61,21 +62,21 @@ impl Gate {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct GateObjects {
-    /// Their group and version, such as v1 or ceph.rook.io/v1.
+    /// The API group and version of the objects, such as v1 or ceph.rook.io/v1.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub api_version: String,
-    /// Their resource in the plural, such as configmaps. Secrets are not allowed.
+    /// The plural resource name of the objects, such as configmaps. Secrets are not allowed.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub resource: String,
-    /// Their namespace. If empty, all namespaces, or the resource is cluster-scoped.
+    /// The namespace of the objects. Leave it empty for all namespaces, or for a cluster-scoped resource.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// Only objects with this name.
+    /// Selects only objects with this name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Only objects with these labels.
+    /// Selects only objects with these labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::label_selector")]
     pub label_selector: Option<LabelSelector>,

@@ -142,21 +142,22 @@ pub struct NodeRolloutStatus {
     /// The generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The number of members in each phase.
+    /// The number of the rollout's nodes in each phase.
     #[serde(default)]
     pub counts: Counts,
-    /// The nodes that are draining, acting, verifying or failed. At most 500: no further node starts.
+    /// The nodes in the phases Draining, Acting, Verifying and Failed. While the list has its maximum of 500 entries, the
+    /// rollout starts no further node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub nodes: Vec<RolloutNode>,
-    /// When the next window opens. Set while none is open.
+    /// When the next maintenance window opens. Set only while no window is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub next_window: Option<Time>,
     /// A digest of the CronJob's job template when the rollout first read it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub job_template_hash: String,
-    /// Complete, Failed and Blocked.
+    /// The conditions of the rollout: Complete, Failed and Blocked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -164,11 +165,11 @@ pub struct NodeRolloutStatus {
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker: Option<BreakerStatus>,
-    /// Which case applies while the reason of Blocked is `OwnStore` or `JobTemplate`.
+    /// The specific cause, while the condition Blocked has the reason `OwnStore` or `JobTemplate`.
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_cause: Option<Cause>,
-    /// The name of the closed gate while the reason of Blocked is Gate.
+    /// The name of the gate that does not pass, while the condition Blocked has the reason Gate.
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub blocked_gate: String,
@@ -179,32 +180,32 @@ pub struct NodeRolloutStatus {
     pub still_triggered_nodes: Vec<String>,
 }
 
-/// The number of members in each phase.
+/// The number of the rollout's nodes in each phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Counts {
-    /// All members: the sum of the phases.
+    /// All nodes of the rollout: the sum of the phases.
     #[serde(default)]
     pub total: i32,
-    /// Members that have not started.
+    /// Nodes that have not started.
     #[serde(default)]
     pub pending: i32,
-    /// Members that are draining, acting or verifying.
+    /// Nodes that are in progress: in the phase Draining, Acting or Verifying.
     #[serde(default)]
     pub active: i32,
-    /// Members that are finished. A node that a continuous rollout has taken several times counts once.
+    /// Nodes that are done. A node counts once, even if a continuous rollout has processed it several times.
     #[serde(default)]
     pub done: i32,
-    /// Members that have failed.
+    /// Nodes that have failed.
     #[serde(default)]
     pub failed: i32,
-    /// Members that are skipped.
+    /// Nodes that are skipped.
     #[serde(default)]
     pub skipped: i32,
-    /// Members whose Node was deleted.
+    /// Nodes whose Node object was deleted.
     #[serde(default)]
     pub gone: i32,
-    /// How many of those that are done were not cured: their trigger has stayed true through their action.
+    /// Nodes that are done, but whose trigger stayed true throughout the action, so the action did not help.
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub still_triggered: Option<i32>,
@@ -243,44 +244,46 @@ pub struct RolloutNode {
     /// The boot ID of the node when the action started.
     #[serde(default, rename = "bootID", skip_serializing_if = "String::is_empty")]
     pub boot_id: String,
-    /// Since when the returned node has been good, for spec.minReadySeconds.
+    /// When the node became healthy after its return to service. spec.minReadySeconds counts from this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub ready_time: Option<Time>,
     /// Why the node failed, or what it waits for, in one word.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// A human readable message with names. At most 512 bytes.
+    /// A human readable message that names the objects involved. At most 512 bytes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The UID of the NodeMaintenance, once it exists. One that is deleted is not created again.
+    /// The UID of the NodeMaintenance, once it exists. If the NodeMaintenance is deleted, the rollout does not create it
+    /// again.
     #[serde(default, rename = "maintenanceUID", skip_serializing_if = "String::is_empty")]
     pub maintenance_uid: String,
-    /// The UID of the Job, once it exists. One that is deleted is not created again.
+    /// The UID of the Job, once it exists. If the Job is deleted, the rollout does not create it again.
     #[serde(default, rename = "jobUID", skip_serializing_if = "String::is_empty")]
     pub job_uid: String,
     /// The name of the node that replaces this one, after its Node was deleted.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub replacement: String,
-    /// The workloads that had a ready pod on the node when it started. They must recover before it is done.
+    /// The workloads that had a ready pod on the node when its drain started. These workloads must recover before the
+    /// node counts as done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub workloads: Vec<Workload>,
-    /// The DaemonSets and static pods that had a ready pod on the node when it started. Only these must be ready before
-    /// it is done.
+    /// The DaemonSets and static pods that had a ready pod on the node when its drain started. The node counts as done
+    /// only when these are ready again; others are not waited for.
     #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_at_start: Option<ReadyAtStart>,
-    /// Which case applies while the reason is `OwnStore` or `JobTemplate`.
+    /// The specific cause, while the node's reason is `OwnStore` or `JobTemplate`.
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
-    /// The name of the closed gate while the reason is Gate.
+    /// The name of the gate that does not pass, while the node's reason is Gate.
     #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub gate: String,
-    /// Whether the Node was deleted before an action could have replaced it. A continuous rollout then verifies the
-    /// replacement, and takes it like any node that joins.
+    /// True if the Node was deleted before the action could have replaced it. A continuous rollout then verifies the
+    /// replacement, and afterwards treats the replacement like any new node of the pool.
     #[cfg(feature = "v0_9")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replacement_needs_action: bool,
@@ -290,16 +293,16 @@ pub struct RolloutNode {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Workload {
-    /// Its namespace.
+    /// The namespace of the workload.
     #[serde(default)]
     pub namespace: String,
-    /// Its kind, such as Deployment.
+    /// The kind of the workload, such as Deployment.
     #[serde(default)]
     pub kind: String,
-    /// Its name.
+    /// The name of the workload.
     #[serde(default)]
     pub name: String,
-    /// How many of its pods were ready when the node started.
+    /// How many pods of the workload were ready when the node's drain started.
     #[serde(default)]
     pub ready: i32,
 }

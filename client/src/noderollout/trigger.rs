@@ -10,34 +10,36 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Trigger {
-    /// A CEL expression over the variable node that yields a boolean. A node is taken when it is true, and again only
-    /// after it has been false. A node on which it cannot be evaluated does not start.
+    /// A boolean CEL expression over the variable node. When it is true for a node, the rollout drains that node and runs
+    /// the action. The node is triggered again only after the expression has been false. If the expression cannot be
+    /// evaluated for a node, that node does not start.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub expression: String,
-    /// How many seconds the expression must be true before the node starts. Defaults to 0.
+    /// How many seconds the expression must stay true before the node's drain starts. Defaults to 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_seconds: Option<i32>,
 }
 
-/// Above either limit no node starts until somebody resumes the rollout. One node alone never trips it.
+/// If either limit is exceeded, the rollout starts no further node until somebody resumes it. One node alone never trips
+/// the breaker.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Breaker {
-    /// How many nodes may be triggered at a time: a number, or a percentage of the pool that is rounded down and is at
-    /// least 1.
+    /// The breaker trips when more nodes than this are triggered at once: a number, or a percentage of the pool that is
+    /// rounded down and is at least 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::int_or_string")]
     pub max_triggered: Option<IntOrString>,
-    /// How many different nodes may start within perSeconds. At most 500.
+    /// The breaker trips when more than this many different nodes would start within perSeconds. At most 500.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_starts: Option<i32>,
-    /// The period of maxStarts. Defaults to 3600.
+    /// The period in which maxStarts counts nodes, in seconds. Defaults to 3600.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_seconds: Option<i32>,
-    /// Triggers and starts up to this time no longer count. A time that is not before status.breaker.tripTime resumes
-    /// the rollout, once it has passed.
+    /// Resets the breaker: triggers and starts up to this time no longer count. To resume a stopped rollout, set a time
+    /// at or after status.breaker.tripTime. The rollout resumes once that time has passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub reset_time: Option<Time>,
@@ -53,18 +55,18 @@ impl Breaker {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct BreakerStatus {
-    /// When the breaker tripped. While it is set, no node starts.
+    /// When the breaker tripped. While this field is set, the rollout starts no further node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub trip_time: Option<Time>,
-    /// Why it tripped.
+    /// Why the breaker tripped.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// The latest spec.breaker.resetTime that took effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub reset_time: Option<Time>,
-    /// The last start of each node that counts against maxStarts.
+    /// The nodes that count against maxStarts, each with the time of its last start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub starts: Vec<NodeStart>,
@@ -79,7 +81,7 @@ pub struct NodeStart {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
-    /// When it started.
+    /// When the node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub time: Option<Time>,

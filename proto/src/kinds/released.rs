@@ -59,14 +59,14 @@ pub struct EvictionRequestSpec {
     /// The object to evict. Its UID is the name of this request. Immutable.
     #[serde(default)]
     pub target: EvictionTarget,
-    /// The requesters that want the eviction. At least one when the request is created, at most 100; an empty list
-    /// cancels the request. Each requester manages its own entry, preferably with server-side apply.
+    /// Who wants the pod evicted. A new request needs at least one requester, and may have 100. Removing the last
+    /// requester cancels the request. Each requester manages its own entry, preferably with server-side apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "name"))]
     pub requesters: Vec<Requester>,
-    /// How long the active interceptor may go without a heartbeat before the next one becomes active, in seconds from
-    /// 600 to 86400. Immutable.
+    /// How many seconds the active interceptor may go without a heartbeat. After that, the next interceptor becomes
+    /// active. From 600 to 86400. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("default" = 1200))]
     pub heartbeat_deadline_seconds: Option<i32>,
@@ -75,12 +75,12 @@ pub struct EvictionRequestSpec {
     pub ttl_seconds_after_finished: Option<i32>,
 }
 
-/// A party that wants the eviction.
+/// A person or program that wants the pod evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct Requester {
-    /// A fully qualified domain name, or a path prefixed by one. Unique in the list.
+    /// The name of the requester: a fully qualified domain name, optionally followed by a path. Unique in the list.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub name: String,
@@ -113,11 +113,13 @@ pub struct NodeMaintenanceSpec {
     /// The nodes to take out of service. May change only while the stage is Idle.
     #[serde(default)]
     pub node_selector: Option<NodeSelector>,
-    /// Idle, Cordon, Drain or Complete. May only move forward; stages may be skipped.
+    /// The stage that the maintenance is to reach. Idle changes nothing, Cordon cordons the nodes, Drain also evicts
+    /// their pods, and Complete returns the nodes to service. The stage may only move forward, and may skip stages.
     #[serde(default)]
     #[schemars(extend("default" = "Idle"))]
     pub stage: Stage,
-    /// The order in which pods are drained. On creation the server adds default entries and sorts the plan. Immutable.
+    /// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server
+    /// adds default entries and sorts the plan. Immutable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub drain_plan: Vec<DrainPlanEntry>,

@@ -47,8 +47,8 @@ pub static ALIAS: Alias = Alias {
         plural: "evacuations",
         singular: "evacuation",
         short_names: &["evac"],
-        description: "Evacuation asks that one pod leaves its node gracefully. It is the ancestor of EvictionRequest: each \
-                      Evacuation is the EvictionRequest of the same pod in another shape.",
+        description: "Evacuation requests the graceful eviction of one pod. It is the predecessor of EvictionRequest: \
+                      a pod's Evacuation and its EvictionRequest are two views of the same object.",
     },
     name_of,
     stored_name,
@@ -154,7 +154,7 @@ pub struct Evacuator {
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub evacuator_class: String,
-    /// Its place in the order, from 0 to 100000. The controller of the pod has 10000.
+    /// The priority of the evacuator, from 0 to 100000. The controller of the pod has 10000.
     #[serde(default)]
     #[schemars(extend("required" = true))]
     pub priority: i32,

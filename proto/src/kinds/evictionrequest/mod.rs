@@ -25,8 +25,8 @@ pub const KIND: Kind = Kind {
     short_names: &["er"],
     categories: &["drydock"],
     scope: Scope::Namespaced,
-    description: "EvictionRequest asks that one pod leaves its node gracefully. Requesters say that they want it, \
-                  interceptors act one at a time in order, and the pod's eviction API is the last resort.",
+    description: "EvictionRequest requests the graceful eviction of one pod. The pod's interceptors, such as a surge or a \
+                  hook, run one at a time. If the pod is still there after them, Drydock calls the eviction API.",
     faces: &[
         Face::stored("v1alpha3", v1alpha3::spec_schema, v1alpha3::status_schema),
         v1alpha1::FACE,

@@ -77,8 +77,8 @@ pub struct EvictionRequestSpec {
     /// The object to evict. Its UID is the name of this request. Immutable.
     #[serde(default)]
     pub target: EvictionTarget,
-    /// The requesters that want the eviction. At least one when the request is created, at most 100; an empty list
-    /// cancels the request. Each requester manages its own entry, preferably with server-side apply.
+    /// Who wants the pod evicted. A new request needs at least one requester, and may have 100. Removing the last
+    /// requester cancels the request. Each requester manages its own entry, preferably with server-side apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
         "x-kubernetes-patch-strategy" = "merge", "x-kubernetes-patch-merge-key" = "name"))]
@@ -95,7 +95,7 @@ pub struct EvictionRequestSpec {
     pub heartbeat_deadline_seconds: Option<i32>,
 }
 
-/// The object to evict. A union: exactly one member must be set.
+/// The object to evict. Exactly one field must be set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EvictionTarget {
@@ -108,8 +108,8 @@ pub struct EvictionTarget {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EvictionRequestStatus {
-    /// Complete is True once the request is no longer processed; it is derived from Evicted and Canceled, which the
-    /// controller sets. Interceptors may set other types.
+    /// The condition Complete is True once the request is no longer processed. Complete is derived from the conditions
+    /// Evicted and Canceled, which the controller sets. Interceptors may set conditions of other types.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -145,7 +145,7 @@ pub struct EvictionRequestStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodEvictionStatus {
-    /// The number of rejected calls. Never decreases.
+    /// How many calls the eviction API has rejected. Never decreases.
     #[serde(default, rename = "failedAPIEvictionCounter")]
     #[schemars(extend("required" = true))]
     pub failed_api_eviction_counter: i32,

@@ -39,27 +39,27 @@ pub struct NodeMaintenanceStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub stage_statuses: Vec<StageStatus>,
-    /// The drain of all selected nodes together.
+    /// The progress of the drain, summed over all selected nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_status: Option<DrainStatus>,
-    /// Drained, and other conditions.
+    /// The conditions of the maintenance. Drained is True when the selected nodes are drained.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// The drain of all selected nodes together.
+/// The progress of the drain, summed over all selected nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainStatus {
-    /// The drain targets that all selected nodes have reached.
+    /// The entries of the drain plan that the drain has reached on all selected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub reached_drain_targets: Vec<DrainPlanEntry>,
-    /// The number of targeted pods without an EvictionRequest.
+    /// The number of pods that the drain is to evict, and that have no EvictionRequest yet.
     #[serde(default)]
     pub pods_pending_eviction_request: i32,
-    /// The number of active EvictionRequests of targeted pods.
+    /// The number of active EvictionRequests for pods that the drain is to evict.
     #[serde(default)]
     pub active_eviction_requests: i32,
 }

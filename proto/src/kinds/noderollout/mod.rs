@@ -14,7 +14,7 @@ pub const KIND: Kind = Kind {
     short_names: &["nr"],
     categories: &["drydock"],
     scope: Scope::Cluster,
-    description: "NodeRollout takes a pool of nodes through maintenance, a few at a time.",
+    description: "NodeRollout drains a pool a few nodes at a time, and runs an action such as a reboot on each node.",
     faces: &[Face::stored(
         "v1alpha3",
         v1alpha3::spec_schema,
