@@ -2,49 +2,52 @@
 # values.schema.json rejects unknown keys. The comment above a value is its description in README.md.
 
 image:
-  # Prefix of all images, such as registry.example.com/drydock. Empty: images that were loaded onto the nodes.
+  # The prefix of all image names, such as registry.example.com/drydock. Leave it empty if you loaded the images onto the nodes.
   registry: ""
-  # Empty: the chart's appVersion.
+  # The tag of Drydock's images. If empty, the chart's appVersion is used.
   tag: ""
-  # Pin the images, each as sha256:HEX. A digest outranks the tag, so change them with every upgrade.
+  # Pins the images by digest, each as sha256:HEX. A digest overrides the tag, so change the digests with every upgrade.
   digests:
-    # For drydock-apiserver.
+    # The digest of the image drydock-apiserver.
     apiserver: ""
-    # For drydock-controller, which also has the installer.
+    # The digest of the image drydock-controller, which also contains the installer.
     controller: ""
-    # For drydock-node-agent.
+    # The digest of the image drydock-node-agent.
     nodeAgent: ""
-  # For all containers.
+  # The imagePullPolicy of all containers.
   pullPolicy: IfNotPresent
-  # Names of Secrets in the release namespace.
+  # The names of image pull Secrets in the release namespace.
   pullSecrets: []
-  # Such as amd64 or arm64, if the images are built for one architecture and the cluster has others. Empty: any node.
+  # Runs Drydock only on nodes of this CPU architecture, such as amd64 or arm64. Set it if your images are built for one architecture and the cluster
+  # has others. If empty, any node can be used.
   architecture: ""
 
-# Choose these before installing: a claim template is immutable, and changing the backend alone moves no data.
+# Choose the storage settings before you install. A StatefulSet's volume claim template is immutable, and changing the backend does not move the data.
 storage:
-  # rocksdb: one server with a volume. etcd: several stateless servers.
+  # Where Drydock stores its objects. With rocksdb, one server keeps them on its volume. With etcd, several stateless servers share them.
   backend: rocksdb
-  # With etcd: keep the single server, which first moves its objects to etcd. See docs/operations/migrate-to-etcd.md.
+  # Enable together with backend=etcd to move an existing installation to etcd. The chart then keeps the single server, which moves its objects to
+  # etcd before it serves. See docs/operations/migrate-to-etcd.md.
   migrate: false
-  # Class and access mode also apply to the chart's etcd. Empty: the default StorageClass.
+  # The StorageClass of the server's volume, or of the volumes of the chart's etcd. If empty, the default StorageClass is used.
   className: ""
-  # ReadWriteOnce, or ReadWriteOncePod, which needs a CSI driver.
+  # The access mode of the server's or etcd's volumes: ReadWriteOnce or ReadWriteOncePod. ReadWriteOncePod needs a CSI driver.
   accessMode: ReadWriteOnce
   # The size of the single server's volume.
   size: 10Gi
 
-# With storage.backend=etcd.
+# These values apply only with storage.backend=etcd.
 etcd:
-  # https://HOST:PORT of each member of an existing etcd; create the Secret drydock-etcd-client too. Empty: the chart runs etcd.
+  # To use an existing etcd, list its members as https://HOST:PORT, and create the Secret drydock-etcd-client. If empty, the chart runs its own etcd.
   endpoints: []
-  # 1, 3 or 5, each on its own node. It cannot change after the installation.
+  # The number of etcd members: 1, 3 or 5. Each member needs its own node. The number cannot change after the installation.
   members: 3
-  # A full image reference. Empty: etcd:3.7.3 in image.registry.
+  # The full reference of the etcd image. If empty, etcd:3.7.3 is pulled from image.registry.
   image: ""
   # The size of each member's volume.
   size: 20Gi
-  # Servers and controllers hold all objects in memory: keep their limits at three times this. See docs/reference/limits.md.
+  # etcd's storage quota. Servers and controllers keep all objects in memory, so keep their memory limits at three times this quota. See
+  # docs/reference/limits.md.
   quotaGiB: 2
   # Replaces the top-level nodeSelector.
   nodeSelector: {}
@@ -54,187 +57,202 @@ etcd:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # For each pod.
+  # The resources of each pod.
   resources:
     requests: {cpu: 200m, memory: 512Mi}
     limits: {memory: 4Gi}
 
 certificates:
-  # self-managed, cert-manager or existing: docs/install/certificates.md.
+  # Who issues Drydock's TLS certificates: self-managed (Drydock's installer), cert-manager, or existing (you provide the Secrets). See
+  # docs/install/certificates.md.
   mode: self-managed
-  # The lifetime of self-managed certificates, in h, m or s. Empty: 2160h.
+  # The lifetime of self-managed certificates, in h, m or s. If empty, 2160h (90 days).
   lifetime: ""
-  # The same for their CA. Empty: 87600h.
+  # The lifetime of the self-managed CA, in h, m or s. If empty, 87600h (10 years).
   caLifetime: ""
 
-# Scheduled backups of the embedded store to a second volume: docs/operations/backup-restore.md.
+# Backs up the embedded store (storage.backend=rocksdb) to a second volume on a schedule. See docs/operations/backup-restore.md.
 backup:
   enabled: false
   # The time between backups, in h, m or s.
   interval: 1h
   # How many backups to keep.
   keep: 24
-  # Empty: the chart creates the claim drydock-backups, and keeps it at uninstall.
+  # An existing PersistentVolumeClaim for the backups. If empty, the chart creates the claim drydock-backups, and keeps that claim when you uninstall.
   existingClaim: ""
-  # Empty: storage.className. Prefer a class that survives the loss of a node.
+  # The StorageClass of the claim that the chart creates. Prefer a class whose volumes survive the loss of a node. If empty, storage.className is
+  # used.
   storageClass: ""
   # The size of the claim that the chart creates.
   size: 10Gi
 
-# Replaces the store by a backup before the server starts.
+# Replaces the store with a backup before the server starts.
 restore:
-  # A name of your choice; each restores once. Empty: no restore.
+  # To restore a backup, set this to a name that you have not used before. Each name causes only one restore. If empty, nothing is restored.
   id: ""
-  # The number of the scheduled backup. 0: the newest.
+  # The number of the scheduled backup to restore. 0 restores the newest.
   backup: 0
   # The path of an on-demand backup, to restore instead of a scheduled one.
   from: ""
 
-# ValidatingAdmissionPolicies that warn about faulty interceptor annotations, and about uncordoning a node under maintenance.
+# Installs ValidatingAdmissionPolicies that warn about invalid interceptor annotations, and about uncordoning a node that is under maintenance.
 admissionPolicies:
   enabled: true
-  # Rejects a workload with a new faulty annotation instead.
+  # Rejects a workload that gets a new invalid interceptor annotation, instead of only warning.
   denyFaultyAnnotations: false
-  # The names that you pass to --allowed-reserved-names.
+  # If you pass names to the flag --allowed-reserved-names, list them here too, so that the policies accept them.
   allowedReservedNames: []
 
-# Which Deployments get a replacement pod before an eviction: all, annotated or off.
+# Which Deployments are surged, so that a replacement pod starts before the old pod is evicted: all, annotated or off.
 surge:
   mode: all
-  # How long a surged pod without a preStop hook is out of its Services before its eviction, up to 5. 0: it is evicted at once.
+  # Before a surged pod without a preStop hook is evicted, Drydock takes it out of its Services for this many seconds, at most 5. With 0, the pod is
+  # evicted at once.
   unreadyDelaySeconds: 2
-  # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. Empty: the Deployment's maxSurge.
+  # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. If empty, the Deployment's own maxSurge applies.
   maxSurge: ""
-  # Surge Argo Rollouts like Deployments: docs/integrations/argo-rollouts.md.
+  # Surges Argo Rollouts in the same way as Deployments. See docs/integrations/argo-rollouts.md.
   argoRollouts: false
 
 balance:
-  # Keep the topology spread of annotated Deployments and ReplicaSets in a scale-down: docs/concepts/disruptions.md.
+  # Keeps the pods of annotated Deployments and ReplicaSets spread over their topology when they scale down. See docs/concepts/disruptions.md.
   enabled: false
 
-# Keys of NoExecute taints. A pod that tolerates one for a limited time runs its interceptors during that time: docs/concepts/disruptions.md.
+# The keys of NoExecute taints that announce the loss of a node. If a pod tolerates such a taint for a limited time, Drydock runs the pod's surge,
+# hooks and other interceptors during that time. See docs/concepts/disruptions.md.
 noticeTaints: []
 
 rollouts:
   # Existing namespaces in which the controller may create the Jobs of rollouts.
   jobNamespaces: []
-  # RBAC rules for the objects that gates read, each with apiGroups, resources and optionally resourceNames. ConfigMaps named change-freeze need none.
+  # RBAC rules that let the controller read the objects that rollout gates check. Each rule has apiGroups, resources and optionally resourceNames.
+  # ConfigMaps named change-freeze need no rule.
   gateRules: []
   prometheus:
-    # The servers that gates may query, by name: docs/guides/rollouts.md. Each has a url and optionally a caSecret, tokenSecret and clientCertificateSecret, or else a kubeconfigSecret. Either may have headers and a freshnessSelector.
+    # The Prometheus servers that rollout gates may query, by name. Give each source either a url (optionally with caSecret, tokenSecret and
+    # clientCertificateSecret) or a kubeconfigSecret. Any source may also have headers and a freshnessSelector. See docs/guides/rollouts.md.
     sources: {}
-    # How long a Prometheus must have had data before a gate trusts an empty result.
+    # A gate trusts an empty query result only if Prometheus has had data for this many seconds.
     warmUpSeconds: 180
 
-# Makes evictions by other programs wait for surge and interceptors. Without client certificates, whoever reaches the
-# controller's port can have the pods evicted for which it acts: see docs/integrations/eviction-bridge.md.
+# The eviction bridge is a webhook that makes evictions by other programs, such as kubectl drain, wait for surges and interceptors. Warning: unless
+# you require client certificates, anybody who can reach the controller's port can cause the eviction of the pods that the bridge handles. See
+# docs/integrations/eviction-bridge.md.
 bridge:
-  # off; drains, for pods on nodes that are being drained; or all, also for VPA and the descheduler.
+  # Which evictions the bridge handles. off: none. drains: evictions from nodes that are being drained. all: every eviction, including those by the
+  # Vertical Pod Autoscaler and the descheduler.
   mode: "off"
-  # true means the mode all, whatever mode says.
+  # If true, the bridge runs in the mode all, whatever bridge.mode says.
   enabled: false
-  # How long an upgrade or kubectl drain waits for a node, in h, m or s. auto: the limits of EKS, AKS and GKE upgrades, of NVIDIA's operators and of aws-node-termination-handler, and none for other drainers. Empty: no limit.
+  # How long your upgrade or kubectl drain waits for a node, in h, m or s. The bridge lets evictions through in time for that limit. auto uses the
+  # known limits of EKS, AKS and GKE upgrades, NVIDIA's operators and aws-node-termination-handler, and no limit for other drainers. If empty, there
+  # is no limit.
   deadline: ""
-  # Namespaces whose evictions the bridge never sees. Drydock's own is always left out.
+  # Evictions in these namespaces bypass the bridge. Drydock's own namespace is always excluded.
   excludedNamespaces: [kube-system]
-  # The leader tests every five minutes whether kube-apiserver reaches the bridge, by a dry run in the first of default, kube-public, kube-node-lease and kube-system that is not excluded.
+  # Every five minutes, the leading controller tests whether kube-apiserver reaches the bridge. The test is a dry run in the first of these
+  # namespaces that is not excluded: default, kube-public, kube-node-lease, kube-system.
   selfTest: true
-  # Field managers of drainers that fail on a 429. Evictions from a node that one of them has cordoned pass, without surge and hooks.
+  # The field managers of drainers that fail when an eviction is rejected with 429, instead of retrying. If such a drainer has cordoned a node, the
+  # node's pods are evicted without surges and hooks.
   unprotectedManagers: []
   # Annotations of the ValidatingWebhookConfiguration.
   annotations: {}
 
-# Drains DaemonSets step by step, also those that tolerate every taint and opt in, with a webhook that adds a scheduling
-# gate: see docs/guides/drain-a-node.md.
+# Installs a webhook that adds a scheduling gate to DaemonSet pods. A drain can then evict DaemonSets step by step, including those that tolerate
+# every taint if they opt in. See docs/guides/drain-a-node.md.
 daemonSetGate:
   enabled: false
 
-# Lets the scheduler's victims run their interceptors for as long as the preemptor's PriorityClass allows: see
+# When the scheduler preempts a pod, runs the pod's interceptors first, for as long as the PriorityClass of the preempting pod allows. See
 # docs/concepts/disruptions.md.
 preemption:
   enabled: false
-  # The users whose pod deletions are reviewed. Add only schedulers that are built on kube-scheduler 1.35 or later.
+  # The user names of the schedulers whose pod deletions the webhook reviews. Add only schedulers that are built on kube-scheduler 1.35 or later.
   schedulers: ["system:kube-scheduler"]
 
-# ServiceMonitors and alerts for the Prometheus Operator.
+# Creates ServiceMonitors and alert rules for the Prometheus Operator.
 monitoring:
   enabled: false
-  # The labels by which your Prometheus selects them.
+  # The labels by which your Prometheus selects ServiceMonitors and alert rules.
   labels: {}
-  # Where Prometheus runs. NetworkPolicies allow scrapes from there.
+  # The namespace in which Prometheus runs. Drydock's NetworkPolicies allow scrapes from this namespace.
   namespace: monitoring
-  # Its ServiceAccount, which may then discover and scrape Drydock. Empty: prometheus-k8s may discover it, and must already be allowed to get /metrics.
+  # The ServiceAccount of Prometheus. The chart allows this account to discover and scrape Drydock. If empty, the chart allows prometheus-k8s to
+  # discover Drydock, and that account must already have permission to get /metrics.
   serviceAccount: ""
   # Scrape with a token from a Secret, for collectors that reject bearerTokenFile, such as Grafana Alloy. Always on for OpenShift.
   tokenSecret: false
-  # Where you host docs/operations/alerts.md, to which each alert links. Empty: alerts name its path in the repository.
+  # The URL at which you host docs/operations/alerts.md. Each alert links to that page. If empty, alerts give the page's path in the repository.
   runbookUrl: ""
 
-# Limits the traffic of Drydock's pods: docs/install/helm.md.
+# Creates NetworkPolicies that limit the traffic of Drydock's pods. See docs/install/helm.md.
 networkPolicy:
   enabled: false
-  # Where calls of kube-apiserver come from: set at least one of cidrs, konnectivity and cilium.
+  # Where kube-apiserver's requests to Drydock come from. Set at least one of cidrs, konnectivity and cilium.
   controlPlane:
-    # The control plane's addresses, as pods see them.
+    # The control plane's addresses as CIDRs, as they appear to pods.
     cidrs: []
-    # Allow the konnectivity agents in kube-system.
+    # Allows requests from the konnectivity agents in kube-system.
     konnectivity: false
-    # Add CiliumNetworkPolicies.
+    # Adds CiliumNetworkPolicies that allow the traffic of kube-apiserver.
     cilium: false
-    # The ports of the Service "kubernetes" and of its endpoints.
+    # The ports on which Drydock may connect to kube-apiserver. List the port of the Service "kubernetes", and the ports of its endpoints.
     ports: [443, 6443]
-  # More egress rules for the server: an audit webhook or a trace collector outside the cluster.
+  # Additional egress rules for the server, for example to reach an audit webhook or a trace collector outside the cluster.
   extraEgress: []
-  # Let the controller reach pods, which EvictionHooks with http need.
+  # Lets the controller connect to pods. EvictionHooks with an http action need this.
   httpHooks: true
 
 # What helm uninstall does: docs/install/uninstall.md.
 uninstall:
-  # Return nodes that are under maintenance to service, instead of refusing.
+  # If nodes are under maintenance, helm uninstall returns them to service. Otherwise the uninstall fails.
   returnNodes: false
-  # Release them without server or controller, even while interceptors are active.
+  # helm uninstall returns nodes to service without the help of the server or the controller, even while interceptors are active.
   force: false
-  # Time to schedule the hook and pull its image.
+  # How long the uninstall hook's pod may take to be scheduled and to pull its image.
   startTimeoutSeconds: 45
-  # Also render the hooks under helm template. Only for tools that honour pre-delete hooks: kubectl would run them at once.
+  # Includes the uninstall hooks in the output of helm template. Enable this only for tools that honour pre-delete hooks: kubectl apply would run the
+  # uninstall at once.
   templateHooks: false
 
-# For all pods but the node agent's. A component's own nodeSelector replaces this one. Linux is always selected.
+# The nodeSelector of all pods except the node agent's. A component's own nodeSelector replaces this one. The chart always selects Linux nodes.
 nodeSelector: {}
-# For all pods but the node agent's. A component's own affinity replaces this one. Drydock's own terms apply as well.
+# The affinity of all pods except the node agent's. A component's own affinity replaces this one. The chart adds Drydock's own affinity terms.
 affinity: {}
-# For all pods but the node agent's.
+# The tolerations of all pods except the node agent's.
 tolerations: []
-# Further labels of all pods.
+# Additional labels of all pods.
 podLabels: {}
 # Annotations of all pods.
 podAnnotations: {}
-# For all pods but the node agent's.
+# The PriorityClass of all pods except the node agent's.
 priorityClassName: system-cluster-critical
-# Create the ResourceQuotas without which GKE admits no pod of a system priority class.
+# Creates the ResourceQuotas that GKE requires for pods with a system PriorityClass.
 priorityClassQuota: true
-# Create a FlowSchema and a PriorityLevelConfiguration, so that the server's access reviews do not queue behind a burst of requests.
-# The chart leaves both out on GKE. `helm template` cannot detect GKE, and needs `platforms/gke.yaml` for that.
+# Creates a FlowSchema and a PriorityLevelConfiguration, so that the server's access reviews do not queue in kube-apiserver behind a burst of other
+# requests. On GKE, the chart omits both. helm template cannot detect GKE, and needs platforms/gke.yaml for that.
 flowSchema: true
-# How long pods without a volume stay on a node that is not ready or unreachable. Kubernetes' default is 300.
+# How long Drydock's pods that have no volume stay on a node that is not ready or unreachable, before they are replaced. Kubernetes' default is 300.
 nodeFailureTolerationSeconds: 30
 
 apiserver:
-  # Default: 1 with rocksdb, 3 with etcd, each on its own node.
+  # The number of servers. The default is 1 with rocksdb, and 3 with etcd. Each server needs its own node.
   replicas: null
-  # The control plane must reach it: docs/install/managed-clusters.md.
+  # The server's port, which the control plane must be able to reach. See docs/install/managed-clusters.md.
   port: 8443
-  # Listen on the node's address, for a control plane that cannot reach pods.
+  # Runs the server in the host network. Enable this if the control plane cannot reach pod addresses.
   hostNetwork: false
-  # Of the single server's StatefulSet, and immutable. Empty: Parallel in a new Helm release: docs/install/upgrade.md.
+  # The podManagementPolicy of the single server's StatefulSet. It cannot change after the installation. If empty, a new Helm release uses Parallel.
+  # See docs/install/upgrade.md.
   podManagementPolicy: ""
-  # Further flags, each as --flag or --flag=value: docs/reference/flags.md.
+  # Additional flags, each as --flag or --flag=value. See docs/reference/flags.md.
   extraArgs: []
-  # Further volumes of the pod.
+  # Additional volumes of the pod.
   extraVolumes: []
-  # Where to mount them.
+  # The volumeMounts for extraVolumes.
   extraVolumeMounts: []
-  # For example a KMS plugin, as a sidecar with restartPolicy: Always.
+  # Additional init containers, such as a KMS plugin that runs as a sidecar with restartPolicy: Always.
   extraInitContainers: []
   # Replaces the top-level nodeSelector.
   nodeSelector: {}
@@ -244,25 +262,27 @@ apiserver:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # Keep the memory limit at four times --storage-object-bytes-limit: docs/reference/limits.md.
+  # The server's resources. Keep the memory limit at four times the server's --storage-object-bytes-limit. See docs/reference/limits.md.
   resources:
     requests: {cpu: 200m, memory: 512Mi}
     limits: {memory: 6Gi}
 
 controller:
-  # One of them leads.
+  # The number of controllers. One replica is elected as the leader.
   replicas: 2
-  # required: a controller never starts on a node that another program drains. preferred: it does if no other node fits.
+  # Keeps controller pods off nodes that another program is draining. required: a controller never starts on such a node. preferred: a controller
+  # starts there only if no other node fits.
   avoidDrainedNodes: required
-  # For metrics and webhooks.
+  # The controller's port for metrics and webhooks.
   port: 10258
-  # As for the server; only webhooks need it. Each replica then needs a node of its own.
+  # Runs the controller in the host network. Enable this if you use one of its webhooks and the control plane cannot reach pod addresses. Each replica
+  # then needs its own node.
   hostNetwork: false
-  # Further flags.
+  # Additional flags, each as --flag or --flag=value.
   extraArgs: []
-  # Further volumes of the pod.
+  # Additional volumes of the pod.
   extraVolumes: []
-  # Where to mount them.
+  # The volumeMounts for extraVolumes.
   extraVolumeMounts: []
   # Replaces the top-level nodeSelector.
   nodeSelector: {}
@@ -272,23 +292,25 @@ controller:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # From 15,000 pods, raise the memory request by the table in docs/reference/limits.md. Keep the memory limit equal to the server's.
+  # The controller's resources. For 15,000 pods or more, raise the memory request according to the table in docs/reference/limits.md. Keep the memory
+  # limit equal to the server's.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 6Gi}
 
 installer:
-  # On different nodes, where there are several.
+  # The number of installers. They run on different nodes if the cluster has several.
   replicas: 2
-  # Answer for the API while no server does, so that namespaces can be deleted: docs/install/high-availability.md.
+  # While no server is available, the installer responds for Drydock's API, so that namespaces can still be deleted. See
+  # docs/install/high-availability.md.
   standIn: true
-  # Of the stand-in. The control plane must reach it. Default: apiserver.port.
+  # The port of the stand-in, which the control plane must be able to reach. The default is apiserver.port.
   port: null
-  # For probes and metrics.
+  # The installer's port for probes and metrics.
   healthPort: 8081
-  # Set it if the server needs it, with a port of its own. Each replica then needs a node of its own.
+  # Enable together with apiserver.hostNetwork, and choose an installer.port that differs from apiserver.port. Each replica then needs its own node.
   hostNetwork: false
-  # Further flags.
+  # Additional flags, each as --flag or --flag=value.
   extraArgs: []
   # Replaces the top-level nodeSelector.
   nodeSelector: {}
@@ -298,57 +320,59 @@ installer:
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # Also for the uninstall hooks.
+  # The resources of the installer and of the uninstall hooks.
   resources:
     requests: {cpu: 10m, memory: 32Mi}
     limits: {memory: 512Mi}
 
-# A DaemonSet with access to the hosts: docs/guides/node-agent.md. Enable it and at least one duty.
+# The node agent is a DaemonSet with access to the hosts. If you enable it, also enable at least one of staticPods, shutdown, reboot and sentinel. See
+# docs/guides/node-agent.md.
 nodeAgent:
   enabled: false
-  # It must allow the Pod Security level privileged, and contain image.pullSecrets.
+  # The agent's namespace. It must allow the Pod Security level privileged, and contain the Secrets of image.pullSecrets.
   namespace: drydock-node-agent
-  # Create that namespace, and delete it at uninstall.
+  # Creates the agent's namespace, and deletes that namespace when you uninstall.
   createNamespace: true
   # Stops static pods during a drain.
   staticPods:
     enabled: false
     # The kubelet's staticPodPath.
     manifestDir: /etc/kubernetes/manifests
-    # Control-plane pods to stop too, as NAMESPACE/NAME in their manifests.
+    # Control-plane static pods that the agent stops too, each as NAMESPACE/NAME with the name from its manifest.
     controlPlanePods: []
-  # Delays a shutdown until the node is drained, for at most logind's InhibitDelayMaxSec.
+  # Delays a node's shutdown until the node is drained, but no longer than logind's InhibitDelayMaxSec.
   shutdown:
     enabled: false
-    # Returns the node to service when it is ready again.
+    # After a shutdown, returns the node to service once it has booted and is ready.
     completeAfterBoot: false
   # Reboots nodes for a NodeRollout with the action reboot.
   reboot:
     enabled: false
-  # Labels the node while this file exists.
+  # Labels a node as needing a reboot while the file sentinel.path exists on its host.
   sentinel:
     enabled: false
-    # The file on the host.
+    # The path of the sentinel file on the host.
     path: /var/run/reboot-required
-  # The system bus, for shutdown and reboot.
+  # The host's D-Bus system socket, which shutdown and reboot use.
   dbusSocket: /run/dbus/system_bus_socket
-  # For the agent's pods.
+  # The PriorityClass of the agent's pods.
   priorityClassName: system-node-critical
-  # Further flags.
+  # Additional flags, each as --flag or --flag=value.
   extraArgs: []
-  # Further volumes of the pod.
+  # Additional volumes of the pod.
   extraVolumes: []
-  # Where to mount them.
+  # The volumeMounts for extraVolumes.
   extraVolumeMounts: []
-  # The agent ignores the top-level nodeSelector, and tolerates every taint.
+  # The agent's nodeSelector. The agent ignores the top-level nodeSelector, and tolerates every taint.
   nodeSelector: {}
-  # The agent also ignores the top-level affinity. It avoids Fargate and virtual-kubelet nodes, unless you set a required node affinity here.
+  # The agent's affinity. The agent ignores the top-level affinity. Unless you set a required node affinity here, the agent avoids Fargate and
+  # virtual-kubelet nodes.
   affinity: {}
   # Added to the top-level podLabels.
   podLabels: {}
   # Added to the top-level podAnnotations.
   podAnnotations: {}
-  # For each pod.
+  # The resources of each pod.
   resources:
     requests: {cpu: 5m, memory: 20Mi}
     limits: {memory: 128Mi}

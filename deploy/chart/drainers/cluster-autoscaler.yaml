@@ -1,3 +1,3 @@
-# Cluster Autoscaler. It needs no deadline: when it gives up, it keeps the node.
+# For Cluster Autoscaler. No deadline is needed, because the autoscaler keeps a node that it cannot drain in time.
 bridge:
   mode: drains

@@ -1,3 +1,3 @@
-# Karpenter. Its deadline comes from the terminationGracePeriod of each NodeClaim.
+# For Karpenter. Drydock takes the deadline from the terminationGracePeriod of each NodeClaim.
 bridge:
   mode: drains

@@ -1,4 +1,4 @@
-# kops rolling-update, which fails when a node is not drained in time. Keep it equal to its --drain-timeout.
+# For kops rolling-update, which fails when a node is not drained in time. Keep bridge.deadline equal to that command's --drain-timeout.
 bridge:
   mode: drains
   deadline: 15m

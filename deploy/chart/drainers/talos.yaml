@@ -1,4 +1,4 @@
-# talosctl upgrade. Keep it equal to its --drain-timeout.
+# For talosctl upgrade. Keep bridge.deadline equal to that command's --drain-timeout.
 bridge:
   mode: drains
   deadline: 5m
