@@ -26,8 +26,8 @@ use crate::switch::Switch as _;
 
 /// Drains nodes, shows progress, and explains what blocks an eviction.
 ///
-/// A drain is a NodeMaintenance: the controller cordons its nodes and evicts their pods in the order of a plan.
-/// It continues after this program exits; status shows it, complete and cancel end it.
+/// Each drain is a NodeMaintenance object, or "maintenance" for short. Drydock's controller cordons the nodes and evicts
+/// their pods, and continues after this program exits. Use status to see a drain, and complete or cancel to end it.
 #[derive(Debug, Parser)]
 #[command(
     name = "kubectl-drydock",
@@ -36,8 +36,8 @@ use crate::switch::Switch as _;
     disable_help_subcommand = true,
     max_term_width = 100,
     after_help = "Exit codes: 0 success, 1 error, 2 wrong command line, 3 not found, 4 forbidden, 5 Drydock is not \
-                  installed, 6 timed out, 7 rejected by the server, 8 a drain would be blocked, 9 what was waited for \
-                  will not happen, 10 cluster unreachable, 11 doctor found a failure, 12 doctor could not check everything. \
+                  installed, 6 timed out, 7 rejected by the server, 8 a drain would be blocked, 9 the awaited drain, \
+                  rollout or eviction failed or was ended early, 10 cluster unreachable, 11 doctor found a failure, 12 doctor could not check everything. \
                   cordon, uncordon and drain --kubectl-compatible exit with 1 on any failure."
 )]
 pub struct Program {
@@ -89,21 +89,22 @@ pub(crate) fn resembles_kubectl(arguments: &[OsString]) -> bool {
 /// A command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Predict what an upgrade, node by node, will block on and take down. Only reads, and works without Drydock.
+    /// Predict which workloads would block a node-by-node upgrade, and which would go down. Changes nothing, and works
+    /// without Drydock.
     #[command(after_help = "Examples:
-  # The whole cluster; the exit code is 8 when a drain would hang
+  # Check the whole cluster; the exit code is 8 if a drain would be blocked
   kubectl drydock check
 
-  # A pool whose upgrade adds a node first, with every finding
+  # Check a pool whose upgrade adds a node first, and list every finding
   kubectl drydock check -l pool=old --spare-nodes 1 -o wide
 
-  # The workloads of one namespace, which needs only the role view there
+  # Check one namespace; you need only the role view in that namespace
   kubectl drydock check -n shop
 
-  # In a pipeline: fail also if a workload goes down, apart from one that may
+  # In a pipeline: also fail if any workload but shop/reports would go down
   kubectl drydock check --fail-on down --ignore shop/reports
 
-  # From a dump, without access to the cluster
+  # Check a dump, without access to the cluster
   kubectl get -A -o json --show-managed-fields \\
     no,ns,po,pdb,deploy,sts,hpa,svc,pvc,pv,quota,limits,validatingwebhookconfigurations,mutatingwebhookconfigurations,apiservices,leases > dump.json
   kubectl drydock check -f dump.json")]
@@ -113,16 +114,16 @@ pub enum Command {
   # Drain a node, and watch until it is empty
   kubectl drydock drain node-a --reason 'replace a disk' --wait
 
-  # Drain every node of a pool, for at most an hour
+  # Drain all nodes of a pool at once, and wait for at most an hour
   kubectl drydock drain -l pool=old --wait --timeout 1h
 
   # Evict the pods in the order of a plan, and print the object
   kubectl drydock drain node-a --plan plan.yaml -o yaml
 
-  # In place of kubectl drain; kubectl uncordon ends it
+  # Replace kubectl drain in a script; kubectl uncordon ends this drain
   kubectl drydock drain node-a --ignore-daemonsets --delete-emptydir-data")]
     Drain(DrainFlags),
-    /// Take a pool of nodes through maintenance, a few at a time.
+    /// Drain a pool a few nodes at a time, and run an action such as a reboot on each drained node.
     #[command(
         subcommand,
         after_help = "Examples:
@@ -145,19 +146,19 @@ pub enum Command {
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
     },
-    /// Complete the maintenances of nodes and mark them as schedulable.
+    /// End the drains of nodes, and mark the nodes as schedulable.
     #[command(after_help = "Examples:
   kubectl drydock uncordon -l pool=old")]
     Uncordon(CordonFlags),
-    /// Show drains: all of them, or one with its nodes and blockers.
+    /// List all drains, or show the nodes of one drain and what blocks it.
     #[command(after_help = "Examples:
   # All maintenances
   kubectl drydock status
 
-  # One maintenance, until it is drained
+  # Watch one maintenance until its nodes are drained
   kubectl drydock status drain-node-a --watch")]
     Status(StatusFlags),
-    /// Explain why pods are still there: the active interceptor, blockers, requesters, and what you can do.
+    /// Explain why pods have not been evicted yet: who requested each eviction, what blocks it, and what you can do.
     #[command(after_help = "Examples:
   # A pod, or the pods of a Deployment
   kubectl drydock explain database-0 -n shop
@@ -170,7 +171,7 @@ pub enum Command {
   # Why a rollout waits, or has stopped
   kubectl drydock explain nr/kernel
 
-  # Until Ctrl-C
+  # Watch a drain until Ctrl-C
   kubectl drydock explain drain-node-a --watch")]
     Explain(ExplainFlags),
     /// Show what past drains did to workloads: what was down, for how long, and why. Works while Drydock is down.
@@ -184,21 +185,22 @@ pub enum Command {
   # One namespace, for a week
   kubectl drydock report -n shop --since 7d")]
     Report(ReportFlags),
-    /// Return the nodes of a maintenance to service, and keep the maintenance as a record.
+    /// End a drain: return its nodes to service, and keep its NodeMaintenance as a record.
     #[command(after_help = "Examples:
   # End the drain of node-a
   kubectl drydock complete drain-node-a --wait
 
-  # By node, or by selector
+  # End drains by the name or the labels of their nodes
   kubectl drydock complete node-a
   kubectl drydock complete -l pool=old")]
     Complete(EndFlags),
-    /// End a maintenance and delete it: requests are withdrawn and the nodes return to service.
+    /// Cancel a drain: withdraw its eviction requests, return its nodes to service, and delete its NodeMaintenance.
     #[command(after_help = "Examples:
   # Stop the drain of node-a
   kubectl drydock cancel drain-node-a --wait")]
     Cancel(EndFlags),
-    /// Return a node to service when its maintenance has vanished or, with --force, when Drydock is down.
+    /// Return a node to service whose NodeMaintenance no longer exists. With --force, this also works while Drydock is
+    /// down.
     #[command(after_help = "Examples:
   # The maintenance of node-a was deleted by force, and the node is still cordoned
   kubectl drydock release node-a
@@ -211,12 +213,12 @@ pub enum Command {
   # Request the eviction, and wait until the pod is gone
   kubectl drydock evict database-0 -n shop --wait --timeout 10m
 
-  # Withdraw
+  # Withdraw that request
   kubectl drydock evict database-0 -n shop --withdraw")]
     Evict(EvictFlags),
-    /// Show the interceptors of a pod, in the order in which they run.
+    /// List a pod's interceptors in order: the steps, such as a surge or a hook, that run before its eviction.
     #[command(after_help = "Examples:
-  # Who acts before a pod is evicted, and what registers them
+  # Show what runs before the pod is evicted, and where each step is configured
   kubectl drydock interceptors database-0 -n shop")]
     Interceptors(PodFlags),
     /// Check what would block a drain or cause downtime, without draining.
@@ -227,7 +229,7 @@ pub enum Command {
   # Check a pool
   kubectl drydock preflight -l pool=old -o json
 
-  # Until nothing blocks any more
+  # Watch until nothing blocks the drain
   kubectl drydock preflight node-a --watch")]
     Preflight(PreflightFlags),
     /// Check Drydock's installation, and name the fix for each problem. Works while Drydock is down.
@@ -307,7 +309,7 @@ pub struct DrainFlags {
     /// Which nodes.
     #[command(flatten)]
     pub nodes: NodesFlags,
-    /// The name of the maintenance; derived from the nodes by default.
+    /// The name of the NodeMaintenance. By default, the name is derived from the nodes.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// A human-readable reason, shown in events and messages.
@@ -316,8 +318,9 @@ pub struct DrainFlags {
     /// Wait until the nodes are drained.
     #[arg(long, optional_switch())]
     pub wait: Option<bool>,
-    /// How long to wait, such as 90s or 1h; 0 waits forever. Without --wait it implies --kubectl-compatible, where it
-    /// applies to each node and stops its drain; otherwise the drain continues.
+    /// How long to wait, such as 90s or 1h; 0 waits forever. With --wait, the drain continues after a timeout. Without
+    /// --wait, this flag implies --kubectl-compatible: each node gets this much time, and a timeout stops the node's
+    /// drain. With a timeout, jobs that are marked do-not-disrupt are evicted at once, unless you add --busy-pod-timeout.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, overrides_with = "timeout")]
     pub timeout: Option<Duration>,
     /// `--dry-run`.
@@ -331,10 +334,10 @@ pub struct DrainFlags {
 /// `status`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct StatusFlags {
-    /// The maintenance.
+    /// The NodeMaintenance to show. Without a name, all are listed.
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
-    /// Watch until the maintenance is drained; without a name, until Ctrl-C.
+    /// Watch until the nodes are drained. Without a name, watch until Ctrl-C.
     #[arg(short, long, switch())]
     pub watch: bool,
     /// The output format.
@@ -345,10 +348,11 @@ pub struct StatusFlags {
 /// `explain`.
 #[derive(Debug, Clone, Args)]
 pub struct ExplainFlags {
-    /// A pod, a node, a maintenance or a rollout; pod/NAME, node/NAME, nm/NAME, nr/NAME or er/NAME where a name alone is not clear; deploy/NAME or sts/NAME.
+    /// The name of a pod, node, maintenance or rollout. If the name is ambiguous, write pod/NAME, node/NAME, nm/NAME,
+    /// nr/NAME, or er/NAME for an EvictionRequest. For the pods of a workload, write deploy/NAME or sts/NAME.
     #[arg(value_name = "POD|NODE|NAME")]
     pub what: String,
-    /// How many pods are explained, those that are blocked first; 0 for all.
+    /// Explain at most this many pods; 0 explains all. Blocked pods come first.
     #[arg(long, default_value_t = 20, value_name = "COUNT")]
     pub limit: usize,
     /// Watch for changes.
@@ -362,13 +366,14 @@ pub struct ExplainFlags {
 /// `report`.
 #[derive(Debug, Clone, Args)]
 pub struct ReportFlags {
-    /// A node, a maintenance or a rollout; node/NAME, nm/NAME or nr/NAME where a name alone is not clear. All by default.
+    /// Report only on this node, maintenance or rollout. If the name is ambiguous, write node/NAME, nm/NAME or nr/NAME.
     #[arg(value_name = "NODE|NAME")]
     pub name: Option<String>,
-    /// How far to look back, such as 90m or 3d. The default is 24h, or with a name the whole week that is kept.
+    /// How far to look back, such as 90m or 3d. Drydock keeps one week of history. The default is 24h, or the whole week
+    /// if you give a name.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub since: Option<Duration>,
-    /// Print json, yaml, or every workload and node.
+    /// The output format. wide lists every workload and node.
     #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
 }
@@ -376,14 +381,14 @@ pub struct ReportFlags {
 /// `complete` and `cancel`.
 #[derive(Debug, Clone, Args)]
 pub struct EndFlags {
-    /// Maintenances, or nodes whose maintenances end.
+    /// The NodeMaintenances to end. You can also name nodes, to end their maintenances.
     #[arg(
         value_name = "NAME|NODE",
         required_unless_present = "selector",
         conflicts_with = "selector"
     )]
     pub names: Vec<String>,
-    /// A label selector of nodes.
+    /// Select the nodes by label, such as pool=old.
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
     /// The output format.
@@ -400,7 +405,7 @@ pub struct ReleaseFlags {
     /// The nodes.
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
-    /// Bypass Drydock's server. The node's current maintenances will not cordon it again.
+    /// Change the node directly, without Drydock's server. The node's current maintenances will not cordon it again.
     #[arg(long, switch())]
     pub force: bool,
 }
@@ -408,7 +413,7 @@ pub struct ReleaseFlags {
 /// `doctor`.
 #[derive(Debug, Clone, Args)]
 pub struct DoctorFlags {
-    /// Print json, yaml, or unwrapped lines.
+    /// The output format. wide does not wrap long lines.
     #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
     /// Do not rehearse a surge. The rehearsal sends dry runs as Drydock's controller and as Kubernetes' ReplicaSet controller,
@@ -423,7 +428,7 @@ pub struct EvictFlags {
     /// The pods.
     #[arg(value_name = "POD", required = true)]
     pub pods: Vec<String>,
-    /// Withdraw instead: the eviction is canceled unless it has other requesters.
+    /// Withdraw an earlier evict. The eviction is canceled unless another requester, such as a drain, still wants it.
     #[arg(long, switch())]
     pub withdraw: bool,
     /// Waiting.

@@ -37,7 +37,8 @@ pub struct ConnectionFlags {
     /// The name of the kubeconfig user to use.
     #[arg(long, global = true, value_name = "NAME")]
     pub user: Option<String>,
-    /// The namespace of pods that are named.
+    /// The namespace of the pods that you name. For check, report and ui, it limits the workloads that are shown. For
+    /// doctor, it is the namespace that Drydock is installed in.
     #[arg(short, long, global = true, value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// The user to impersonate.
@@ -49,7 +50,7 @@ pub struct ConnectionFlags {
     /// The UID to impersonate.
     #[arg(long = "as-uid", global = true, value_name = "UID")]
     pub impersonate_uid: Option<String>,
-    /// How long a single call may take, such as 10s or 1m; with 0, the default, 30s of silence or 10m in all.
+    /// The timeout of each API request, such as 10s or 1m. With 0, the default, a request fails after 30s without data, or after 10m in all.
     #[arg(long, global = true, value_name = "DURATION", value_parser = parse_request_timeout)]
     pub request_timeout: Option<Duration>,
     /// The address of the API server.
@@ -76,7 +77,7 @@ pub struct ConnectionFlags {
     /// Do not ask for compressed responses.
     #[arg(long, global = true, hide_short_help = true, switch())]
     disable_compression: bool,
-    /// An extra of the impersonated user; can be repeated.
+    /// An extra attribute of the impersonated user; can be repeated.
     #[arg(long, global = true, value_name = "KEY=VALUE", hide_short_help = true, value_parser = parse_extra)]
     as_user_extra: Vec<(String, String)>,
     /// The user name for basic authentication.
@@ -88,7 +89,7 @@ pub struct ConnectionFlags {
     /// Overrides proxy-url of the kubeconfig.
     #[arg(long, global = true, value_name = "URL", hide_short_help = true)]
     proxy_url: Option<String>,
-    /// From 6 on, log each call to the API.
+    /// The log level. Level 6 and higher log each API request.
     #[arg(
         short = 'v',
         long = "v",

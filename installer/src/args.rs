@@ -29,9 +29,9 @@ pub(crate) enum Command {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// Issue and rotate them.
+    /// The installer issues and rotates the certificates.
     SelfManaged,
-    /// Only read ca.crt from Secrets that cert-manager or you provide.
+    /// cert-manager or you provide the Secrets, and the installer only reads their ca.crt.
     External,
 }
 
@@ -43,34 +43,36 @@ pub(crate) struct RunFlags {
     /// Where the certificates come from.
     #[arg(long, value_enum, default_value = "self-managed")]
     pub(crate) certificates: Mode,
-    /// Also keep the certificate and caBundle of the controller's webhooks.
+    /// Also manage the certificate and the caBundle of the controller's webhooks.
     #[arg(long)]
     pub(crate) bridge: bool,
     /// Also issue certificates for this many members of the bundled etcd, and for its client.
     #[arg(long, default_value_t = 0)]
     pub(crate) etcd_members: u8,
-    /// How long a certificate is valid. It is renewed after half of that.
+    /// How long a certificate is valid. The installer renews it after half of that time.
     #[arg(long, default_value = "2160h", value_parser = duration::<60>)]
     pub(crate) certificate_lifetime: SignedDuration,
-    /// How long a CA is valid, except that of etcd. It is replaced after half of that.
+    /// How long a CA is valid. The installer replaces it after half of that time. Does not apply to etcd's CA.
     #[arg(long, default_value = "87600h", value_parser = duration::<120>)]
     pub(crate) ca_lifetime: SignedDuration,
-    /// The cluster role whose deletion also unregisters the API.
+    /// The cluster role that owns the API registration. Deleting this role also unregisters the API.
     #[arg(long, default_value = "drydock-installer")]
     pub(crate) owner_cluster_role: String,
     /// The port of the Service drydock-apiserver.
     #[arg(long, default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) service_port: u16,
-    /// How long a new registration may be unavailable before it is withdrawn; also the first backoff.
+    /// If the API is still unavailable this long after the installer registered it, the installer withdraws the
+    /// registration. This is also the first backoff before the next attempt.
     #[arg(long, default_value = "30s", value_parser = duration::<1>)]
     pub(crate) registration_timeout: SignedDuration,
-    /// Answer for the API on this port (HTTPS) while no server does, so that namespaces can be deleted. Default: no stand-in.
+    /// While no server is available, respond for Drydock's API on this HTTPS port, so that namespaces can still be
+    /// deleted. By default, this stand-in is off.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) stand_in_port: Option<u16>,
     /// The port of the Service drydock-stand-in.
     #[arg(long, default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) stand_in_service_port: u16,
-    /// The name of this pod, which it labels to join that Service.
+    /// The name of the installer's own pod. The installer labels this pod to add it to the Service drydock-stand-in.
     #[arg(long, env = "POD_NAME")]
     pub(crate) pod_name: Option<String>,
     /// The port of /livez, /readyz and /metrics (plain HTTP, IPv4 and IPv6).
@@ -83,10 +85,11 @@ pub(crate) struct UninstallFlags {
     /// The namespace of Drydock.
     #[arg(long, value_parser = namespace)]
     pub(crate) namespace: String,
-    /// Complete active maintenances and wait for their nodes, instead of failing.
+    /// If nodes are under maintenance, complete the maintenances and wait until the nodes are back in service. Without
+    /// this flag, the uninstall fails.
     #[arg(long)]
     pub(crate) return_nodes: bool,
-    /// Release nodes without the server or the controller, also while interceptors are active.
+    /// Return nodes to service without the help of the server or the controller, even while interceptors are active.
     #[arg(long)]
     pub(crate) force: bool,
     /// How long --return-nodes waits.

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Parser};
 
-/// Stops static pods, delays shutdowns and reboots for the maintenances of one node.
+/// Runs on a node: stops static pods during a drain, delays a shutdown until the node is drained, and reboots the node
+/// for a rollout.
 #[derive(Debug, Parser)]
 #[command(name = "drydock-node-agent", version)]
 #[command(group = ArgGroup::new("duty").required(true).multiple(true))]
@@ -16,10 +17,10 @@ pub struct Arguments {
     /// The name of the agent's node.
     #[arg(long, value_parser = name)]
     pub(crate) node_name: String,
-    /// The agent's own pod. Its duties count while that pod is ready.
+    /// The agent's own pod. The controller relies on the agent only while this pod is ready.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = pod)]
     pub(crate) pod: String,
-    /// Stop static pods during a drain. This is the kubelet's staticPodPath.
+    /// The kubelet's staticPodPath. If this flag is set, the agent stops static pods during a drain.
     #[arg(long, group = "duty")]
     pub(crate) static_pod_dir: Option<PathBuf>,
     /// A control-plane static pod to stop too, by the name in its manifest. May be repeated.
@@ -28,7 +29,7 @@ pub struct Arguments {
     /// Delay a shutdown until the node is drained.
     #[arg(long, group = "duty")]
     pub(crate) shutdown: bool,
-    /// Complete the maintenance of a shutdown when the node is ready again.
+    /// After a shutdown, return the node to service once it has booted and is ready.
     #[arg(long, requires = "shutdown")]
     pub(crate) complete_after_boot: bool,
     /// Reboot the node for a NodeRollout with the action reboot.

@@ -17,7 +17,8 @@ pub struct StandaloneFlags {
         value_name = "FILE"
     )]
     write_kubeconfig: PathBuf,
-    /// Listen on an address that other machines can reach. Whoever has the kubeconfig may do everything there.
+    /// Allow listening on an address that other machines can reach. Anybody who has the kubeconfig then has full access
+    /// to this server.
     #[arg(
         long,
         env = "DRYDOCK_INSECURE_ALLOW_REMOTE",

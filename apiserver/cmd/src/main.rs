@@ -28,7 +28,8 @@ enum Command {
     Serve(Box<ServeFlags>),
     /// Serve without a cluster, with simulated nodes and pods, for demos and tests. Not for production.
     Standalone(Box<StandaloneFlags>),
-    /// Maintain a store offline: its files, or its objects in etcd (migrate, export, import, rewrite, remove-damaged, mark-restored).
+    /// Maintain a store offline. The commands migrate, export, import, rewrite, remove-damaged and mark-restored also
+    /// work with etcd.
     #[command(subcommand)]
     Storage(StorageCommand),
 }

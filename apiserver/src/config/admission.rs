@@ -34,7 +34,7 @@ pub(super) struct AdmissionFlags {
     /// How many EvictionHooks a namespace may have. 0 rejects all new ones.
     #[arg(long, env = "DRYDOCK_MAX_HOOKS_PER_NAMESPACE", value_name = "N", default_value_t = HookLimits::default().per_namespace)]
     max_hooks_per_namespace: usize,
-    /// The largest timeout of an EvictionHook. Stored hooks keep theirs.
+    /// The largest timeoutSeconds that an EvictionHook may set. Existing hooks keep their timeouts.
     #[arg(
         long,
         env = "DRYDOCK_MAX_HOOK_TIMEOUT_SECONDS",

@@ -17,7 +17,8 @@ const WEBHOOK_BATCHES: usize = 16;
 /// The flags of the audit log.
 #[derive(Clone, Debug, PartialEq, Args)]
 pub(super) struct AuditFlags {
-    /// Audit policy (`audit.k8s.io/v1`): which requests are recorded, and how much of each. Without it nothing is.
+    /// Audit policy (`audit.k8s.io/v1`): which requests are recorded, and in how much detail. Without a policy, nothing
+    /// is recorded.
     #[arg(long, env = "DRYDOCK_AUDIT_POLICY_FILE", value_name = "FILE")]
     audit_policy_file: Option<PathBuf>,
     #[command(flatten)]

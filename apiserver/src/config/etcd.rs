@@ -53,8 +53,8 @@ pub(super) struct EtcdFlags {
     /// Prefix of all keys in etcd.
     #[arg(long, env = "DRYDOCK_ETCD_PREFIX", default_value = DEFAULT_PREFIX, value_name = "PATH")]
     etcd_prefix: String,
-    /// How often history in etcd is compacted, by one of all servers; 0 = never. Nothing is compacted where kube-apiserver
-    /// does it.
+    /// How often one of the servers compacts etcd's history; 0 = never. If kube-apiserver already compacts this etcd, the
+    /// servers do not.
     #[arg(
         long,
         env = "DRYDOCK_ETCD_COMPACTION_INTERVAL",

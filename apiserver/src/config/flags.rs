@@ -41,28 +41,28 @@ pub struct ServeFlags {
 
 #[derive(Debug, Args)]
 struct HostFlags {
-    /// Kubeconfig of the host cluster. Default: the pod's service account.
+    /// Kubeconfig of the cluster that Drydock is installed in (the host cluster). Default: the pod's service account.
     #[arg(long, env = "DRYDOCK_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// Kubeconfig for token reviews and the host's authentication settings.
+    /// Kubeconfig for token reviews, and for reading the host cluster's authentication settings.
     #[arg(long, env = "DRYDOCK_AUTHENTICATION_KUBECONFIG", value_name = "FILE")]
     authentication_kubeconfig: Option<PathBuf>,
     /// Kubeconfig for access reviews.
     #[arg(long, env = "DRYDOCK_AUTHORIZATION_KUBECONFIG", value_name = "FILE")]
     authorization_kubeconfig: Option<PathBuf>,
-    /// Do not read authentication settings from the host.
+    /// Do not read authentication settings from the host cluster.
     #[arg(long, env = "DRYDOCK_AUTHENTICATION_SKIP_LOOKUP", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     authentication_skip_lookup: bool,
-    /// Start even if the host's authentication settings cannot be read.
+    /// Start even if the host cluster's authentication settings cannot be read.
     #[arg(long, env = "DRYDOCK_AUTHENTICATION_TOLERATE_LOOKUP_FAILURE", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     authentication_tolerate_lookup_failure: bool,
-    /// CA bundle for users' client certificates, instead of the host's.
+    /// CA bundle that verifies users' client certificates. Default: that of the host cluster.
     #[arg(long, env = "DRYDOCK_CLIENT_CA_FILE", value_name = "FILE")]
     client_ca_file: Option<PathBuf>,
-    /// CA bundle for the front-proxy certificate, instead of the host's.
+    /// CA bundle that verifies the front proxy's client certificate. Default: that of the host cluster.
     #[arg(long, env = "DRYDOCK_REQUESTHEADER_CLIENT_CA_FILE", value_name = "FILE")]
     requestheader_client_ca_file: Option<PathBuf>,
-    /// Allowed common names of the front-proxy certificate; none = any.
+    /// Allowed common names of the front proxy's client certificate. If empty, any name is allowed.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_ALLOWED_NAMES",
@@ -70,7 +70,7 @@ struct HostFlags {
         value_name = "NAMES"
     )]
     requestheader_allowed_names: Vec<String>,
-    /// Headers with the user name.
+    /// Request headers in which the front proxy passes the user name.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_USERNAME_HEADERS",
@@ -79,7 +79,7 @@ struct HostFlags {
         value_name = "HEADERS"
     )]
     requestheader_username_headers: Vec<String>,
-    /// Headers with the uid.
+    /// Request headers in which the front proxy passes the user's UID.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_UID_HEADERS",
@@ -87,7 +87,7 @@ struct HostFlags {
         value_name = "HEADERS"
     )]
     requestheader_uid_headers: Vec<String>,
-    /// Headers with groups.
+    /// Request headers in which the front proxy passes the user's groups.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_GROUP_HEADERS",
@@ -96,7 +96,7 @@ struct HostFlags {
         value_name = "HEADERS"
     )]
     requestheader_group_headers: Vec<String>,
-    /// Prefixes of headers with extras.
+    /// Prefixes of the request headers in which the front proxy passes the user's extra attributes.
     #[arg(
         long,
         env = "DRYDOCK_REQUESTHEADER_EXTRA_HEADERS_PREFIX",
@@ -167,7 +167,7 @@ pub struct ServerFlags {
         value_name = "DURATION"
     )]
     storage_check_interval: GoDuration,
-    /// Time between failing readiness and closing the listener.
+    /// At shutdown, how long the server keeps listening after its readiness check starts to fail.
     #[arg(
         long,
         env = "DRYDOCK_SHUTDOWN_DELAY_DURATION",
@@ -223,8 +223,9 @@ pub struct ServerFlags {
         value_name = "DURATION"
     )]
     authorization_webhook_cache_unauthorized_ttl: GoDuration,
-    /// Users whose permission for all objects of a resource counts for each object, which saves a review per object. An
-    /// authorizer that denies single names, which RBAC cannot, does not restrict them.
+    /// For these users, a permission for a whole resource counts for each of its objects, which saves one access review
+    /// per object. Warning: an authorizer that denies access to single objects by name (RBAC cannot) does not restrict
+    /// these users.
     #[arg(
         long,
         env = "DRYDOCK_AUTHORIZATION_BULK_USERS",
@@ -233,8 +234,8 @@ pub struct ServerFlags {
         default_value = "system:serviceaccount:drydock-system:drydock-controller"
     )]
     authorization_bulk_users: Vec<String>,
-    /// Review each object by its name for all users: ignore --authorization-bulk-users, and do not rely on the front proxy
-    /// to have authorized the name in a request.
+    /// Run an access review for each object by name, for all users. The server then ignores --authorization-bulk-users,
+    /// and does not assume that the front proxy has authorized the name in a request.
     #[arg(long, env = "DRYDOCK_AUTHORIZATION_REVIEW_EVERY_NAME", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     authorization_review_every_name: bool,
     /// Names under k8s.io that requesters and interceptors may have in addition to the built-in ones.
@@ -255,7 +256,8 @@ pub struct ServerFlags {
     debug_cache_check_period: Option<GoDuration>,
     #[command(flatten)]
     audit: Box<AuditFlags>,
-    /// Tracing configuration (`apiserver.config.k8s.io/v1`): the OTLP collector for spans of requests. Without it there are none.
+    /// Tracing configuration (`apiserver.config.k8s.io/v1`), which names the OTLP collector for the spans of requests.
+    /// Without this file, tracing is off.
     #[arg(long, env = "DRYDOCK_TRACING_CONFIG_FILE", value_name = "FILE")]
     tracing_config_file: Option<PathBuf>,
     /// Format of log lines.

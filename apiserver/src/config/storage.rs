@@ -26,11 +26,11 @@ pub struct StorageFlags {
     /// Directory of the store.
     #[arg(long, env = "DRYDOCK_DATA_DIR", default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// `strict`: a write is acknowledged after it is synced to disk. `relaxed=DURATION`: before, with a sync at that
-    /// interval.
+    /// With `strict`, a write is acknowledged only after it is synced to disk. With `relaxed=DURATION`, a write is
+    /// acknowledged before it is synced, and the store syncs at that interval.
     #[arg(long, env = "DRYDOCK_STORAGE_DURABILITY", default_value_t = Durability::Strict, value_name = "MODE")]
     storage_durability: Durability,
-    /// How long past revisions can be read and watched from.
+    /// How long an old resourceVersion can still be used for reads and watches.
     #[arg(
         long,
         env = "DRYDOCK_HISTORY_WINDOW",
@@ -38,8 +38,9 @@ pub struct StorageFlags {
         value_name = "DURATION"
     )]
     history_window: GoDuration,
-    /// Total bytes of all objects, which are held in memory, at which creates and updates that grow are rejected. Status and
-    /// deletions may exceed it by a quarter; 0 = no limit.
+    /// Limit on the total size of all objects, which the server keeps in memory; 0 = no limit. At the limit, the server
+    /// rejects creates, and updates that enlarge an object. Status updates and deletions may exceed the limit by a
+    /// quarter.
     #[arg(
         long,
         env = "DRYDOCK_STORAGE_OBJECT_BYTES_LIMIT",
@@ -88,19 +89,19 @@ impl StorageFlags {
 /// Maintain a store offline: its files, or its objects in etcd (migrate, export, import, rewrite, remove-damaged, mark-restored).
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum StorageCommand {
-    /// Recover a store that does not open, to its newest verifiable state.
+    /// Recover a store that does not open, by returning it to the newest state that can be verified.
     Recover {
         /// The store.
         #[command(flatten)]
         store: StorageFlags,
-        /// Recover although acknowledged writes are missing.
+        /// Recover even if acknowledged writes are lost.
         #[arg(long)]
         accept_loss: bool,
     },
     /// Check every record and report corruption.
     Verify(StorageFlags),
-    /// Remove an object whose stored value is corrupted, as reported by `verify`. Its watchers relist. Finalizers and
-    /// dependents are not considered.
+    /// Remove an object that `verify` reports as corrupted, without regard to its finalizers and dependents. Clients that
+    /// watch the object list again.
     RemoveDamaged {
         /// The store.
         #[command(flatten)]
@@ -130,8 +131,8 @@ pub enum StorageCommand {
         #[arg(long, value_name = "DIR")]
         from: PathBuf,
     },
-    /// Annotate unfinished rollouts, maintenances and eviction requests as `restore` does. Run it after restoring a snapshot of etcd
-    /// or of a volume, or importing an old export, before a server starts.
+    /// Mark unfinished rollouts, maintenances and eviction requests as restored, so that they wait for confirmation. Run
+    /// this before a server starts if you have restored a snapshot of etcd or of a volume, or imported an old export.
     MarkRestored(StorageFlags),
     /// Restore a backup into an absent or empty store. Unfinished rollouts, maintenances and eviction requests are annotated as
     /// restored, and drain nothing new until they are confirmed.
@@ -149,7 +150,8 @@ pub enum StorageCommand {
         #[arg(long, value_name = "ID", value_parser = restore_id)]
         replace_once: Option<String>,
     },
-    /// Move the store in `--data-dir` into etcd, and then mark it as restored. Safe to repeat.
+    /// Move the objects in `--data-dir` into etcd, and then mark the unfinished objects in the old store as restored.
+    /// Safe to repeat.
     Migrate(StorageFlags),
     /// Write every object into a file.
     Export {
@@ -205,10 +207,10 @@ impl StorageCommand {
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 #[group(required = true, multiple = false)]
 pub struct BackupTarget {
-    /// Directory of full backups. On the volume of the store they are hard links to its files.
+    /// Directory for full backups. If it is on the store's volume, a backup consists of hard links to the store's files.
     #[arg(long, value_name = "DIR")]
     pub to: Option<PathBuf>,
-    /// Directory of incremental backups, on any volume: only files it does not have are copied.
+    /// Directory for incremental backups, on any volume. Only files that the directory lacks are copied.
     #[arg(long, value_name = "DIR")]
     pub incremental_to: Option<PathBuf>,
 }

@@ -11,22 +11,24 @@ use crate::switch::Switch as _;
 /// `check`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct CheckFlags {
-    /// The nodes; all by default.
+    /// The nodes to check. By default, all nodes are checked.
     #[arg(value_name = "NODE", conflicts_with = "selector")]
     pub nodes: Vec<String>,
-    /// A label selector of nodes.
+    /// Select the nodes by label, such as pool=old.
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
-    /// Check all namespaces, which is the default. As in kubectl, it overrides -n.
+    /// Check all namespaces, which is the default. As in kubectl, this flag overrides -n.
     #[arg(short = 'A', long, switch())]
     pub all_namespaces: bool,
-    /// Assume that nodes are replaced: this many empty copies are added before a drain, as a managed upgrade does.
+    /// Assume that the upgrade replaces nodes, and adds this many empty nodes of the same kind before a drain, as a
+    /// managed upgrade does.
     #[arg(long, default_value_t = 0, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(..=100))]
     pub spare_nodes: u8,
-    /// Read a dump instead of the cluster: a file of JSON or YAML, a directory, or - for standard input. Repeatable.
+    /// Read the objects from a dump instead of the cluster: a JSON or YAML file, a directory, or - for standard input.
+    /// Repeatable.
     #[arg(short = 'f', long, value_name = "FILE")]
     pub filename: Vec<PathBuf>,
-    /// What makes the exit code 8. Each value but never includes blocks.
+    /// Exit with 8 on these findings. A blocked drain always counts, unless you pass never.
     #[arg(
         long,
         value_enum,
@@ -35,10 +37,11 @@ pub struct CheckFlags {
         value_name = "OUTCOME"
     )]
     pub fail_on: Vec<FailOn>,
-    /// Accept findings: CHECK, NAMESPACE/WORKLOAD or NAMESPACE/WORKLOAD:CHECK. WORKLOAD can be *. Repeatable.
+    /// Ignore the findings of one check, of one workload, or of one check for one workload: CHECK, NAMESPACE/WORKLOAD or
+    /// NAMESPACE/WORKLOAD:CHECK. WORKLOAD can be *. Repeatable.
     #[arg(long, value_delimiter = ',', value_name = "FINDING")]
     pub ignore: Vec<Ignore>,
-    /// Print json, yaml, or every workload and finding.
+    /// The output format. wide lists every workload and finding.
     #[arg(short, long, value_parser = report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
 }
@@ -52,11 +55,11 @@ pub enum FailOn {
     MayBlock,
     /// A workload goes down, or its work is killed.
     Down,
-    /// Any of these, or a workload may go down.
+    /// Any of the above, or a workload may go down.
     MayGoDown,
-    /// Any of these, or there is a warning.
+    /// Any of the above, or check prints a warning.
     Warning,
-    /// No finding.
+    /// Findings never cause exit code 8.
     Never,
 }
 

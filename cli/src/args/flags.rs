@@ -43,7 +43,7 @@ pub struct NodesFlags {
         conflicts_with = "selector"
     )]
     pub nodes: Vec<String>,
-    /// A label selector of nodes.
+    /// Select the nodes by label, such as pool=old.
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
     /// The output format.
@@ -91,7 +91,7 @@ pub struct DryRunFlag {
 /// Waiting.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct WaitFlags {
-    /// Wait until it is done.
+    /// Wait until the operation has finished.
     #[arg(long, switch())]
     pub wait: bool,
     /// How long to wait, such as 90s or 1h; 0 waits forever. The operation continues after a timeout.

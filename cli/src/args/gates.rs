@@ -13,23 +13,25 @@ const NOT_FROZEN: &str = "!has(object.data) || !('frozen' in object.data) || obj
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Gates")]
 pub(super) struct GateFlags {
-    /// Start a node only while this CEL expression over node is true. Repeatable.
+    /// Start a node's drain only while this CEL expression over the variable node is true. Repeatable.
     #[arg(long, value_name = "NAME=CEL", value_parser = |text: &str| on_node(text, GateTime::Before))]
     before_gate: Vec<Gate>,
-    /// Count a returned node as done only once this CEL expression over node is true. Repeatable.
+    /// After a node returns to service, count it as done only once this CEL expression over the variable node is true.
+    /// Repeatable.
     #[arg(long, value_name = "NAME=CEL", value_parser = |text: &str| on_node(text, GateTime::After))]
     after_gate: Vec<Gate>,
-    /// Start nodes only while a CEL expression over object is true for each of some objects, as 'NAME=APIVERSION/RESOURCE[/OBJECT]
-    /// [-n NAMESPACE] [-l SELECTOR]: CEL'. Repeatable.
+    /// Start a node's drain only while a CEL expression is true for every selected object, which the expression reads as
+    /// the variable object. Write 'NAME=APIVERSION/RESOURCE[/OBJECT] [-n NAMESPACE] [-l SELECTOR]: CEL'. Repeatable.
     #[arg(long, value_name = "GATE", value_parser = on_objects)]
     object_gate: Vec<Gate>,
-    /// Start nodes only while this config map exists, and its key frozen is missing or false.
+    /// Start a node's drain only while this config map exists, and its key "frozen" is missing or "false".
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = freeze)]
     freeze_configmap: Option<Gate>,
     /// Start no node while Prometheus has a firing or pending alert with these labels, such as severity=critical,team=~"db|web".
     #[arg(long, value_name = "MATCHERS", value_parser = alerts_query)]
     block_on_alerts: Option<String>,
-    /// The Prometheus that --block-on-alerts asks, by its name in the controller's configuration.
+    /// The Prometheus server that --block-on-alerts queries, by its name in the chart value rollouts.prometheus.sources
+    /// or in the controller's --prometheus-source.
     #[arg(
         long,
         value_name = "NAME",

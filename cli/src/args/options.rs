@@ -25,14 +25,15 @@ pub(crate) const COMPATIBLE_TTL_SECONDS: i32 = 600;
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Drain options")]
 pub struct DrainOptions {
-    /// A file with the drain plan: a list of {podType, podPriority, podSelector}, or an object with a drainPlan; - is
-    /// standard input. A plan only orders pods: see --only-pods.
+    /// A file with the drain plan, which sets the order of evictions: a list of {podType, podPriority, podSelector}, or
+    /// an object with the field drainPlan. Pass - for standard input. Pods that the plan does not name are evicted too;
+    /// to leave pods on the node, use --only-pods.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Drain only the pods that match this label selector.
     #[arg(long, value_name = "SELECTOR", conflicts_with = "pod_selector")]
     only_pods: Option<String>,
-    /// Whether DaemonSet pods are drained last (the default) or stay.
+    /// Whether DaemonSet pods are evicted after the other pods (drain, the default) or stay on the node (ignore).
     #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "ignore_daemonsets",
         value_parser = either(("drain", DaemonSetPods::Drain), ("ignore", DaemonSetPods::Ignore)))]
     pub daemonset_pods: Option<DaemonSetPods>,
@@ -42,18 +43,20 @@ pub struct DrainOptions {
     /// Whether pods with an emptyDir volume are evicted (the default) or block the drain.
     #[arg(long, value_name = "POLICY", ignore_case = true, value_parser = pod_policy(), conflicts_with = "delete_emptydir_data")]
     emptydir_pods: Option<PodPolicy>,
-    /// Let kubectl uncordon complete the maintenance. For one named node.
+    /// Let kubectl uncordon end the drain; otherwise Drydock cordons the node again. Only for a drain of one node that
+    /// you name.
     #[arg(long, optional_switch())]
     complete_on_uncordon: Option<bool>,
-    /// Start the next entry of the plan when only PDBs have blocked an entry for this long [default: never; 30s with
-    /// --kubectl-compatible].
+    /// If nothing but PDBs has blocked a step of the drain plan for this long, start the next step early [default: never;
+    /// 30s with --kubectl-compatible].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     entry_timeout: Option<i32>,
     /// How long to wait at most for the volumes of evicted pods to detach; 0 does not wait [default: 5m].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     volume_detach_timeout: Option<i32>,
-    /// How long to wait at most for pods that can finish and are marked for autoscalers as not to be disrupted; 0 does not
-    /// wait [default: 45m; 0 with --timeout or --kubectl-compatible].
+    /// The longest wait for a busy pod to finish before it is evicted; 0 does not wait. A busy pod is one that can
+    /// finish, such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt [default: 45m; 0 with
+    /// --timeout or --kubectl-compatible].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     busy_pod_timeout: Option<i32>,
     /// Whether the command has a `--timeout`.
@@ -62,27 +65,32 @@ pub struct DrainOptions {
     /// Take each node out of external load balancers once its pods are gone, until it returns to service.
     #[arg(long, optional_switch())]
     exclude_from_load_balancers: Option<bool>,
-    /// How long load balancers get to notice that, before the node counts as drained. Implies
+    /// After a node is excluded from load balancers, wait this long before the node counts as drained. Implies
     /// --exclude-from-load-balancers [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     load_balancer_delay: Option<i32>,
     /// Override the termination grace period of the pods.
     #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "grace_period")]
     pod_grace_period: Option<i32>,
-    /// Skip interceptors this long after the drain started, at once if that has passed.
+    /// Once the drain has run this long, evict pods without waiting for surges, hooks or other interceptors; 0 does so at
+    /// once. PDBs still apply. Warning: this applies to every pod on every node of the drain, not only to a blocked pod,
+    /// and it also evicts pods that are marked do-not-disrupt.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     skip_interceptors_after: Option<i32>,
-    /// Delete pods instead of evicting them this long after the drain started, at once if that has passed. This bypasses PDBs.
+    /// Once the drain has run this long, delete pods instead of evicting them; 0 does so at once. Warning: this bypasses
+    /// PDBs, which can cause downtime or a loss of quorum. It applies to every pod on every node of the drain, including
+    /// pods that are marked do-not-disrupt.
     #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "disable_eviction")]
     ignore_pdbs_after: Option<i32>,
-    /// Stop waiting for a terminating pod this long after its deletionTimestamp.
+    /// Stop waiting for a terminating pod this long after its deletionTimestamp. Warning: the pod's processes may still
+    /// run when the node counts as drained.
     #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with = "skip_wait_for_delete_timeout")]
     ignore_terminating_after: Option<i32>,
-    /// Delete the maintenance this long after it is completed [default: never; 10m with --kubectl-compatible].
+    /// Delete the NodeMaintenance this long after it is completed [default: never; 10m with --kubectl-compatible].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     ttl_after_complete: Option<i32>,
-    /// Behave as kubectl drain: wait, cordon all nodes and drain one at a time, reject the same pods, print the same
-    /// lines, exit with 1 on failure, and let kubectl uncordon end it.
+    /// Behave like kubectl drain: cordon all nodes, drain them one at a time, and wait. The command rejects the same pods
+    /// as kubectl, prints the same lines, and exits with 1 on any failure. kubectl uncordon ends the drain.
     #[arg(long, optional_switch())]
     pub kubectl_compatible: Option<bool>,
     /// The flags of `kubectl drain`.
@@ -103,7 +111,7 @@ pub struct KubectlFlags {
     /// Also evict pods with an emptyDir volume, whose data is lost.
     #[arg(long, optional_switch())]
     delete_emptydir_data: Option<bool>,
-    /// The termination grace period of the pods; negative for their own.
+    /// Override the termination grace period of the pods. With a negative value, each pod keeps its own grace period.
     #[arg(
         long,
         value_name = "SECONDS",
@@ -120,7 +128,7 @@ pub struct KubectlFlags {
     /// Stop waiting for a terminating pod this long after its deletionTimestamp; 0 always waits.
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     skip_wait_for_delete_timeout: Option<i32>,
-    /// How many objects a page of a list has; 0 for all [default: 500].
+    /// List objects in pages of this size; 0 turns paging off [default: 500].
     #[arg(long, value_name = "COUNT")]
     pub chunk_size: Option<u32>,
 }

@@ -23,12 +23,12 @@ use crate::switch::Switch as _;
 /// A command for rollouts.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Start a rollout, or change and follow the one that is running.
+    /// Start a rollout. If the rollout is already running, apply the flags to it.
     #[command(mut_args = for_rollouts, after_help = "Examples:
   # Reboot every node of a pool, one at a time
   kubectl drydock rollout start -l pool=old --reboot
 
-  # Print the order and the next window
+  # Print the order of the nodes and the next window, without starting
   kubectl drydock rollout start -l pool=old --reboot --window 'Sat 22:00-04:00 Europe/Berlin' --dry-run
 
   # From now on, reboot each node that needs it, unless a critical alert fires
@@ -40,16 +40,16 @@ pub enum RolloutCommand {
   # Run a command on this machine for each drained node
   kubectl drydock rollout start -l pool=old --exec 'ssh $NODE sudo ./patch.sh'")]
     Start(Box<StartFlags>),
-    /// Show rollouts: all of them, or one with its active and failed nodes.
+    /// List all rollouts, or show one rollout with its active and failed nodes.
     #[command(after_help = "Examples:
-  # Until it is complete (exit code 0) or has failed (9)
+  # Watch until the rollout is complete (exit code 0) or has failed (exit code 9)
   kubectl drydock rollout status kernel --watch")]
     Status(RolloutStatusFlags),
-    /// Start no further node. Nodes that have started finish.
+    /// Pause a rollout. Nodes that are in progress still finish.
     #[command(after_help = "Examples:
   kubectl drydock rollout pause kernel")]
     Pause(Target),
-    /// Continue a rollout that is paused, or whose breaker has tripped.
+    /// Resume a rollout that is paused, or that its circuit breaker has stopped.
     #[command(after_help = "Examples:
   kubectl drydock rollout resume kernel")]
     Resume(Target),
@@ -60,7 +60,7 @@ pub enum RolloutCommand {
         /// Which rollout.
         #[command(flatten)]
         target: Target,
-        /// The nodes; all failed ones by default.
+        /// The nodes to retry. By default, all failed nodes are retried.
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
     },
@@ -75,7 +75,8 @@ pub enum RolloutCommand {
         #[arg(value_name = "NODE", required = true)]
         nodes: Vec<String>,
     },
-    /// Delete a rollout: draining nodes return to service, running actions finish, failed nodes stay cordoned.
+    /// Cancel and delete a rollout. Nodes that are draining return to service, running actions finish, and failed nodes
+    /// stay cordoned.
     #[command(after_help = "Examples:
   kubectl drydock rollout cancel kernel --wait")]
     Cancel {
@@ -105,7 +106,7 @@ pub struct RolloutStatusFlags {
     /// The rollout.
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
-    /// Watch until the rollout is complete or has failed; without a name, until Ctrl-C.
+    /// Watch until the rollout is complete or has failed. Without a name, watch until Ctrl-C.
     #[arg(short, long, switch())]
     pub watch: bool,
     /// How long to watch, such as 90s or 1h; 0 watches forever.
@@ -123,7 +124,7 @@ pub struct StartFlags {
     /// Which nodes.
     #[command(flatten)]
     pub nodes: NodesFlags,
-    /// The name of the rollout; derived from the nodes by default.
+    /// The name of the NodeRollout. By default, the name is derived from the nodes.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// A human-readable reason, shown in events and messages.
@@ -132,7 +133,8 @@ pub struct StartFlags {
     /// Wait until the rollout is complete or has failed.
     #[arg(long, switch())]
     wait: bool,
-    /// How long to wait, such as 90s or 1h; 0 waits forever. The rollout continues after a timeout.
+    /// How long to wait, such as 90s or 1h; 0 waits forever. The rollout continues after a timeout. With a timeout, a new
+    /// rollout evicts jobs that are marked do-not-disrupt at once, unless you add --busy-pod-timeout.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "waits")]
     pub timeout: Duration,
     /// `--dry-run`.
@@ -142,56 +144,60 @@ pub struct StartFlags {
     /// Have the node agent reboot each drained node.
     #[arg(long, switch(), help_heading = "Action", conflicts_with_all = ["job", "exec", "until"])]
     reboot: bool,
-    /// Run a Job on each drained node, copied from this suspended CronJob.
+    /// Run a Job on each drained node. The Job is created from the template of this suspended CronJob.
     #[arg(long, value_name = "NAMESPACE/CRONJOB", value_parser = job, help_heading = "Action", conflicts_with_all = ["exec", "until"])]
     job: Option<JobAction>,
-    /// The Job reboots the node: wait for the new boot.
+    /// Use this if the Job reboots the node. The action then ends when the node has rebooted and is ready.
     #[arg(long, optional_switch(), help_heading = "Action", requires = "job", conflicts_with_all = ["reboot", "exec", "until"])]
     expect_reboot: Option<bool>,
-    /// Run this shell command on this machine for each drained node, whose name is in $NODE. Exit code 0 returns the
-    /// node to service, unless --until says otherwise; any other fails it. Implies --wait.
+    /// Run this shell command on your machine for each drained node, with the node's name in $NODE. If the command exits
+    /// with 0, the node returns to service, unless --until says otherwise. Any other exit code marks the node as failed.
+    /// Implies --wait.
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), help_heading = "Action")]
     pub exec: Option<String>,
-    /// What ends the work on a node: its maintenance is completed (the default), it has rebooted, its Node is deleted,
-    /// it is drained and stays out of service, or it has recovered, so that --when is false again.
+    /// What the rollout waits for after it has drained a node. completed (the default): you complete the node's
+    /// maintenance. rebooted: the node has rebooted. deleted: the Node object is deleted. drained: nothing, and the node
+    /// stays out of service. recovered: the trigger of --when is false again.
     #[arg(long, value_name = "EVENT", ignore_case = true, value_parser = until(), help_heading = "Action")]
     until: Option<Until>,
 
     /// How many nodes of the pool may be unavailable, for whatever reason, such as 2 or 10% [default: 1].
     #[arg(long, value_name = "COUNT", value_parser = limit, help_heading = "Schedule")]
     max_unavailable: Option<IntOrString>,
-    /// Work on one value of this label at a time, such as topology.kubernetes.io/zone. Each value is finished before the next,
-    /// unless the rollout has both a trigger and windows.
+    /// Group the nodes by this label, such as topology.kubernetes.io/zone, and work on one group at a time. The rollout
+    /// finishes each group before it starts the next, unless you use both --when and --window.
     #[arg(long, value_name = "LABEL", help_heading = "Schedule")]
     topology_key: Option<String>,
-    /// Start nodes only in this weekly period, such as 'Mon-Fri 22:00-04:00 Europe/Berlin' or 'mo,tu 9am-5pm'.
-    /// Without days it is daily, without times the whole day, and without a time zone in UTC. Repeatable.
+    /// Start a node's drain only in this weekly maintenance window, such as 'Mon-Fri 22:00-04:00 Europe/Berlin' or 'mo,tu
+    /// 9am-5pm'. The days default to every day, the times to the whole day, and the time zone to UTC. Repeatable.
     #[arg(long, value_name = "WINDOW", value_parser = window, help_heading = "Schedule")]
     window: Vec<Window>,
-    /// Leave this node as it is. Repeatable.
+    /// Leave this node out of the rollout. Repeatable.
     #[arg(long, value_name = "NODE", help_heading = "Schedule")]
     skip_node: Vec<String>,
-    /// Start no node until rollout resume.
+    /// Pause the rollout: it starts no node until you run rollout resume.
     #[arg(long, optional_switch(), help_heading = "Schedule")]
     paused: Option<bool>,
-    /// Never complete, and take a node each time it comes to match the selector.
+    /// Keep the rollout running indefinitely. Each time a node begins to match the selector, the rollout drains that node
+    /// and runs the action.
     #[arg(long, optional_switch(), help_heading = "Schedule")]
     continuous: Option<bool>,
 
-    /// How long a returned node must be healthy before it is done [default: 0].
+    /// How long a node must stay healthy after its return to service before it counts as done [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     min_ready: Option<i32>,
-    /// Fail a node that is not drained after this long, and return it to service. It starts after the wait for busy pods
-    /// [default: 1h].
+    /// If a node is not drained after this long, mark the node as failed and return it to service. The wait for busy pods
+    /// does not count [default: 1h].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     drain_timeout: Option<i32>,
-    /// Fail a node whose action has not ended after this long, and leave it cordoned [default: 30m].
+    /// If a node's action has not ended after this long, mark the node as failed and leave it cordoned [default: 30m].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     action_timeout: Option<i32>,
-    /// Fail a node when it or its evicted workloads are not ready this long after the action [default: 15m].
+    /// If a node or the workloads that were evicted from it are not ready this long after the action, mark the node as
+    /// failed [default: 15m].
     #[arg(long, value_name = "DURATION", value_parser = seconds, help_heading = "Checks")]
     return_timeout: Option<i32>,
-    /// Stop when more nodes than this have failed [default: 0].
+    /// Start no further node while more nodes than this have failed [default: 0].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..), help_heading = "Checks")]
     max_failed: Option<i32>,
 
@@ -208,13 +214,13 @@ pub struct StartFlags {
 fn for_rollouts(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "kubectl_compatible" | "ttl_after_complete" => flag.hide(true),
-        "daemonset_pods" => flag.help("Whether DaemonSet pods are drained last or stay (the default)"),
-        "complete_on_uncordon" => flag.help("Let kubectl uncordon end the work on a node, with --until completed"),
+        "daemonset_pods" => flag.help("Whether DaemonSet pods are evicted after the other pods (drain) or stay on the node (ignore, the default)"),
+        "complete_on_uncordon" => flag.help("Let kubectl uncordon complete a node's maintenance. Only with --until completed"),
         "exclude_from_load_balancers" => flag.help(
             "Take each drained node out of external load balancers before its action [default: true for reboots, if the cluster has a Service of type LoadBalancer or NodePort]",
         ),
         "entry_timeout" => flag.help(
-            "Start the next entry of the plan when only PDBs have blocked an entry for this long [default: 30s]",
+            "If nothing but PDBs has blocked a step of the drain plan for this long, start the next step early [default: 30s]",
         ),
         _ if flag.get_help_heading().is_some_and(|heading| heading.contains("kubectl drain")) => flag.hide(true),
         _ => flag,

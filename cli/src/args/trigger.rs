@@ -15,25 +15,26 @@ const MAX_STARTS: i32 = 3;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Trigger")]
 pub(super) struct TriggerFlags {
-    /// Take a node of the pool each time this becomes true: reboot-required, condition=TYPE[=STATUS], taint=KEY, or a CEL
-    /// expression over node. The other nodes still count against --max-unavailable. Implies --continuous.
+    /// Drain a node and run its action each time this trigger becomes true for the node: reboot-required,
+    /// condition=TYPE[=STATUS], taint=KEY, or a CEL expression over the variable node. Unavailable nodes of the pool
+    /// count against --max-unavailable even if they are not triggered. Implies --continuous.
     #[arg(long, value_name = "TRIGGER", value_parser = trigger)]
     when: Option<Trigger>,
-    /// How long the trigger must be true before the node starts [default: 0].
+    /// How long the trigger must stay true before the node's drain starts [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = seconds, requires = "when")]
     when_for: Option<i32>,
-    /// Start no node until rollout resume when more nodes than this are triggered, such as 5 or 10% [default: 20% with a
-    /// condition or a taint].
+    /// Trip the circuit breaker when more nodes than this are triggered at once, such as 5 or 10%. The rollout then
+    /// starts no further node until you run rollout resume [default: 20% if --when is a condition or a taint].
     #[arg(long, value_name = "COUNT", value_parser = limit, requires = "when")]
     max_triggered: Option<IntOrString>,
-    /// Start no node until rollout resume when more nodes than this would start within --max-starts-per [default: 3 with
-    /// a condition or a taint].
+    /// Trip the circuit breaker when more nodes than this would start within --max-starts-per. The rollout then starts no
+    /// further node until you run rollout resume [default: 3 if --when is a condition or a taint].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..), requires = "when")]
     max_starts: Option<i32>,
-    /// The period of --max-starts [default: 1h].
+    /// The period in which --max-starts counts nodes [default: 1h].
     #[arg(long, value_name = "DURATION", value_parser = seconds, requires = "max_starts")]
     max_starts_per: Option<i32>,
-    /// Set neither --max-triggered nor --max-starts, however many nodes are triggered.
+    /// Turn the circuit breaker off: the rollout continues however many nodes are triggered.
     #[arg(long, optional_switch(), requires = "when", conflicts_with_all = ["max_triggered", "max_starts"])]
     no_breaker: Option<bool>,
 }

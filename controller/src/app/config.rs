@@ -108,10 +108,11 @@ pub enum ConfigError {
 #[derive(Debug, Parser)]
 #[command(name = "drydock-controller", version, args_override_self = true)]
 struct Flags {
-    /// The kubeconfig of the cluster; the pod's service account is used when absent.
+    /// The kubeconfig of the cluster. By default, the controller uses its pod's service account.
     #[arg(long, env = "DRYDOCK_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// The kubeconfig of drydock-apiserver itself; it is reached through the cluster when absent, and while this route fails.
+    /// A kubeconfig for connecting directly to drydock-apiserver. Without this flag, or while the direct connection
+    /// fails, the controller connects through kube-apiserver.
     #[arg(long, env = "DRYDOCK_APISERVER_KUBECONFIG", value_name = "FILE")]
     apiserver_kubeconfig: Option<PathBuf>,
     /// Act only while holding a Lease, so that several replicas can run.
@@ -125,7 +126,7 @@ struct Flags {
         value_name = "NAMESPACE"
     )]
     leader_elect_resource_namespace: String,
-    /// How long other replicas wait without a renewal before they acquire the Lease.
+    /// How long the other replicas wait after the Lease's last renewal before they try to acquire it.
     #[arg(
         long,
         env = "DRYDOCK_LEADER_ELECT_LEASE_DURATION",
@@ -133,7 +134,7 @@ struct Flags {
         value_name = "DURATION"
     )]
     leader_elect_lease_duration: GoDuration,
-    /// How long the leader acts without a renewal.
+    /// How long the leader keeps working while it cannot renew the Lease.
     #[arg(
         long,
         env = "DRYDOCK_LEADER_ELECT_RENEW_DEADLINE",
@@ -149,7 +150,7 @@ struct Flags {
         value_name = "DURATION"
     )]
     leader_elect_retry_period: GoDuration,
-    /// How long the watch of a kind may fail before the leader gives up the Lease and the process ends.
+    /// If the watch of a resource keeps failing for this long, the leader gives up the Lease and exits.
     #[arg(
         long,
         env = "DRYDOCK_WATCH_FAILURE_DEADLINE",
@@ -157,10 +158,10 @@ struct Flags {
         value_name = "DURATION"
     )]
     watch_failure_deadline: GoDuration,
-    /// The address health and metrics are served on, over HTTPS.
+    /// The address on which the controller serves health checks and metrics, over HTTPS.
     #[arg(long, env = "DRYDOCK_BIND_ADDRESS", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), value_name = "IP")]
     bind_address: IpAddr,
-    /// The port health and metrics are served on; 0 chooses a free port.
+    /// The port on which the controller serves health checks and metrics; 0 chooses a free port.
     #[arg(
         long,
         env = "DRYDOCK_SECURE_PORT",
@@ -168,7 +169,8 @@ struct Flags {
         value_name = "PORT"
     )]
     secure_port: u16,
-    /// Paths that anybody may read, separated by commas. Others need a bearer token of a user who may get them.
+    /// Paths that need no authorization, separated by commas. Other paths need the bearer token of a user who has
+    /// permission to get them.
     #[arg(
         long,
         env = "DRYDOCK_AUTHORIZATION_ALWAYS_ALLOW_PATHS",
@@ -177,10 +179,11 @@ struct Flags {
         value_name = "PATHS"
     )]
     authorization_always_allow_paths: Vec<String>,
-    /// The serving certificate of the secure port, read again when it changes; a self-signed one is created when absent.
+    /// The serving certificate of --secure-port. The file is reloaded when it changes. By default, the controller creates
+    /// a self-signed certificate.
     #[arg(long, env = "DRYDOCK_TLS_CERT_FILE", value_name = "FILE")]
     tls_cert_file: Option<PathBuf>,
-    /// The key of the certificate.
+    /// The private key of --tls-cert-file.
     #[arg(long, env = "DRYDOCK_TLS_PRIVATE_KEY_FILE", value_name = "FILE")]
     tls_private_key_file: Option<PathBuf>,
     /// The format of log lines.
@@ -197,7 +200,8 @@ struct Flags {
         value_name = "NAMES"
     )]
     allowed_reserved_names: Vec<String>,
-    /// Prefixes of pod labels that eviction requests do not get, in addition to the tracking labels of Argo CD, Flux, kapp and Velero, separated by commas.
+    /// Pod labels with these prefixes, separated by commas, are not copied to eviction requests. The tracking labels of
+    /// Argo CD, Flux, kapp and Velero are never copied.
     #[arg(
         long,
         env = "DRYDOCK_EXCLUDED_LABEL_PREFIXES",

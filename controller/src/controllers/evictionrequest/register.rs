@@ -28,7 +28,7 @@ const MAX_UNREADY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// How long finished eviction requests without ttlSecondsAfterFinished are kept; 0 keeps them.
+    /// How long a finished eviction request is kept if it sets no ttlSecondsAfterFinished; 0 keeps it forever.
     #[arg(
         long,
         env = "DRYDOCK_DEFAULT_TTL_AFTER_FINISHED",
@@ -36,8 +36,8 @@ pub struct Flags {
         value_name = "DURATION"
     )]
     default_ttl_after_finished: GoDuration,
-    /// How long a surged pod without a preStop hook is out of its Services before it is evicted; 0 evicts it at once. At most 5s.
-    /// It needs permission to list and watch Services, and to patch pods/status.
+    /// Before a surged pod without a preStop hook is evicted, take it out of its Services for this long, at most 5s; 0
+    /// evicts the pod at once. The controller needs permission to list and watch Services, and to patch pods/status.
     #[arg(
         long,
         env = "DRYDOCK_SURGE_UNREADY_DELAY",

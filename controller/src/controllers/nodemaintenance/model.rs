@@ -23,10 +23,10 @@ use crate::cache::node_state::{NodeAction, NodeRecord, Untidy};
 /// Whether static pods count against the `Drained` condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum StaticPods {
-    /// They are reported; a node counts as drained while they run.
+    /// The node counts as drained, and the status reports the static pods.
     #[default]
     Reported,
-    /// They must be gone.
+    /// The node counts as drained only when the static pods are gone.
     Required,
 }
 

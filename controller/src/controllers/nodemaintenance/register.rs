@@ -16,7 +16,7 @@ use crate::runtime::work_queue::WorkQueue;
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// Whether static pods that no node agent stops count against the Drained condition.
+    /// Whether a node counts as drained while it runs static pods that no node agent stops.
     #[arg(long, env = "DRYDOCK_STATIC_PODS", value_enum, default_value = "reported")]
     static_pods: StaticPods,
 }

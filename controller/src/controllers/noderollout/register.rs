@@ -18,10 +18,12 @@ use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 #[group(skip)]
 #[expect(clippy::struct_field_names, reason = "the names of the flags")]
 pub struct Flags {
-    /// A Prometheus that the gates of rollouts may name, and a file in kubeconfig format with its URL and credentials. Repeatable.
+    /// A Prometheus server that rollout gates may query: its name, and a file in kubeconfig format with its URL and
+    /// credentials. Repeatable.
     #[arg(long = "prometheus-source", env = "DRYDOCK_PROMETHEUS_SOURCE", value_delimiter = ',', value_name = "NAME=FILE", value_parser = parse_source)]
     prometheus_sources: Vec<(String, PathBuf)>,
-    /// A header for the queries to that source, such as main=X-Scope-OrgID:TENANT for Mimir. Repeatable.
+    /// An HTTP header for the queries to the Prometheus source NAME, such as main=X-Scope-OrgID:TENANT for Mimir.
+    /// Repeatable.
     #[arg(
         long = "prometheus-header",
         env = "DRYDOCK_PROMETHEUS_HEADER",
@@ -29,10 +31,11 @@ pub struct Flags {
         value_name = "NAME=HEADER:VALUE"
     )]
     prometheus_headers: Vec<String>,
-    /// The series whose samples show that the data of that source is current, in place of up. Repeatable.
+    /// The series whose samples show that the Prometheus source NAME has current data. By default, the metric up is used.
+    /// Repeatable.
     #[arg(long, env = "DRYDOCK_PROMETHEUS_FRESHNESS", value_name = "NAME=SELECTOR")]
     prometheus_freshness: Vec<String>,
-    /// How long a Prometheus must have had data before a gate trusts an empty result.
+    /// A gate trusts an empty query result only if Prometheus has had data for this long.
     #[arg(
         long,
         env = "DRYDOCK_PROMETHEUS_WARM_UP",

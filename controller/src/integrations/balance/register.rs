@@ -20,7 +20,8 @@ const WORKERS: usize = 4;
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// Keep deletion costs on the pods of Deployments and ReplicaSets that opt in, so that a scale-down keeps their topology spread.
+    /// Set pod deletion costs for Deployments and ReplicaSets that opt in, so that a scale-down keeps their topology
+    /// spread.
     #[arg(long, env = "DRYDOCK_BALANCE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     balance: bool,
 }

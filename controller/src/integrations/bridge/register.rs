@@ -31,7 +31,7 @@ pub struct Flags {
     /// Serve the validating webhook /admit/evictions, which turns evictions by kubectl drain, the descheduler and autoscalers into EvictionRequests.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     eviction_bridge: bool,
-    /// For which evictions the bridge acts; all others pass.
+    /// Which evictions the bridge handles. The bridge allows all other evictions at once.
     #[arg(
         long,
         env = "DRYDOCK_EVICTION_BRIDGE_MODE",
@@ -40,12 +40,13 @@ pub struct Flags {
         value_name = "MODE"
     )]
     eviction_bridge_mode: Mode,
-    /// How long the drainer, such as a managed upgrade, waits for a node: evictions pass in time for it. auto knows the limits of
-    /// EKS, AKS, GKE, NVIDIA's operators and aws-node-termination-handler. Never applies to autoscalers.
+    /// How long the drainer, such as a managed upgrade, waits for a node. The bridge lets evictions through in time for
+    /// that limit. The value auto uses the known limits of EKS, AKS, GKE, NVIDIA's operators and
+    /// aws-node-termination-handler. The limit never applies to autoscalers.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE_DEADLINE", value_name = "DURATION")]
     eviction_bridge_deadline: Option<DeadlineSetting>,
-    /// Field managers of drainers that do not retry a rejected eviction, separated by commas. Evictions from a node that one of
-    /// them has cordoned pass.
+    /// Field managers of drainers that do not retry a rejected eviction, separated by commas. If such a drainer has
+    /// cordoned a node, the node's pods are evicted without surges and hooks.
     #[arg(
         long,
         env = "DRYDOCK_EVICTION_BRIDGE_UNPROTECTED_MANAGERS",
@@ -53,10 +54,12 @@ pub struct Flags {
         value_name = "NAMES"
     )]
     eviction_bridge_unprotected_managers: Vec<String>,
-    /// The CA of client certificates that may post to the webhook; without it, anybody who reaches the port may.
+    /// Require callers of the webhook to present a client certificate from this CA. Without this flag, anybody who can
+    /// reach the port can call the webhook.
     #[arg(long, env = "DRYDOCK_EVICTION_BRIDGE_CLIENT_CA_FILE", value_name = "FILE")]
     eviction_bridge_client_ca_file: Option<PathBuf>,
-    /// Allowed common names of the webhook's client certificates, separated by commas; any when empty.
+    /// The common names that the webhook accepts in client certificates, separated by commas. If empty, any name is
+    /// accepted.
     #[arg(
         long,
         env = "DRYDOCK_EVICTION_BRIDGE_CLIENT_NAMES",

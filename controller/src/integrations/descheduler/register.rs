@@ -19,7 +19,8 @@ const WORKERS: usize = 4;
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// Which pods get the annotations by which the descheduler knows evictions in progress; by default those with requests if --eviction-bridge is on.
+    /// Which pods get the annotations that show the descheduler that an eviction is in progress. With --eviction-bridge,
+    /// the default is requested.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULER_ANNOTATIONS",
@@ -30,7 +31,7 @@ pub struct Flags {
     /// Serve /descheduling/nominations, where programs nominate pods for eviction within the --descheduling-max limits.
     #[arg(long, env = "DRYDOCK_DESCHEDULING", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     descheduling: bool,
-    /// Reject nominations at this many evictions in flight on the node, from any requester.
+    /// Reject a nomination if this many evictions, from any requester, are already in progress on the pod's node.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULING_MAX_PER_NODE",
@@ -38,7 +39,7 @@ pub struct Flags {
         value_name = "COUNT"
     )]
     descheduling_max_per_node: usize,
-    /// Reject nominations at this many evictions in flight in the namespace.
+    /// Reject a nomination if this many evictions are already in progress in the pod's namespace.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULING_MAX_PER_NAMESPACE",
@@ -46,7 +47,7 @@ pub struct Flags {
         value_name = "COUNT"
     )]
     descheduling_max_per_namespace: usize,
-    /// Reject nominations at this many evictions in flight in the cluster.
+    /// Reject a nomination if this many evictions are already in progress in the cluster.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULING_MAX_TOTAL",
@@ -62,7 +63,7 @@ pub struct Flags {
         value_name = "COUNT"
     )]
     descheduling_max_per_hour: usize,
-    /// TTL of the request of a nominated pod.
+    /// TTL of the EvictionRequest that a nomination creates.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULING_REQUEST_LIFETIME",
@@ -70,7 +71,8 @@ pub struct Flags {
         value_name = "DURATION"
     )]
     descheduling_request_lifetime: GoDuration,
-    /// How long a pod cannot be nominated after it was created, and after a request for it ended.
+    /// Reject nominations of a pod for this long after the pod was created, and after an EvictionRequest for the pod has
+    /// ended.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULING_PAUSE",

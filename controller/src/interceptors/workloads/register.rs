@@ -30,13 +30,16 @@ const RETRY: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// Which Deployments get a replacement pod before an eviction: annotated or all. off turns all workload interceptors off.
+    /// Which Deployments get a replacement pod before an eviction: annotated or all. The value off disables all of
+    /// Drydock's workload interceptors.
     #[arg(long, env = "DRYDOCK_SURGE", value_name = "MODE", default_value_t)]
     surge: Mode,
-    /// Treat Argo Rollouts as --surge treats Deployments. They are watched while their CRD exists.
+    /// Surge Argo Rollouts in the same way as Deployments, according to --surge. The controller watches Argo Rollouts
+    /// while their CRD exists.
     #[arg(long, env = "DRYDOCK_SURGE_ARGO_ROLLOUTS", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     surge_argo_rollouts: bool,
-    /// How long a workload interceptor waits for a replacement before the eviction proceeds without one. A slow starter gets longer.
+    /// How long a surge waits for the replacement pod before the eviction proceeds without it. Pods that are known to
+    /// start slowly get more time.
     #[arg(
         long,
         env = "DRYDOCK_SURGE_TIMEOUT",
