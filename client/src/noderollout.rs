@@ -139,7 +139,7 @@ pub struct NodeRolloutSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub skipped_nodes: Vec<String>,
-    /// Failed nodes that the rollout is to drain again, and whose action it is to repeat.
+    /// Failed nodes to retry. The rollout drains each of these nodes again, and repeats the action.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub retries: Vec<Retry>,
