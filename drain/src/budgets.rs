@@ -243,7 +243,8 @@ pub fn describe(budget: &PodDisruptionBudget) -> String {
         }
         Verdict::Never { expected: 0 } => {
             format!(
-                "The PDB {name} can never allow a disruption: it counts pods of controllers, and those that it selects have none."
+                "The PDB {name} can never allow a disruption: it counts only pods that have a controller, \
+                 and none of its pods has one."
             )
         }
         Verdict::Never { expected: 1 } => {

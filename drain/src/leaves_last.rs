@@ -25,7 +25,7 @@ pub const WORDS: &str = "The pod leaves last";
 /// Why a pod without a pin stays, as a clause. Requests store it.
 const MAY_BE_NEEDED: &str = "it is a last replica, and other pods may need it in order to start";
 /// Why a pod whose affinity ties it to a pinned one is not surged, as a clause.
-pub const TIED: &str = "a replacement can run only beside a pod that cannot leave the node";
+pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot move to another node";
 
 /// Why a pod's successor can run on no other node. Displays as a clause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

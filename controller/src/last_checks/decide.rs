@@ -211,7 +211,9 @@ impl Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::CatchingUp => f.write_str("Drydock is listing its objects again, as after a restore."),
+            Self::CatchingUp => {
+                f.write_str("Drydock's controller is reloading its cache, for example after a restore.")
+            }
             Self::MaintenanceOver => {
                 f.write_str("The maintenance has ended, and is withdrawing this request.")
             }
@@ -225,14 +227,15 @@ impl fmt::Display for Cause {
                 let until = until.map(|at| format!(", or until {at:.0}")).unwrap_or_default();
                 write!(
                     f,
-                    "The pod has got the mark {mark} during its surge or another wait. Waiting for its removal{until}."
+                    "The pod was marked with {mark} while its eviction was in progress. Waiting for the \
+                     mark's removal{until}."
                 )
             }
             Self::LostReplacement(until) => write!(
                 f,
                 "The pod is the last ready replica again. Waiting for a replacement to become ready, until {until:.0} at most."
             ),
-            Self::UnconfirmedFailure(interceptor) => write!(f, "The wait of {interceptor} has run out."),
+            Self::UnconfirmedFailure(interceptor) => write!(f, "The wait of {interceptor} has timed out."),
             Self::LeavesLast(stay) => stay.fmt(f),
             Self::Claim(claim) => write!(f, "The eviction must wait: {claim}."),
             Self::RollingUpdate => f.write_str(

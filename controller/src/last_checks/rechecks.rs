@@ -203,7 +203,7 @@ async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Res
         .evaluate(pod.namespace(), expressions, complete)
         .await;
     evaluation
-        .ok_or_else(|| "the namespace's hooks have used up their share of the controller for now".to_owned())
+        .ok_or_else(|| "the namespace's hooks have used up the time that the controller allows for their expressions for now".to_owned())
 }
 
 /// A mark that the pod has got since its surge began or Karpenter asked for it, with the time until which a busy pod's would count.

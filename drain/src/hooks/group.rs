@@ -410,7 +410,7 @@ impl Group {
                 .as_ref()
                 .map_or("an unknown zone".to_owned(), |name| format!("zone {name:?}"));
             return Some(format!(
-                "one zone goes at a time, and in {other} {}",
+                "pods are evicted in one zone at a time, and in {other} {}",
                 list(clauses)
             ));
         }

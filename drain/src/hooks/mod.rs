@@ -91,7 +91,7 @@ pub fn describe(hook: &EvictionHook) -> String {
     let spec = &hook.spec;
     let action = match (&spec.wait, &spec.http, &spec.job) {
         (Some(wait), ..) if wait.until.is_empty() => Some("waits for the pod to finish".to_owned()),
-        (Some(_), ..) => Some("waits for the pod to meet its expression".to_owned()),
+        (Some(_), ..) => Some("waits until the expression in spec.wait.until is true".to_owned()),
         (_, Some(http), _) => Some(format!("calls the pod's port {}", http.port)),
         (.., Some(job)) => Some(format!("runs a Job from the CronJob {}", job.from_cron_job)),
         _ => None,
@@ -122,8 +122,8 @@ pub fn describe(hook: &EvictionHook) -> String {
             Some(IntOrString::String(percent)) => format!("{percent} of its pods"),
         };
         match group.topology_key.as_str() {
-            "" => format!("takes {limit} at a time"),
-            key => format!("takes {limit} at a time, in one value of {key} at a time"),
+            "" => format!("allows the eviction of {limit} at a time"),
+            key => format!("allows the eviction of {limit} at a time, in one {key} domain at a time"),
         }
     });
     let parts: Vec<String> = action.into_iter().chain(group).collect();

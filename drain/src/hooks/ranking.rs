@@ -86,7 +86,8 @@ impl Ranking {
             (name, other.as_str())
         };
         Some(format!(
-            "EvictionHooks {first} and {second} want different pods last. The group.last of {first} applies, since it runs first."
+            "EvictionHooks {first} and {second} disagree about which pod is evicted last. The group.last \
+             of {first} applies, since it runs first."
         ))
     }
 }

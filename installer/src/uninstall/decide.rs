@@ -35,11 +35,11 @@ impl Activity {
             ),
             (
                 !self.maintenances.is_empty(),
-                "Return the nodes (kubectl drydock complete NAME). ",
+                "Return the nodes to service (kubectl drydock complete NAME). ",
             ),
             (
                 self.maintenances.is_empty() && has_held_nodes,
-                "Return the nodes (kubectl drydock release NODE). ",
+                "Return the nodes to service (kubectl drydock release NODE). ",
             ),
             (!self.uncancelable.is_empty(), "Let the requests finish. "),
         ];
@@ -153,10 +153,11 @@ mod tests {
         };
         assert_eq!(
             refusal(Ok(&activity), &["n1".to_owned()], false, "ns").unwrap(),
-            "refusing to uninstall; nothing was changed. Active maintenances: kernel. Nodes under maintenance: n1. \
-             Return the nodes (kubectl drydock complete NAME). Then uninstall again. Or in one step: with Helm, set \
-             uninstall.returnNodes=true; with kustomize, run `deploy/uninstall.sh --return-nodes`, which deletes the data. \
-             To keep or upgrade a Helm release, first run `helm -n ns rollback drydock REVISION` (the last in helm history)."
+            "refusing to uninstall; nothing was changed. Active maintenances: kernel. Nodes under \
+             maintenance: n1. Return the nodes to service (kubectl drydock complete NAME). Then uninstall \
+             again. Or in one step: with Helm, set uninstall.returnNodes=true; with kustomize, run \
+             `deploy/uninstall.sh --return-nodes`, which deletes the data. To keep or upgrade a Helm \
+             release, first run `helm -n ns rollback drydock REVISION` (the last in helm history)."
         );
     }
 

@@ -39,8 +39,8 @@ tests:
     - exp_labels: {severity: critical}
       exp_annotations:
         runbook_url: docs/operations/alerts.md#drydockstandinactive
-        summary: The stand-in answers for Drydock's API
-        description: No server is ready, or kube-apiserver reaches none. Requests for Drydock's kinds fail with 503.
+        summary: Drydock's API is unavailable, and a stand-in responds in place of the server
+        description: No drydock-apiserver is ready, or kube-apiserver cannot reach one. Requests to Drydock's API fail with 503. `kubectl drydock doctor` names the cause.
 - name: a small volume is nearly full only when less than a third is free
   interval: 1m
   input_series:
@@ -222,7 +222,7 @@ tests:
     - exp_labels: {severity: warning, node: n1}
       exp_annotations:
         runbook_url: docs/operations/alerts.md#drydockdrainstuck
-        summary: Pods have been waiting to leave node n1 for over an hour
+        summary: Pods on node n1 have been waiting for their eviction for over an hour
         description: '`kubectl drydock explain node/n1` names the pods, what they wait for, and the remedy.'
   - {eval_time: 71m, alertname: DrydockDrainStuck, exp_alerts: []}
 - name: drains of 58 minutes that overlap or follow each other are not stuck

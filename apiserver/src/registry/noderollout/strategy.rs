@@ -49,7 +49,8 @@ impl Strategy for NodeRolloutStrategy {
         let spec: NodeRolloutSpec = part(object, "spec").unwrap_or_default();
         if spec.template.daemon_set_pods == Some(DaemonSetPods::Drain) && spec.action.external.is_none() {
             warnings.push(
-                "spec.template.daemonSetPods: Drain removes DaemonSet pods that a Job or a booting node may need"
+                "spec.template.daemonSetPods: Drain evicts DaemonSet pods that the rollout's Job, or the \
+                 node after a reboot, may need"
                     .to_owned(),
             );
         }

@@ -254,7 +254,8 @@ impl RequestWriter {
             .of::<RequestMetrics>()
             .count_eviction("accepted");
         let note = format!(
-            "Deleted pod {} for eviction request {}: it is unready after its hook, and its PDB would have allowed the eviction before.",
+            "Deleted pod {} for eviction request {}. Its PDB rejected the eviction, but would have \
+             allowed it before the pod's hook made the pod unready.",
             pod.name(),
             name(request)
         );

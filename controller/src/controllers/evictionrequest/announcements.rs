@@ -145,7 +145,8 @@ fn unresponsive(interceptor: &str) -> EventContent {
 }
 
 fn deadline_passed() -> EventContent {
-    let note = "A requester's deadline has passed; the remaining interceptors are skipped.";
+    let note = "A requester's deadline has passed, so the eviction skips the pod's remaining interceptors, such as \
+     surges and hooks.";
     EventContent::warning("InterceptorsSkipped", "Activate", note)
 }
 

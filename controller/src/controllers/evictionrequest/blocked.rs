@@ -68,7 +68,7 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
     if let Some(node) = &deletion.unready_node {
         let blocked = Blocked {
             reason: Reason::NodeUnreachable,
-            message: format!("The pod is deleted, and its node {node} is not ready to end it."),
+            message: format!("The pod cannot finish terminating, because its node {node} is not ready."),
             since: deletion.ends_at.min(now),
         };
         return (Hold::By(blocked), None);
@@ -81,7 +81,7 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
         (STUCK_TERMINATING_AFTER, Reason::StuckTerminating, message)
     } else {
         let message = format!(
-            "The pod is deleted and held by its finalizers: {}.",
+            "The pod's deletion is blocked by its finalizers: {}.",
             cut(&deletion.finalizers.join(", "))
         );
         (FINALIZERS_AFTER, Reason::Finalizers, message)
@@ -211,7 +211,8 @@ pub fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> H
     Hold::By(Blocked {
         reason: Reason::InterceptorAnnotation,
         message: format!(
-            "Faulty {}. Correct it on the pod, or the eviction continues without that interceptor at {until:.0}.",
+            "Faulty {}. Correct it on the pod before {until:.0}. After that, the eviction continues \
+             without that interceptor.",
             faults.join("; ")
         ),
         since,

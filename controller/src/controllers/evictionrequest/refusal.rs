@@ -116,7 +116,7 @@ impl Refusal {
             [budget] if !budget.is_observed && budget.sync_failure.is_none() => (
                 Reason::BudgetNotObserved,
                 format!(
-                    "PodDisruptionBudget {} has changed and is not observed by its controller yet.",
+                    "PodDisruptionBudget {} has changed, and Kubernetes has not updated its status yet.",
                     budget.name
                 ),
             ),
@@ -125,7 +125,8 @@ impl Refusal {
                 Some(failure) => (
                     Reason::BudgetNotComputable,
                     format!(
-                        "PodDisruptionBudget {} cannot be computed: {failure}. Its owner can use a whole number in minAvailable, or another selector.",
+                        "PodDisruptionBudget {} cannot be computed: {failure}. To fix the PDB, its owner \
+                         can set minAvailable to an integer, or change the selector.",
                         budget.name
                     ),
                 ),
@@ -256,13 +257,14 @@ mod tests {
                 &needs,
                 vec![unobserved],
                 Reason::BudgetNotObserved,
-                "PodDisruptionBudget db has changed and is not observed by its controller yet.",
+                "PodDisruptionBudget db has changed, and Kubernetes has not updated its status yet.",
             ),
             (
                 &needs,
                 vec![failed],
                 Reason::BudgetNotComputable,
-                "PodDisruptionBudget db cannot be computed: found no controllers for pod \"web\". Its owner can use a whole number in minAvailable, or another selector.",
+                "PodDisruptionBudget db cannot be computed: found no controllers for pod \"web\". To fix \
+                 the PDB, its owner can set minAvailable to an integer, or change the selector.",
             ),
             (
                 &several,

@@ -227,7 +227,7 @@ impl EvictionExemption {
     pub const fn message(self) -> &'static str {
         match self {
             Self::DaemonSetPod => {
-                "blocked: pods of DaemonSets are not evicted; they leave with a maintenance of their node"
+                "blocked: pods of DaemonSets are evicted only by a NodeMaintenance that drains their node"
             }
             Self::TolerantDaemonSetPod => {
                 "blocked: the pod tolerates the drain taint, so its DaemonSet would create it again"

@@ -26,7 +26,7 @@ use crate::runtime::conditions::{set_condition, whole_seconds};
 /// The server rejects heartbeats that are closer together.
 const MIN_HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
-const PROGRESSING: &str = "Nothing is known to hold the pod.";
+const PROGRESSING: &str = "Nothing is known to block the eviction.";
 
 /// The request as decisions see it. `rule_deadlines` are the heartbeat deadlines that rules set, by interceptor.
 #[must_use]

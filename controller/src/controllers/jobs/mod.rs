@@ -52,7 +52,7 @@ impl Unusable {
         let name = format!("CronJob {cron_job}");
         match self {
             Self::Unreadable(error) => describe(error, &format!("{name} cannot be read"), remedy),
-            Self::NotSuspended => format!("{name} is not suspended. Set its spec.suspend."),
+            Self::NotSuspended => format!("{name} is not suspended. Set its spec.suspend to true."),
             Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
             Self::Pod(cause) => {
                 let cause = cut(cause, MAX_CAUSE_BYTES);

@@ -266,7 +266,7 @@ impl PlanExecutor {
                     .of::<MaintenanceMetrics>()
                     .count_repair("record");
                 let text = format!(
-                    "The annotation of maintenance {} was lost and is restored.",
+                    "The node had lost the annotation that records maintenance {}. Drydock has restored the annotation.",
                     record.names()
                 );
                 EventContent::warning("RecordRestored", "Cordon", text)
@@ -289,7 +289,8 @@ impl PlanExecutor {
             NodeAction::Hold { .. } | NodeAction::Tidy(_) => return Ok(written),
             NodeAction::Release { was_unschedulable } => {
                 let text = if *was_unschedulable {
-                    "Maintenance ended; the node stays unschedulable, as it was before."
+                    "Maintenance ended; the node stays unschedulable, because it was cordoned before the \
+                     maintenance began."
                 } else {
                     "Maintenance ended; the node is schedulable again."
                 };
@@ -331,7 +332,8 @@ impl PlanExecutor {
     /// Tells that a request which somebody deleted was created again.
     fn publish_renewal(&self, observed: &ObservedCluster, pod: &PodFacts) {
         let note = format!(
-            "The eviction request of pod {}/{} was deleted before it was finished; it is renewed, because its node is drained.",
+            "The eviction request of pod {}/{} was deleted before it was finished. Drydock requests the \
+             eviction again, because the pod's node is still being drained.",
             pod.namespace, pod.name
         );
         let content = EventContent::warning("RequestRenewed", "Drain", note);
@@ -445,7 +447,8 @@ impl PlanExecutor {
                 .metrics
                 .of::<MaintenanceMetrics>()
                 .count_repair("finalizer");
-            let note = "The completion finalizer was taken away and is restored.";
+            let note = "The maintenance's finalizer was removed. Drydock has restored it, because it must release \
+             the nodes before the maintenance is deleted.";
             let content = EventContent::warning("FinalizerRestored", "Cordon", note);
             let regarding = object_reference(maintenance);
             self.context.events.publish(&regarding, content);
@@ -471,7 +474,7 @@ impl PlanExecutor {
         let now = self.context.clock.now();
         lock(&self.pace).failed(item, false, now, fastrand::f64());
         let note = format!(
-            "Not completed yet: the maintenance still holds nodes that were about to be released: {}.",
+            "The maintenance is not complete yet, because Drydock has not released these nodes: {}.",
             held.join(", ")
         );
         let content = EventContent::warning("CompletionDelayed", "Complete", note);

@@ -249,7 +249,7 @@ impl Confirmer {
         if let Some(pod) = running.find(|pod| cached.get(pod.uid()) != Some(&pod.labels())) {
             let (namespace, name) = (pod.namespace(), pod.name());
             return Err(format!(
-                "the controller's watch of pods has not delivered pod {namespace}/{name} as it is now"
+                "the controller's watch of pods has not delivered the latest change of pod {namespace}/{name}"
             ));
         }
         match self.volumes.unused(attached?, pods.iter()).first() {

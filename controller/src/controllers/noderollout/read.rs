@@ -31,7 +31,8 @@ use crate::runtime::api::{Clients, Error, call, for_each_listed};
 
 /// How many reads are made at a time.
 const CONCURRENCY: usize = 16;
-const REMEDY: &str = "If the controller lacks permission, add the namespace to rollouts.jobNamespaces.";
+const REMEDY: &str =
+    "If the controller lacks permission, add the namespace to the chart value rollouts.jobNamespaces.";
 
 /// Reads for one round.
 pub(super) struct Reader<'a> {

@@ -36,7 +36,9 @@ pub(super) fn decide(facts: Facts<'_>) -> Decision {
     let drain = facts.drain;
     let is_due = drain.is_some_and(|drain| drain.terms.deadline.is_some_and(|at| at <= facts.now));
     if let Some(dependent) = facts.dependent.filter(|_| !is_due) {
-        let cause = format!("belongs to a DaemonSet, and stays while pod {dependent} on its node waits");
+        let cause = format!(
+            "belongs to a DaemonSet, and stays while pod {dependent} on its node waits for its eviction"
+        );
         return Decision::Reject("agent_needed", cause);
     }
     match (facts.verdict, drain) {

@@ -56,7 +56,7 @@ impl Bridge {
             };
             if let Some(dependent) = dependent {
                 let name = name_of(&dependent);
-                let message = format!("Drydock's server is waiting for {name} to leave first");
+                let message = format!("Drydock's server is waiting for {name} to be evicted first");
                 return ("server_needed", later(&message));
             }
         }

@@ -205,7 +205,7 @@ impl Writer {
         }
         if unfinished.len() >= MAX_UNFINISHED || !self.rate.take(self.context.clock.now()) {
             return Write::Ended(Written::Throttled(
-                "too many evictions begin at a time".to_owned(),
+                "too many evictions are starting at once".to_owned(),
             ));
         }
         unfinished.insert(pod.uid().to_owned(), Arc::clone(pod));
@@ -260,6 +260,6 @@ fn after_sibling(pod: &Pod, sibling: &str) -> Written {
     let workload = drydock_drain::pods::workload(&pod.metadata);
     let workload = workload.map_or("a workload".to_owned(), |(kind, name)| format!("{kind} {name}"));
     Written::Throttled(format!(
-        "{sibling} is being evicted, and outside a drain the pods of {workload} go one at a time"
+        "{sibling} is being evicted, and outside a drain the pods of {workload} are evicted one at a time"
     ))
 }

@@ -141,7 +141,7 @@ impl Server {
             lasting,
             is_recovering: makes_progress || self.is_starting(),
             is_answering: true,
-            cause: "Drydock is listing its objects again".to_owned(),
+            cause: "Drydock's controller is reloading its cache".to_owned(),
         })
     }
 

@@ -111,7 +111,7 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<Verdict> {
     let obstacle = match blocked_reason(request) {
         Some(reason) if reason == Reason::ReplacementUnschedulable.as_str() => Some("not scheduled yet"),
         Some(reason) if reason == Reason::HookFailed.as_str() => Some("it has failed"),
-        Some(reason) if reason == Reason::HookSlot.as_str() => Some("another pod goes first"),
+        Some(reason) if reason == Reason::HookSlot.as_str() => Some("another pod is evicted first"),
         Some(reason) if Reason::is_by_budget(reason) => Some("its PDB allows no disruption"),
         _ => None,
     };
@@ -202,7 +202,7 @@ impl Wait {
             }
             (None, Some(Cause::LeavesLast(stay))) => {
                 let other = stay.after.as_deref().unwrap_or("other pods");
-                format!("last replica, waiting for {other} to leave first")
+                format!("last replica, waiting for {other} to be evicted first")
             }
             (None, Some(cause)) => cause.to_string().trim_end_matches('.').to_owned(),
             (None, None) => "checking what the pod has to wait for".to_owned(),

@@ -107,7 +107,7 @@ fn log_deletion(pod: &Pod) {
         node: pod.spec.affinity.pinned_node.as_deref().unwrap_or_default(),
         requester: NODE_MAINTENANCE_REQUESTER,
     };
-    let note = "Deleted a DaemonSet's pod that had waited at its scheduling gate.";
+    let note = "Deleted a DaemonSet's pod that Drydock's scheduling gate had kept pending.";
     action_log::write(subject, &EventContent::normal("GatedPodDeleted", "Delete", note));
 }
 

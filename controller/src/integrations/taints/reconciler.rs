@@ -116,7 +116,7 @@ impl Reconciler {
                 PARTY.request(&clients.drydock, &target, &asked, request).await?;
                 metrics.count("requested");
                 let note = format!(
-                    "Eviction requested: the pod tolerates its node's taint {} until {}.",
+                    "Eviction requested: the pod tolerates its node's taint {} only until {}.",
                     asked.user, asked.until
                 );
                 let content = EventContent::normal("TaintNoticed", "Request", note);

@@ -265,7 +265,7 @@ fn wait_for_maintenance(turn: &Turn, pod: &Pod) -> Outcome {
     let exemption = if pod.is_tolerant_daemon_set_pod() && !has_opted_in(&pod.metadata) {
         EvictionExemption::TolerantDaemonSetPod
     } else if blocked_from > Some(turn.now()) {
-        turn.progress("Waiting for a maintenance of the node to reach the pod.");
+        turn.progress("Waiting for a NodeMaintenance to reach this pod in its drain plan.");
         return Outcome::Wait(blocked_from);
     } else {
         EvictionExemption::DaemonSetPod

@@ -143,7 +143,7 @@ pub(super) fn protected(hook: &EvictionHook, observed: &Observed, now: Timestamp
     } else {
         (
             "NoDisruptionBudget",
-            "No PodDisruptionBudget selects some pods of the group. Direct evictions bypass the hook, so add one.",
+            "Some pods of the group have no PodDisruptionBudget. Add one, because direct evictions bypass the hook.",
         )
     };
     Some(condition(hook, (PROTECTED, is_protected), reason, message, now))

@@ -485,8 +485,10 @@ impl Timer {
         match (usual, end) {
             (Verdict::Wait(reason, _), Some(end)) if self.now < end => {
                 let what = awaited.1.trim_end_matches('.');
-                let message =
-                    format!("Waiting for {what}. {WAITS_UNTIL} {end:.0} at most, unless room is on its way.");
+                let message = format!(
+                    "Waiting for {what}. {WAITS_UNTIL} {end:.0} at most, unless a node is about to have \
+                     room for the replacement."
+                );
                 Verdict::Wait(reason, message)
             }
             (Verdict::Wait(..), Some(_)) => {
@@ -495,7 +497,9 @@ impl Timer {
                 } else {
                     "the drainer may give up soon"
                 };
-                let why = format!("no room came in {ROOM_WAIT:#}, and {haste}; {cause}");
+                let why = format!(
+                    "no node had room for the replacement within {ROOM_WAIT:#}, and {haste}; {cause}"
+                );
                 Verdict::Aborted(Ending::Stopped.message(why))
             }
             (usual, _) => usual,

@@ -25,10 +25,10 @@ pub(super) fn yield_to_others(
     if let Some(first) = earlier().find(|other| is_coming(other)) {
         return Some(Verdict::Wait(
             None,
-            format!("This pod goes last, after {}.", first.name),
+            format!("This pod is evicted last, after {}.", first.name),
         ));
     }
     let may_be_requested = earlier().any(|other| other.stage == Stage::Unrequested);
     (may_be_requested && now.duration_since(since) < GATHER)
-        .then(|| Verdict::Wait(None, "This pod goes last. Waiting for other requests.".to_owned()))
+        .then(|| Verdict::Wait(None, "This pod is evicted last. Waiting to see whether other pods of its workload are to be evicted too.".to_owned()))
 }

@@ -175,7 +175,7 @@ impl Reconciler {
         let verdict = tokio::select! {
             biased;
             () = preempted => Verdict::Complete(End::Placement, Ending::Skipped.message("the pod is preempted, so the cluster has no room for a replacement")),
-            () = out_of_time => Verdict::Complete(End::TimedOut, Ending::Stopped.message("the pod ends at its deadline in any case, and its hook needs the remaining time")),
+            () = out_of_time => Verdict::Complete(End::TimedOut, Ending::Stopped.message("the pod is terminated at its deadline in any case, and its hook needs the remaining time")),
             verdict = self.verdict(&turn) => verdict,
         };
         let gives_up = verdict.gives_up();

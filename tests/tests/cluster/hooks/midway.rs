@@ -101,7 +101,8 @@ async fn a_mark_that_a_pod_gets_during_its_surge_counts_as_that_of_a_busy_pod() 
     app.patch(&path_of(&pod), json!({}).annotation(SAFE_TO_EVICT, "false"))
         .await?;
     open(&app).await?;
-    app.shows(&request_of(&pod), "during its surge").await?;
+    app.shows(&request_of(&pod), "while its eviction was in progress")
+        .await?;
     app.stays(&pod).await?;
     app.patch(&path_of(&pod), json!({}).annotation(SAFE_TO_EVICT, "true"))
         .await?;
@@ -121,7 +122,8 @@ async fn a_mark_that_a_pod_gets_during_its_surge_outlasts_a_timeout() -> Result<
         .await?;
     let timeout = json!({}).annotation("evictionrequest.coordination.k8s.io/surge-timeout", "1s");
     app.patch(&app.path("Deployment", DB), timeout).await?;
-    app.shows(&request_of(&pod), "during its surge").await?;
+    app.shows(&request_of(&pod), "while its eviction was in progress")
+        .await?;
     app.stays(&pod).await?;
     app.remove().await
 }

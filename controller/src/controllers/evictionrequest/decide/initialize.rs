@@ -34,7 +34,7 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
         Disruption::Single => {}
         Disruption::Together => {
             return invalid(
-                "the pods of its PodGroup can only be disrupted together, as a drain of its node does",
+                "the pods of its PodGroup can only be disrupted together. Drain its node instead",
             );
         }
         Disruption::Unknown(_) if is_new => return Decision::wait_until(after(now, GROUP_RETRY)),

@@ -10,8 +10,10 @@ use crate::runtime::events::EventContent;
 pub(super) fn content_of(event: &MaintenanceEvent) -> (Vec<&str>, EventContent) {
     match event {
         MaintenanceEvent::FastForwarded { maintenance, node } => {
-            let note =
-                format!("Node {node} has reached later drain targets; they are not reset for {maintenance}.");
+            let note = format!(
+                "The drain of node {node} is already further along than the drain plan of maintenance \
+                 {maintenance}. The drain continues, and does not return to an earlier step."
+            );
             let content = EventContent::warning("FastForwarded", "Drain", note);
             (vec![maintenance], content)
         }
@@ -75,7 +77,7 @@ pub(super) fn content_of(event: &MaintenanceEvent) -> (Vec<&str>, EventContent) 
             (vec![maintenance], content)
         }
         MaintenanceEvent::Completed { maintenance } => {
-            let note = "Nodes are released and requests withdrawn.";
+            let note = "The maintenance has released its nodes and withdrawn its eviction requests.";
             let content = EventContent::normal("Completed", "Complete", note);
             (vec![maintenance], content)
         }
@@ -91,11 +93,12 @@ pub(super) fn fight(node: &Node, maintenances: &str) -> EventContent {
         .max_by_key(|entry| entry.time.as_ref().map(|time| time.0))
         .and_then(|entry| entry.manager.as_deref());
     let by = last
-        .map(|name| format!(" Somebody else who wrote it last: {name}."))
+        .map(|name| format!(" The last other client that changed the node is {name}."))
         .unwrap_or_default();
     let text = format!(
-        "Somebody undoes again and again what maintenance {maintenances} does to the node: its cordon, its taint or its \
-         annotation. It is restored after pauses of up to a minute, and its pods are not asked to leave meanwhile.{by}"
+        "Another client keeps removing the cordon, taint or annotation that maintenance {maintenances} \
+         puts on the node. Drydock restores them with a backoff of up to a minute, and requests no \
+         evictions on the node meanwhile.{by}"
     );
     EventContent::warning("CordonFight", "Cordon", text)
 }

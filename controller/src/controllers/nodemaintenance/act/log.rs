@@ -26,7 +26,7 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
         }
         NodeAction::Release { was_unschedulable } => {
             let message = if *was_unschedulable {
-                "The node stays cordoned, as it was before."
+                "The node stays cordoned, because it was cordoned before the maintenance began."
             } else {
                 "The node is uncordoned."
             };

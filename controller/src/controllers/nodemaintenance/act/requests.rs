@@ -293,7 +293,7 @@ fn refusal(error: &Error) -> Option<(&'static str, String)> {
     };
     Some((
         reason.as_str(),
-        format!("The eviction request was refused: {error}"),
+        format!("The eviction request was rejected: {error}"),
     ))
 }
 

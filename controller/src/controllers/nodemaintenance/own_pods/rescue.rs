@@ -93,8 +93,10 @@ async fn round(context: &Context, host: &Client, lookup: &Lookup, rescued: &Resc
             Err(error) => {
                 tracing::warn!(pod = pod.name_any(), %error, "cannot {action} for a pod of Drydock");
                 delay = MAX_AGE;
-                let note =
-                    format!("Cannot {action}: {error}. Free its node: kubectl drydock release NODE --force");
+                let note = format!(
+                    "Cannot {action}: {error}. To take a node out of maintenance for this pod, run: \
+                     kubectl drydock release NODE --force"
+                );
                 EventContent::warning("RecoveryFailed", "Recover", note)
             }
         };

@@ -146,7 +146,8 @@ fn of_protected(protected: Protected<'_>, since: Timestamp) -> Cause<'_> {
         Protected::GroupUnknown(cause) => (since, Reason::PodGroup.as_str(), cause.into()),
         Protected::GroupMember { group, member } => {
             let message = format!(
-                "PodGroup {group} can only be disrupted together, and the options of the drain keep its pod {member}."
+                "PodGroup {group} can only be disrupted together, and the drain's options do not allow \
+                 the eviction of its pod {member}."
             );
             (since, Reason::PodGroup.as_str(), message.into())
         }
@@ -158,7 +159,8 @@ fn of_forbidden_cancellation(pod: Pod<'_>) -> Option<Cause<'static>> {
     let request = pod
         .request
         .filter(|request| pod.is_requested() && request.is_cancellation_forbidden)?;
-    let message = "The eviction cannot be canceled: a hook's Job runs, or an interceptor forbids it. The maintenance ends when that is over, or the pod is gone.";
+    let message = "The eviction cannot be canceled: a hook's Job is running, or an interceptor forbids cancellation. \
+     The maintenance ends when the eviction can be canceled, or when the pod is gone.";
     Some((
         request.created,
         Reason::CancellationForbidden.as_str(),
@@ -171,7 +173,9 @@ fn of_own_pod(fate: &Fate, since: Timestamp) -> Option<Cause<'static>> {
     let (reason, message) = match fate {
         Fate::Stay(cause) => (
             OWN_POD,
-            format!("Drydock needs this pod, and {cause}. It stays, with the node's DaemonSet pods."),
+            format!(
+                "Drydock needs this pod, and {cause}. The drain evicts neither this pod nor the node's DaemonSet pods."
+            ),
         ),
         Fate::Wait(Some(replica)) => (
             OWN_POD_WAITING,
@@ -231,15 +235,16 @@ pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blo
             Withheld::Restored => (
                 RESTORED,
                 format!(
-                    "The maintenance was restored from a backup, and node {node} does not have its record. Complete it, or \
-                 confirm it: kubectl annotate nodemaintenance {name} {RESTORED_ANNOTATION}-"
+                    "The maintenance was restored from a backup, and node {node} has no record of it. \
+                     Complete the maintenance, or confirm that it should continue: kubectl annotate \
+                     nodemaintenance {name} {RESTORED_ANNOTATION}-"
                 ),
             ),
             Withheld::Released => (
                 RELEASED,
                 format!(
-                    "Node {node} was released by force. Complete the maintenance, or let it take the node again: \
-                 kubectl annotate node {node} {RELEASED_ANNOTATION}-"
+                    "Node {node} was released by force. Complete the maintenance, or put the node under \
+                     maintenance again: kubectl annotate node {node} {RELEASED_ANNOTATION}-"
                 ),
             ),
         };
@@ -264,7 +269,7 @@ pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blo
 /// Why a targeted pod is not evicted; `None` when nothing is known to block it.
 fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Option<Cause<'a>> {
     if state.is_unstoppable(&pod) {
-        let message = Cow::Borrowed("Only the kubelet of its node can end a static pod.");
+        let message = Cow::Borrowed("This is a static pod, which only the kubelet of its node can stop.");
         // Without a request, its namespace is being deleted.
         let since = pod
             .request
@@ -277,7 +282,9 @@ fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Opti
     let found = pod.request.and_then(|request| of_request(pod, request, timer));
     let refused = || state.refused.get(&pod.uid).map(of_obstacle);
     let terminating = || {
-        let message = Cow::Borrowed("Its namespace is being deleted, and it is deleted with it.");
+        let message = Cow::Borrowed(
+            "The pod's namespace is being deleted. The drain waits until Kubernetes deletes the pod too.",
+        );
         pod.namespace_deleted
             .map(|since| (since, Reason::NamespaceTerminating.as_str(), message))
     };
@@ -289,14 +296,14 @@ fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Opt
     if let Some(deletion) = &request.deletion {
         let is_late = timer.has_passed(deletion.since, LONGEST_DELETION);
         let message = format!(
-            "The eviction request is being deleted and held by finalizers: {}.",
+            "The deletion of the pod's eviction request is blocked by finalizers: {}.",
             deletion.finalizers.join(", ")
         );
         return is_late.then_some((deletion.since, OBSTRUCTED, Cow::Owned(message)));
     }
     if let Some(other) = &request.other_pod {
         let message = format!(
-            "The eviction request has the UID of pod {} and names pod {other}.",
+            "The eviction request has the UID of pod {}, but the name of pod {other}.",
             pod.name
         );
         let since = request.ended.unwrap_or(request.created);
@@ -308,7 +315,7 @@ fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Opt
         (_, Some(obstacle)) => Some(of_obstacle(obstacle)),
         (RequestState::Evicted, None) => {
             let since = request.ended?;
-            let message = Cow::Borrowed("The eviction request is finished, and its pod is still there.");
+            let message = Cow::Borrowed("The eviction request is finished, but its pod is still there.");
             timer
                 .has_passed(since, LONGEST_DELETION)
                 .then_some((since, OBSTRUCTED, message))

@@ -108,7 +108,8 @@ fn ended_waits(
         let before = node.resumed_entry();
         if node.stalled_since().is_some() && reached > before && remaining.has_targets_at(before) {
             let note = format!(
-                "The current entry makes no progress on node {name}; later Default entries start too."
+                "The drain plan's current step makes no progress on node {name}, so its later steps for \
+                 pods of type Default start early."
             );
             ended.push(("EntryTimedOut", note));
         }

@@ -67,7 +67,7 @@ fn fate<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) 
         && !pod.is_requested();
     if came_back && !precedes_cordon(node, pod) && !matches!(fate, Fate::Stay(_)) {
         return Some(Fate::Stay(
-            "it was scheduled here in spite of the cordon, and would be again".to_owned(),
+            "it was scheduled to this node despite the cordon, as its replacement would be".to_owned(),
         ));
     }
     Some(fate)

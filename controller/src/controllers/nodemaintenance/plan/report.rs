@@ -196,7 +196,7 @@ fn summarize(
             &settling_message()
         } else if nodes.iter().all(|one| one.remaining.is_empty()) {
             if nodes.iter().all(|one| one.node.is_unschedulable) {
-                "No targeted pods are known on the selected nodes."
+                "The controller sees no pods to evict on the selected nodes."
             } else {
                 "Selected nodes are not cordoned."
             }
@@ -206,7 +206,7 @@ fn summarize(
         {
             "Waiting for volumes to detach."
         } else {
-            "Targeted pods are left on selected nodes."
+            "Pods that the drain must remove are still on the selected nodes."
         };
         return ("False", "Draining", message.to_owned());
     }

@@ -205,7 +205,8 @@ fn choose<'a>(
         let is_full =
             entries.len() + admission.starts.len() >= MAX_LISTED_NODES || bytes > MAX_WORKLOAD_BYTES;
         if is_full && member.entry.is_none() {
-            let message = "The status has no room for another node. Retry or skip failed nodes.";
+            let message =
+                "The rollout's status is too large to list another node. Retry or skip failed nodes.";
             admission.obstacle = Some((BlockedReason::NodeFailed, message.into()));
             break;
         }
@@ -244,7 +245,8 @@ fn choose<'a>(
     }
     if let Some(name) = queue.held_back.filter(|_| admission.starts.is_empty()) {
         let message = format!(
-            "Node {name} waits for another drain, which uses up the PDBs or hook groups of two of its stateful workloads."
+            "Node {name} waits for another drain. That drain uses all the disruptions that PDBs or hook \
+             groups allow for two of this node's stateful workloads."
         );
         admission
             .obstacle
@@ -294,7 +296,9 @@ fn check(
     if matches!(until(rollout), Some(Until::Deleted | Until::Drained))
         && let Some(cause) = pass.index.pinned(name)
     {
-        let message = format!("Node {name} stays: {cause}. Move the store, or skip the node.");
+        let message = format!(
+            "The rollout does not drain node {name}: {cause}. Move Drydock's store, or skip the node."
+        );
         return obstacle(
             BlockedReason::OwnStore,
             Explanation::of_cause(Cause::OnlyStoreCopy, message),
@@ -302,8 +306,9 @@ fn check(
     }
     if rollout.spec.action.reboot.is_some() && !can_reboot(pass, node) {
         pass.poll(POLL);
-        let message =
-            format!("Node {name} has no ready node agent that reboots. Set nodeAgent.reboot.enabled.");
+        let message = format!(
+            "Node {name} has no ready node agent that can reboot it. Set the chart value nodeAgent.reboot.enabled."
+        );
         return obstacle(BlockedReason::NoAgent, message.into());
     }
     if let Some(cause) = reboots::blocker(node).filter(|_| rollout.spec.action.reboot.is_some()) {

@@ -366,7 +366,7 @@ fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
 
 fn ended_early(attempt: &Attempt<'_>) -> Step {
     let name = &attempt.entry.maintenance;
-    let message = format!("Maintenance {name} was ended before the action.");
+    let message = format!("Maintenance {name} was ended before the rollout's action began on the node.");
     attempt.abort(&NodeReason::MaintenanceEnded, &message)
 }
 

@@ -212,7 +212,10 @@ impl<'a> Attempt<'a> {
         };
         name_of(earlier).clone_into(&mut step.entry.maintenance);
         uid_of(earlier).clone_into(&mut step.entry.maintenance_uid);
-        let message = format!("The retry did not reach the action, so the node stays cordoned. {message}");
+        let message = format!(
+            "The retry ended before the rollout's action began, so the node stays cordoned after its earlier \
+         failure. {message}"
+        );
         step.because(NodeReason::ActionFailed.as_str(), message)
     }
 

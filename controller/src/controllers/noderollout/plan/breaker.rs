@@ -105,7 +105,7 @@ impl<'a> BreakerState<'a> {
             if !is_repeated && earlier.len() >= usize::try_from(most).unwrap_or_default() {
                 let (name, period) = (&start.name, self.spec.per_seconds.unwrap_or(Breaker::PER_SECONDS));
                 self.trip(&format!(
-                    "node {name} would exceed maxStarts, which is {most} in {period} s"
+                    "starting node {name} would exceed maxStarts, which is {most} in {period} s"
                 ));
                 break;
             }

@@ -63,7 +63,9 @@ impl Quorum<'_> {
         }
         let (pass, name) = (self.pass, name_of(node));
         let unavailable = |other: &str, cause: &str| {
-            let message = format!("One control-plane node goes at a time. Unavailable: {other} ({cause}).");
+            let message = format!(
+                "Only one control-plane node may be unavailable at a time. Unavailable: {other} ({cause})."
+            );
             Err(Unmet::because(BlockedReason::Limit, message))
         };
         let mut others = pass.index.cluster.nodes.clone();
@@ -153,7 +155,7 @@ impl Quorum<'_> {
         let missing = size - here.len() - others.len();
         down.extend((missing > 0).then(|| format!("{missing} without a pod")));
         let cause = if down.is_empty() {
-            "The node has too many of them.".to_owned()
+            "Too many of the members run on this node.".to_owned()
         } else {
             format!("Unavailable: {}.", first_names(down))
         };

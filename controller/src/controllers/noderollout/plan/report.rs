@@ -55,17 +55,17 @@ impl Report<'_> {
         let (reason, message) = if is_deleting(rollout) {
             (
                 "Deleting",
-                "The rollout is deleted once its started nodes have ended.",
+                "The rollout will be deleted when the nodes in progress have finished.",
             )
         } else if rollout.spec.trigger.is_some() {
             (
                 "Continuous",
-                "The rollout takes each node whose trigger becomes true.",
+                "The rollout keeps running, and processes each node whose trigger becomes true.",
             )
         } else if is_continuous {
             (
                 "Continuous",
-                "The rollout takes each node that comes to match its selector.",
+                "The rollout keeps running, and processes each node that matches its selector, now or later.",
             )
         } else if has_finished_all && !is_restored(rollout) {
             (CLEANING_UP, "All nodes are finished.")
@@ -90,7 +90,8 @@ impl Report<'_> {
         let blocked = if is_restored(rollout) {
             let name = name_of(rollout);
             let message = format!(
-                "The rollout was restored from a backup. Delete it, or confirm it: kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
+                "The rollout was restored from a backup. Delete it, or confirm that it should continue: \
+                 kubectl annotate noderollout {name} {RESTORED_ANNOTATION}-"
             );
             Some((BlockedReason::Restored.to_string(), message.into()))
         } else if let Some(breaker) = self.status.breaker.as_ref().filter(|one| one.trip_time.is_some()) {
@@ -98,7 +99,7 @@ impl Report<'_> {
         } else if let Some(message) = read_failure {
             Some((BlockedReason::ReadFailed.to_string(), message.into()))
         } else if counts.total == 0 && !is_continuous {
-            let message = "No node that is older than the rollout matches its selector.";
+            let message = "The selector matches no node that existed when the rollout was created.";
             Some((BlockedReason::NoNodeSelected.to_string(), message.into()))
         } else if let Some(entry) = self.status.nodes.iter().find(|entry| is_blocked(entry)) {
             Some((entry.reason.clone(), explanation_of(entry)))

@@ -119,7 +119,10 @@ fn not_ready(
         .unwrap_or(Timeouts::RETURN_SECONDS);
     if attempt.is_overdue(seconds) {
         confirm::pods(attempt.pass, subject(&attempt.entry))?;
-        let message = format!("The return took more than {seconds} s. {}", explanation.message);
+        let message = format!(
+            "The node's return to service took more than {seconds} s. {}",
+            explanation.message
+        );
         return Ok(attempt.fail(&NodeReason::ReturnTimeout, &message));
     }
     let mut step = attempt.wait(reason, explanation);
@@ -144,7 +147,7 @@ pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) ->
 fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
     let (pass, name) = (attempt.pass, name_of(node));
     if !attempt.is_released() {
-        let message = "Waiting for the maintenance to return the node.";
+        let message = "Waiting for the maintenance to return the node to service.";
         return Err(Unmet::because(NodeReason::Returning, message));
     }
     if !is_node_ready(node) {
@@ -256,7 +259,7 @@ fn workloads(attempt: &Attempt<'_>) -> Check {
         }
         let (namespace, kind, name) = parts(workload);
         let message = format!(
-            "{kind} {namespace}/{name} has fewer ready pods than the {} before.",
+            "{kind} {namespace}/{name} has fewer ready pods than the {} that it had before the drain.",
             workload.ready
         );
         return Err(Unmet::because(NodeReason::WorkloadNotReady, message));

@@ -314,12 +314,12 @@ impl<'a> Round<'a> {
         let (reason, message, changes_at) = match obstacle {
             Obstacle::Order(first) => (
                 Some(Reason::HookSlot),
-                format!("This pod goes last, after {}.", first.name),
+                format!("This pod is evicted last, after {}.", first.name),
                 Some(first.request.moves_until),
             ),
             Obstacle::Gathering(until) => (
                 None,
-                "This pod goes last. Waiting for other requests.".to_owned(),
+                "This pod is evicted last. Waiting to see whether other pods of its group are to be evicted too.".to_owned(),
                 Some(until),
             ),
             Obstacle::Work(Stay { cause, next }) => (cause.reason(), cause.to_string(), Some(next)),

@@ -104,7 +104,8 @@ impl<'a> Round<'a> {
             self.wait(
                 member,
                 None,
-                "Ending the action of an earlier request.".to_owned(),
+                "Waiting for the hook to end the action that it began for an earlier eviction request."
+                    .to_owned(),
                 None,
             );
         }
@@ -131,7 +132,10 @@ impl<'a> Round<'a> {
             }
             EvictionState::Leaving | EvictionState::Gone => {
                 if !has_passed(&slot) {
-                    self.give_up(&mut slot, "The pod leaves without the hook.");
+                    self.give_up(
+                        &mut slot,
+                        "The pod is being removed before the hook has succeeded.",
+                    );
                 }
                 if matches!(state, EvictionState::Gone) && slot.phase != Phase::Replacing {
                     self.await_replacement(&mut slot);

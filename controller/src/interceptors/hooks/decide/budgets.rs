@@ -80,8 +80,7 @@ impl Round<'_> {
             return None;
         }
         if member.request.awaits_drain && acts(&self.view.hook.spec) {
-            let message =
-                "The hook starts when the node is drained. A DaemonSet's pod is not evicted before.";
+            let message = "The hook starts when the node is being drained, since a DaemonSet's pod is evicted only then.";
             return Some((Reason::DaemonSetPod, message.to_owned()));
         }
         match member.budgets.as_slice() {
@@ -110,7 +109,7 @@ fn closed(budget: &Budget, claimed: usize) -> Option<(Reason, String)> {
         None if allowed > claimed => return None,
         None if allowed > 0 => (
             Reason::Budget,
-            " Pods whose hooks have started will use those that it allows now.".to_owned(),
+            " The disruptions that it allows now are reserved for pods whose hooks have started.".to_owned(),
         ),
         None => (Reason::Budget, String::new()),
     };

@@ -50,7 +50,10 @@ impl Reconciler {
                 tickets().for_each(|ticket| ticket.resume());
                 return Written::Yes;
             }
-            Ok(_) => ("admission reverts the change".to_owned(), Rejection::Policy),
+            Ok(_) => (
+                "an admission webhook or policy reverts the change".to_owned(),
+                Rejection::Policy,
+            ),
             Err(error) if error.is_conflict() || error.is_not_found() => return Written::Outdated,
             Err(error) if lacks_permission(&error) => (error.to_string(), Rejection::Permission),
             Err(error) if is_permanent(&error) => (error.to_string(), Rejection::Policy),

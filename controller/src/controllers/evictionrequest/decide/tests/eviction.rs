@@ -104,7 +104,7 @@ fn deleted_pod_is_held_by_its_finalizers_or_its_node() {
         held(deleted(&["a/b", "c"])),
         Some((
             Reason::Finalizers,
-            "The pod is deleted and held by its finalizers: a/b, c.".to_owned(),
+            "The pod's deletion is blocked by its finalizers: a/b, c.".to_owned(),
             ago(60)
         ))
     );

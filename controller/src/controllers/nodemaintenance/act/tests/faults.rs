@@ -263,7 +263,7 @@ fn fight_names_who_wrote_the_node_last() {
     let event = announcements::fight(&node, "m");
     assert_eq!(event.reason, "CordonFight");
     assert!(
-        event.note.ends_with("wrote it last: autoscaler."),
+        event.note.ends_with("changed the node is autoscaler."),
         "{}",
         event.note
     );

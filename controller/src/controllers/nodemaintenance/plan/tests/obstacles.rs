@@ -141,7 +141,7 @@ fn request_with_the_name_of_another_pod_is_named_and_replaced_when_it_ends() {
     assert_eq!(reason, "RequestObstructed");
     assert_eq!(
         message,
-        "The eviction request has the UID of pod pod-1 and names pod other."
+        "The eviction request has the UID of pod pod-1, but the name of pod other."
     );
     cluster.state.requests.insert(
         "uid-1".to_owned(),
@@ -175,7 +175,7 @@ fn request_held_by_a_finalizer_is_named_after_a_minute() {
     let (reason, message) = blocker(&cluster).unwrap();
     assert_eq!(reason, "RequestObstructed");
     assert!(
-        message.ends_with("held by finalizers: a.example.com/hold."),
+        message.ends_with("blocked by finalizers: a.example.com/hold."),
         "{message}"
     );
     assert_eq!(cluster.execute().next, None);
@@ -219,7 +219,7 @@ fn refused_requests_are_named_and_told_once() {
     let obstacle = Obstacle {
         since: now(),
         reason: "RequestRefused".to_owned(),
-        message: "The eviction request was refused: no (403)".to_owned(),
+        message: "The eviction request was rejected: no (403)".to_owned(),
     };
     cluster.state.refused.insert("uid-1".to_owned(), obstacle);
     cluster.execute();

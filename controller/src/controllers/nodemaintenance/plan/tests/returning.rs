@@ -98,7 +98,7 @@ fn controller_that_comes_back_is_evicted_with_a_growing_pause_and_named() {
                  its eviction is requested again at 1970-01-12T13:47:44Z";
     assert_eq!(
         scenario.message(),
-        format!("Targeted pods are left on selected nodes. {named}.")
+        format!("Pods that the drain must remove are still on the selected nodes. {named}.")
     );
     assert!(scenario.cluster.events.iter().any(
         |event| matches!(event, MaintenanceEvent::ComesBack { description, .. } if description == named)

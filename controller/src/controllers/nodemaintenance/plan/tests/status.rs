@@ -209,7 +209,7 @@ fn tolerant_daemon_set_pods_are_left_alone_and_named() {
     assert_eq!(condition.status, "False");
     assert_eq!(
         condition.message,
-        format!("Targeted pods are left on selected nodes. Left alone: {left_alone}.")
+        format!("Pods that the drain must remove are still on the selected nodes. Left alone: {left_alone}.")
     );
     cluster.leave(node, 1);
     cluster.settle();

@@ -118,7 +118,7 @@ fn the_next_node_waits_for_the_pods_that_were_ready() {
     );
     assert_eq!(
         world.entry("n1").message,
-        "StatefulSet shop/web has fewer ready pods than the 2 before."
+        "StatefulSet shop/web has fewer ready pods than the 2 that it had before the drain."
     );
     world.put_pod("web-0", "StatefulSet", "n1", false);
     assert_eq!(world.settle().state(), "n1=Verifying/WorkloadNotReady");

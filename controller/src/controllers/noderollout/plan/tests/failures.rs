@@ -81,7 +81,7 @@ fn a_failed_verification_cordons_the_node_again() {
     assert_eq!(world.complete("n1").pass(901).state(), "n1=Failed/ReturnTimeout");
     assert_eq!(
         world.entry("n1").message,
-        "The return took more than 900 s. Node n1 is not ready."
+        "The node's return to service took more than 900 s. Node n1 is not ready."
     );
     assert_eq!(
         world.maintenances[&world.created[1]].spec.stage.as_str(),

@@ -172,7 +172,7 @@ fn one_control_plane_node_goes_at_a_time_also_counting_those_outside_the_pool() 
     world.set_ready("n4", false);
     assert_eq!(
         world.complete("n1").complete("n2").blocked(),
-        "Limit: One control-plane node goes at a time. Unavailable: n4 (not ready)."
+        "Limit: Only one control-plane node may be unavailable at a time. Unavailable: n4 (not ready)."
     );
 }
 
@@ -192,7 +192,7 @@ fn the_node_of_a_pinned_store_is_neither_deleted_nor_retired() {
         run_server(&mut world, "n1");
         let blocked = world.settle().blocked();
         assert!(
-            blocked.starts_with("OwnStore: Node n1 stays: Drydock's pod server"),
+            blocked.starts_with("OwnStore: The rollout does not drain node n1: Drydock's pod server"),
             "{blocked}"
         );
         assert_eq!(world.blocked_by(), "OnlyStoreCopy");
