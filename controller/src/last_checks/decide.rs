@@ -235,7 +235,9 @@ impl fmt::Display for Cause {
                 f,
                 "The pod is the last ready replica again. Waiting for a replacement to become ready, until {until:.0} at most."
             ),
-            Self::UnconfirmedFailure(interceptor) => write!(f, "The wait of {interceptor} has timed out."),
+            Self::UnconfirmedFailure(interceptor) => {
+                write!(f, "The eviction's wait for {interceptor} has timed out.")
+            }
             Self::LeavesLast(stay) => stay.fmt(f),
             Self::Claim(claim) => write!(f, "The eviction must wait: {claim}."),
             Self::RollingUpdate => f.write_str(

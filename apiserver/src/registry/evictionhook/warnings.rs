@@ -13,8 +13,8 @@ pub(super) fn warnings(spec: &EvictionHookSpec) -> Vec<String> {
         }
     } else if spec.timeout_seconds >= Some(Timeouts::DRAIN_SECONDS) {
         warnings.push(format!(
-            "spec.timeoutSeconds: a NodeRollout fails the node before this timeout, unless its spec.timeouts.drainSeconds \
-             is raised from the default of {}",
+            "spec.timeoutSeconds: by default, a NodeRollout marks a node as failed when its drain takes \
+             more than {} s, before this hook times out. Raise the rollout's spec.timeouts.drainSeconds",
             Timeouts::DRAIN_SECONDS
         ));
     }

@@ -256,7 +256,10 @@ impl Actor {
                 ),
                 Some(Ok(Answer::Done)) => (Progress::Succeeded, None),
                 Some(Ok(Answer::AskAgain(status, delay))) => (
-                    Progress::Running(format!("The last status was {}.", status.as_u16())),
+                    Progress::Running(format!(
+                        "The pod's last response had the HTTP status {}.",
+                        status.as_u16()
+                    )),
                     Some(delay),
                 ),
                 Some(Ok(Answer::Rejected(status))) => (failed(format!("status {}", status.as_u16())), None),

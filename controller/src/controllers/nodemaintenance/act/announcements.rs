@@ -26,7 +26,9 @@ pub(super) fn content_of(event: &MaintenanceEvent) -> (Vec<&str>, EventContent) 
             (maintenances.iter().map(String::as_str).collect(), content)
         }
         MaintenanceEvent::StaticPods { maintenance, count } => {
-            let note = format!("blocked: static pod ({count} on drained nodes)");
+            let note = format!(
+                "Static pods remain on the drained nodes ({count} in total), because only the kubelet can stop them."
+            );
             let content = EventContent::warning("StaticPods", "Drain", note);
             (vec![maintenance], content)
         }

@@ -212,7 +212,9 @@ fn summarize(
     }
     let static_pods: usize = nodes.iter().map(|one| one.remaining.static_pods).sum();
     let message = if static_pods > 0 {
-        format!("All pods are gone except {static_pods}, blocked: static pod.")
+        format!(
+            "All targeted pods are gone, except static pods ({static_pods} in total), which only the kubelet can stop."
+        )
     } else {
         "All targeted pods are gone from all selected nodes.".to_owned()
     };

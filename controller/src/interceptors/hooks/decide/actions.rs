@@ -171,7 +171,7 @@ impl<'a> Round<'a> {
                 self.wait(
                     member,
                     None,
-                    format!("{message} Waiting for its pod to terminate."),
+                    format!("{message} Waiting for the Job's pod to terminate."),
                     None,
                 );
             }

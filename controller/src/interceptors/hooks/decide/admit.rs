@@ -325,7 +325,7 @@ impl<'a> Round<'a> {
             Obstacle::Work(Stay { cause, next }) => (cause.reason(), cause.to_string(), Some(next)),
             Obstacle::Slot(cause, _) => (
                 Some(Reason::HookSlot),
-                format!("Waiting for a slot: {cause}."),
+                format!("Waiting for a slot in the hook's group: {cause}."),
                 None,
             ),
             Obstacle::Budget(reason, message) => (Some(reason), message, None),
