@@ -26,10 +26,18 @@ const MARK: &str = "... ";
 const HANGING: &str = "  ";
 /// What a table and its headings say that workloads do.
 const OUTCOMES: [(Outcome, &str, &str); 4] = [
-    (Outcome::Blocks, "block a drain", "Block the upgrade"),
-    (Outcome::MayBlock, "may block a drain", "May block the upgrade"),
-    (Outcome::Down, "go down", "Go down"),
-    (Outcome::MayGoDown, "may go down", "May go down"),
+    (
+        Outcome::Blocks,
+        "block a drain",
+        "Workloads that block the upgrade",
+    ),
+    (
+        Outcome::MayBlock,
+        "may block a drain",
+        "Workloads that may block the upgrade",
+    ),
+    (Outcome::Down, "go down", "Workloads that go down"),
+    (Outcome::MayGoDown, "may go down", "Workloads that may go down"),
 ];
 
 /// Whether a workload has an outcome without Drydock, and whether with it.
@@ -201,11 +209,14 @@ impl Forecast {
             sections.extend(OUTCOMES.map(|(outcome, _, title)| self.prevented(title, outcome, detail)));
         }
         if detail == Detail::Wide {
-            sections.push(others("Hidden by a worse outcome", |workload, one| {
-                let is_worst = [workload.kubectl_drain, workload.drydock].contains(&one.outcome);
-                !(is_worst || one.outcome == Outcome::Unharmed || one.is_accepted)
-            }));
-            sections.push(others("Accepted", |_, one| one.is_accepted));
+            sections.push(others(
+                "Other findings of workloads that have a worse outcome above",
+                |workload, one| {
+                    let is_worst = [workload.kubectl_drain, workload.drydock].contains(&one.outcome);
+                    !(is_worst || one.outcome == Outcome::Unharmed || one.is_accepted)
+                },
+            ));
+            sections.push(others("Accepted findings", |_, one| one.is_accepted));
             sections.push(others("Notes on drains by Drydock", |_, one| {
                 one.with == Drainer::Drydock && one.outcome == Outcome::Unharmed && !one.is_warning
             }));
@@ -229,7 +240,10 @@ impl Forecast {
         let upgrade = &self.upgrade;
         let spares = match upgrade.spare_nodes {
             0 => String::new(),
-            count => format!(", each replaced, with {}", counted(count, "spare node")),
+            count => format!(
+                ", each node replaced by a new one, with {}",
+                counted(count, "spare node")
+            ),
         };
         let installation = if detail == Detail::Rollout {
             String::new()
@@ -244,9 +258,13 @@ impl Forecast {
             .map_or("one node".to_owned(), |nodes| format!("up to {nodes} nodes"));
         if self.lacks_nodes() {
             // Only the nodes that pods name are known, and none can be copied as a spare.
-            return format!("{workloads} on {nodes}, {at_once} at a time.{installation}");
+            return format!(
+                "Simulated an upgrade for {workloads} on {nodes}, {at_once} at a time.{installation}"
+            );
         }
-        format!("{nodes} and {workloads}, {at_once} at a time{spares}.{installation}")
+        format!(
+            "Simulated an upgrade of {nodes} with {workloads}, {at_once} at a time{spares}.{installation}"
+        )
     }
 
     fn lacks_nodes(&self) -> bool {
@@ -321,7 +339,7 @@ impl Forecast {
         );
         if let Some(kinds) = self.absent_kinds.as_ref().filter(|kinds| !kinds.is_empty()) {
             lines.push(format!(
-                "Assumed: the cluster has none of the kinds that the dump lacks: {}.",
+                "The dump lacks these kinds, so check assumes that the cluster has none: {}.",
                 kinds.join(", ")
             ));
         }
@@ -329,7 +347,7 @@ impl Forecast {
             lines.push(format!("not checked: {}", self.not_checked));
         }
         if self.lacks_nodes() {
-            lines.push("Assumed: every replacement finds room on another node.".to_owned());
+            lines.push("check assumes that every replacement pod finds room on another node.".to_owned());
         }
         lines
     }
@@ -375,7 +393,7 @@ fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
     let surge = members
         .iter()
         .all(is_surged)
-        .then_some("Drydock starts a replacement first.");
+        .then_some("Drydock prevents this: it starts a replacement pod before the eviction.");
     surge
         .into_iter()
         .chain(members.iter().any(is_closed).then_some(NEVER_BEGUN))
@@ -410,7 +428,7 @@ fn section(title: String, outcome: Outcome, members: Vec<Member<'_>>, detail: De
         let rest = groups.split_off(MOST_CAUSES).len();
         groups.push(Group {
             cause: counted(rest, "more cause"),
-            names: "kubectl drydock check -o wide lists all".to_owned(),
+            names: "kubectl drydock check -o wide lists all causes".to_owned(),
             remedy: None,
             details: Vec::new(),
         });
@@ -454,7 +472,10 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
         && names.len() > MOST_ROUTINE
         && members.iter().all(|(_, one)| one.outcome == Outcome::MayBlock);
     let group = Group {
-        cause: format!("{cause} ({})", names.len()),
+        cause: match names.len() {
+            1 => cause.to_owned(),
+            count => format!("{cause} ({count} workloads)"),
+        },
         names: match (is_routine, has_pdbs) {
             (true, _) => {
                 let namespaces: BTreeSet<String> = workloads

@@ -107,7 +107,7 @@ impl Checked {
             lines.extend(wrap(COSTS, columns));
         }
         lines.extend(self.unread.iter().map(|unread| format!("not checked: {unread}")));
-        lines.extend(wrap(&format!("cannot be predicted: {UNKNOWN}"), columns));
+        lines.extend(wrap(&format!("preflight cannot predict: {UNKNOWN}"), columns));
         lines.push(self.summary());
         lines.join("\n") + "\n"
     }
@@ -170,7 +170,7 @@ impl Checked {
             .collect();
         if merged.len() > MOST_WARNINGS {
             lines.push(format!(
-                "Warning: {}; preflight shows all.",
+                "Warning: {}; kubectl drydock preflight shows all findings.",
                 counted(merged.len() - MOST_WARNINGS, "more finding")
             ));
         }

@@ -87,7 +87,7 @@ impl fmt::Display for Check {
 
 /// A word that names no [`Check`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("there is no check named {0:?}; check -o wide names that of each finding")]
+#[error("there is no check named {0:?}; check -o wide shows the name of each finding's check")]
 pub struct UnknownCheck(String);
 
 impl FromStr for Check {

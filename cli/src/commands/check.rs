@@ -86,7 +86,7 @@ fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
         .filter(|ignore| !forecast.upgrade.needs(ignore))
     {
         note(&format!(
-            "Warning: --ignore {ignore} matches no finding. A workload is NAMESPACE/NAME; -o wide lists all."
+            "Warning: --ignore {ignore} matches no finding. Name a workload as NAMESPACE/NAME; -o wide lists all findings."
         ));
     }
     // A reader that has gone, such as head, does not make the upgrade safe.
@@ -312,7 +312,7 @@ fn require_namespace(facts: &Facts, name: &str) -> Result<(), Error> {
         return Ok(());
     }
     let what = if facts.namespaces.is_empty() {
-        "no pod that can be read is in"
+        "you can read no pod in"
     } else {
         "there is no"
     };
@@ -417,7 +417,7 @@ async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>)
     facts.pods = pods;
     if let Some(name) = chosen.iter().find(|name| !nodes.contains(**name)) {
         let what = if facts.all_nodes.is_empty() {
-            "no pod that can be read runs on"
+            "you can read no pod on"
         } else {
             "there is no"
         };

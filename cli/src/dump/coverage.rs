@@ -106,7 +106,7 @@ fn missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
         return Some("not in the dump".to_owned());
     };
     let missing = unknown.len();
-    (missing * 2 > all).then(|| format!("the dump lacks {missing} of the {all} on which its pods run"))
+    (missing * 2 > all).then(|| format!("the dump lacks {missing} of the {all} nodes on which its pods run"))
 }
 
 /// A node may have been deleted between two lists, but its absence can change the result.
@@ -114,7 +114,7 @@ pub(super) fn few_missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option
     let (unknown, all) = unknown_nodes(objects, pods)?;
     let (first, missing) = (shown(unknown.first()?), unknown.len());
     (missing * 2 <= all).then(|| {
-        format!("the dump lacks {missing} of the {all} nodes on which its pods run, such as {first}. Their room is not counted.")
+        format!("the dump lacks {missing} of the {all} nodes on which its pods run, such as {first}. check does not count the free resources of the missing nodes.")
     })
 }
 
@@ -149,13 +149,16 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
     }
     if missing * 2 > all {
         return Some(format!(
-            "the dump lacks {missing} of the {all} that its workloads and PDBs count"
+            "the dump lacks {missing} of the {all} pods that its workloads and PDBs count"
         ));
     }
     let (name, _) = namespaces
         .iter()
         .find(|(_, own)| own.present == 0 && own.ready.max(own.of_budgets) > FEW)?;
-    Some(format!("the dump lacks all of the namespace {}", shown(name)))
+    Some(format!(
+        "the dump lacks all pods of the namespace {}",
+        shown(name)
+    ))
 }
 
 /// However few pods are missing, those of a PDB that allows no disruption decide the result.
@@ -186,7 +189,7 @@ fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&st
     }
     let (within, name, ..) = missed.into_values().next()?;
     Some(format!(
-        "the dump lacks those of the PDB {}/{}",
+        "the dump lacks the pods of the PDB {}/{}",
         shown(within),
         shown(name)
     ))
@@ -197,5 +200,5 @@ fn missing_statuses(objects: &Objects) -> Option<String> {
     let mut found = objects.get("poddisruptionbudgets")?.values();
     found
         .all(|json| is_manifest(&json.text()))
-        .then(|| "the dump has only their manifests".to_owned())
+        .then(|| "the dump has only their manifests, without a status".to_owned())
 }

@@ -37,7 +37,7 @@ pub(super) enum Fault {
     Incomplete(usize, String),
     #[error("this is a {0} file. Unpack it first")]
     Packed(&'static str),
-    #[error("it is empty. Did the command fail that wrote it?")]
+    #[error("the file is empty. Did the command that wrote it fail?")]
     Empty,
     #[error("line {0}: this is a table. Dump the objects with -o json")]
     Table(usize),

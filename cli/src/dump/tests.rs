@@ -334,7 +334,7 @@ fn a_manifest_installs_nothing() {
 #[test]
 fn a_part_that_cannot_be_read_is_not_skipped() {
     let parts: [(&str, &[u8], &str); 4] = [
-        ("pdb.json", b"", "it is empty"),
+        ("pdb.json", b"", "the file is empty"),
         (
             "pdb.json",
             b"Unable to connect to the server: EOF\n",

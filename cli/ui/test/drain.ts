@@ -77,7 +77,7 @@ async function aDrainAppearsLive() {
   await shows(region("Nodes"), "eu-west-1c 12 nodes");
   await screenshot("idle");
   await region("Next upgrade").getByRole("button", { name: "Check" }).click();
-  await shows(region("Next upgrade"), /workloads that block a drain.*Block the upgrade.*\(PDB postgres\)/);
+  await shows(region("Next upgrade"), /workloads that block a drain.*Workloads that block the upgrade.*\(PDB postgres\)/);
   await screenshot("check");
   await page.reload();
   await sh("kubectl drydock drain worker-a11 worker-a12 --name rack-7 --reason 'Replace a switch' --wait");

@@ -27,7 +27,7 @@ pub struct Ignore {
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidIgnore {
     /// It has the form of a check.
-    #[error("{0}. A workload is NAMESPACE/NAME, and all of a namespace NAMESPACE/*")]
+    #[error("{0}. To name a workload, write NAMESPACE/NAME, or NAMESPACE/* for all workloads of a namespace")]
     Check(#[from] UnknownCheck),
     /// It lacks a part.
     #[error("must be CHECK, NAMESPACE/WORKLOAD or NAMESPACE/WORKLOAD:CHECK")]

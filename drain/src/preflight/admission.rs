@@ -71,12 +71,14 @@ impl<'a> Admission<'a> {
         let mut ranges = self.limits.ranges.get(namespace).into_iter().flatten();
         if let Some(range) = ranges.find(|one| violates(one, pod)) {
             let name = range.metadata.name.as_deref().unwrap_or_default();
-            return Some(format!("the LimitRange {name} rejects its requests or limits"));
+            return Some(format!(
+                "the LimitRange {name} rejects the pod's requests or limits"
+            ));
         }
         let mut quotas = self.limits.quotas.get(namespace).into_iter().flatten();
         let quota = quotas.find(|one| self.exceeds(one, pod, is_surge))?;
         let name = quota.metadata.name.as_deref().unwrap_or_default();
-        Some(format!("the quota {name} allows no further pod"))
+        Some(format!("the ResourceQuota {name} allows no further pod"))
     }
 
     /// Records that the pod is evicted, and that its replacement is rejected.

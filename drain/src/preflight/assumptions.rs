@@ -58,31 +58,32 @@ impl Assumption {
 impl fmt::Display for Assumption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoSpareNode => f.write_str("Assumed: no spare node. If your upgrade or an autoscaler adds one, use --spare-nodes 1."),
-            Self::NodesReturn => f.write_str("Assumed: each node returns with its disks. If nodes are replaced, use --spare-nodes 1."),
+            Self::NoSpareNode => f.write_str("check assumes that no spare node is added. If your upgrade or an autoscaler adds one, use --spare-nodes 1."),
+            Self::NodesReturn => f.write_str("check assumes that each node returns with its disks. If nodes are replaced, use --spare-nodes 1."),
             Self::ReadyBesideOldPod => {
-                f.write_str("Not seen: whether a pod is ready only as leader. If so, its workload goes down briefly.")
+                f.write_str("check cannot tell whether only a leader becomes ready. Such a workload is down while its leader changes.")
             }
             Self::OnlyStarted(workloads) => {
                 let named = workloads.get(..NAMED).unwrap_or(workloads).join(", ");
-                write!(f, "Without a readiness probe, \"up\" means only \"started\": {named}")?;
+                write!(f, "These workloads have no readiness probe, so their pods count as up once they start: {named}")?;
                 match workloads.len().saturating_sub(NAMED) {
                     0 => f.write_str("."),
                     more => write!(f, " and {more} more."),
                 }
             }
-            Self::RoomForSeveralDrains => f.write_str("Assumed: the nodes that are drained at once do not compete for room."),
-            Self::OtherScheduler => f.write_str("Assumed: the pods of other schedulers, which are not simulated, find room."),
-            Self::Devices => f.write_str("Not seen: whether other nodes have free devices for ResourceClaims."),
+            Self::RoomForSeveralDrains => f.write_str("check simulates each drain alone. Nodes that are drained at once may compete for room on the other nodes."),
+            Self::OtherScheduler => f.write_str("check simulates only the default scheduler, and assumes that the pods of other schedulers find room."),
+            Self::Devices => f.write_str("check cannot tell whether other nodes have free devices for ResourceClaims."),
             Self::MarksNeedOwnDrain => {
-                f.write_str("Assumed: Drydock itself drains. Bridged drains wait for a hook, but not for a do-not-evict mark.")
+                f.write_str("check assumes that Drydock itself drains the nodes. Through the eviction bridge, other drainers wait for \
+                    an EvictionHook, but not for a pod with a do-not-evict annotation.")
             }
             Self::Deadline(limit) => {
                 let [wait, limit] = [time_limit::longest_wait(*limit, SignedDuration::ZERO), *limit]
                     .map(|time| times::seconds(time.as_secs().unsigned_abs()));
-                write!(f, "Assumed: a pod's hooks and grace period fit into {wait}, as the upgrade's deadline is {limit}.")
+                write!(f, "The upgrade's deadline is {limit}, so check assumes that a pod's hooks and grace period fit into {wait}.")
             }
-            Self::Webhook(name) => write!(f, "Not seen: what the webhook {name} does with evictions."),
+            Self::Webhook(name) => write!(f, "check cannot tell what the webhook {name} does with evictions."),
         }
     }
 }

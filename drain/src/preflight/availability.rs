@@ -77,7 +77,7 @@ pub(super) fn findings<'a>(cluster: &Cluster<'a>, moves: &[Move<'a>]) -> Vec<(&'
 }
 
 fn no_second_writer(volume: &str) -> String {
-    format!("no surge, since two pods would write to its volume named {volume}")
+    format!("no replacement starts first, since two pods would write to the volume named {volume}")
 }
 
 /// Adds to the finding of a PDB that a surge would open, if only the consent to a second writer is missing.
@@ -91,13 +91,14 @@ pub(super) fn with_opt_in(
         return finding;
     };
     finding.cause = format!("{}, and {}", finding.summary(), no_second_writer(volume));
-    finding.message = format!("{} The pod is not surged: {skip}.", finding.message);
+    finding.message = format!("{} No replacement starts first: {skip}.", finding.message);
     if operators::above(&pod.metadata, &cluster.facts.workloads).is_some() {
         return finding;
     }
     finding.with_remedy(
-        "If two instances may write to it at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
-         Else maxUnavailable: 1 in the PDB lets it go down.",
+        "If two instances may write to the volume at once, annotate the workload with \
+            evictionrequest.coordination.k8s.io/surge=true. Otherwise give the PDB maxUnavailable: 1, remove any \
+            minAvailable, and accept downtime.",
     )
 }
 
@@ -105,17 +106,21 @@ pub(super) fn with_opt_in(
 fn cause(state: &str, last: &Move<'_>) -> String {
     let kind = pods::workload(&last.pod.metadata).map(|(kind, _)| kind);
     let why = match (&last.handover, kind) {
-        (SurgeOutcome::Skipped(Skip::Recreate), _) => "no second instance (strategy Recreate)".to_owned(),
-        (SurgeOutcome::Skipped(Skip::NoSurge(_)), _) => "no second instance (maxSurge 0)".to_owned(),
+        (SurgeOutcome::Skipped(Skip::Recreate), _) => "the strategy Recreate forbids an extra pod".to_owned(),
+        (SurgeOutcome::Skipped(Skip::NoSurge(_)), _) => "maxSurge: 0 forbids an extra pod".to_owned(),
         (SurgeOutcome::Skipped(Skip::ExclusiveClaim(_)), _) => {
-            "no second instance (ReadWriteOnce volume)".to_owned()
+            "an extra pod cannot share the ReadWriteOnce volume".to_owned()
         }
         (SurgeOutcome::Skipped(Skip::SecondWriter(_, volume)), _) => no_second_writer(volume),
-        (SurgeOutcome::Skipped(Skip::ClosedBudget(_)), _) => "its PDB never allows a disruption".to_owned(),
-        (SurgeOutcome::Skipped(Skip::NoNode), _) => "no other node can run it".to_owned(),
+        (SurgeOutcome::Skipped(Skip::ClosedBudget(_)), _) => "the PDB never allows a disruption".to_owned(),
+        (SurgeOutcome::Skipped(Skip::NoNode), _) => "no other node can run a replacement".to_owned(),
         (SurgeOutcome::Skipped(skip), _) => skip.to_string(),
-        (SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..), _) => "no room for a replacement".to_owned(),
-        (_, Some("StatefulSet")) => return format!("a StatefulSet with {state}"),
+        (SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..), _) => {
+            "there is no room for a replacement".to_owned()
+        }
+        (_, Some("StatefulSet")) => {
+            return format!("{state}, and a StatefulSet cannot start a replacement first");
+        }
         (SurgeOutcome::None(why), _) => why.clone(),
         _ => return state.to_owned(),
     };
@@ -130,37 +135,41 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
     Some(match &last.handover {
         SurgeOutcome::WithoutDrydock | SurgeOutcome::Skipped(Skip::ClosedBudget(_)) => return None,
         SurgeOutcome::Skipped(Skip::NoNode) | SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..) => {
-            "Make room for a replacement, on a node and in its quota. If your upgrade adds a node, run check with --spare-nodes 1."
+            "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, run check with --spare-nodes 1."
         }
         SurgeOutcome::Skipped(Skip::Off | Skip::RolloutsOff) => {
-            "Let Drydock surge it: see surge.mode and surge.argoRollouts in the chart."
+            "Let Drydock start a replacement first: see surge.mode and surge.argoRollouts in the chart."
         }
         _ if operators::above(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
-            "Through its operator, run a second replica with a PDB, if it supports that."
+            "If the application supports two replicas, configure its operator to run two, with a PDB."
         }
         SurgeOutcome::Skipped(Skip::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {
-            "If two instances may run at once, annotate it with evictionrequest.coordination.k8s.io/max-surge=1."
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
         }
         SurgeOutcome::Skipped(Skip::NotAnnotated(_) | Skip::OptedOut(_)) => {
-            "If two instances may run at once, annotate it with evictionrequest.coordination.k8s.io/surge=true."
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
         SurgeOutcome::Skipped(Skip::Recreate) if has_exclusive_claim => {
-            "If two instances may share its data, use a ReadWriteMany volume and the strategy RollingUpdate, and opt in to a surge."
+            "If two instances may share the data, use a ReadWriteMany volume and the strategy RollingUpdate, and \
+                annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
         SurgeOutcome::Skipped(Skip::Recreate) => {
             "If two instances may run at once, use the strategy RollingUpdate."
         }
         SurgeOutcome::Skipped(Skip::SecondWriter(..)) => {
-            "If two instances may write to it at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
+            "If two instances may write to the volume at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
-        SurgeOutcome::Skipped(Skip::Pinned) => "Let its pods run on other nodes too.",
+        SurgeOutcome::Skipped(Skip::Pinned) => "Let the workload's pods run on other nodes too.",
         SurgeOutcome::Skipped(Skip::ExclusiveClaim(_)) => {
-            "If two instances may share its data, use a ReadWriteMany volume, and opt in to a surge."
+            "If two instances may share the data, use a ReadWriteMany volume, and annotate the workload with \
+                evictionrequest.coordination.k8s.io/surge=true."
         }
         // With a second PDB, the eviction API would reject its pods.
-        _ if !is_alone && last.budget.is_some() => "Use maxUnavailable: 1 in its PDB.",
+        _ if !is_alone && last.budget.is_some() => {
+            "Give the PDB maxUnavailable: 1, and remove any minAvailable."
+        }
         _ if !is_alone => "Add a PDB with maxUnavailable: 1.",
-        _ if is_set => "If it supports a second replica, run two, with a PDB.",
+        _ if is_set => "Run two replicas with a PDB, if the application supports that.",
         _ => return None,
     })
 }
@@ -182,11 +191,15 @@ fn why_not_surged(exposed: &[&&Move<'_>], are_all: bool) -> String {
             SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..)
         )
     });
-    let subject = if are_all { "It is not" } else { "Not every pod is" };
+    let subject = if are_all {
+        "No replacement starts first"
+    } else {
+        "Not every replacement starts first"
+    };
     match exposed.last().filter(|_| !waits).map(|last| &last.handover) {
-        Some(SurgeOutcome::Skipped(why)) => format!(" {subject} surged: {why}."),
-        Some(SurgeOutcome::None(why)) => format!(" {subject} surged: {why}."),
-        Some(SurgeOutcome::Paced(Some(why))) => format!(" {subject} surged: {why}."),
+        Some(SurgeOutcome::Skipped(why)) => format!(" {subject}: {why}."),
+        Some(SurgeOutcome::None(why)) => format!(" {subject}: {why}."),
+        Some(SurgeOutcome::Paced(Some(why))) => format!(" {subject}: {why}."),
         _ => String::new(),
     }
 }
@@ -195,13 +208,15 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
     let exposed: Vec<_> = moves.iter().filter(|one| !one.handover.is_surged()).collect();
     let Some(last) = exposed.last() else {
         let message = if moves.iter().all(|one| one.handover == SurgeOutcome::Raised) {
-            format!("{name} is surged by its HPA: each pod is evicted once an extra pod is ready.")
+            format!("{name} is scaled up through its HPA: each pod is evicted once an extra pod is ready.")
         } else {
-            format!("{name} is surged: each pod is evicted once its replacement is available.")
+            format!(
+                "{name} gets replacements first (a surge): each pod is evicted once its replacement is available."
+            )
         };
         return Notes
             .finding(Check::Surged, message)
-            .because("each replacement starts first");
+            .because("each replacement starts before the old pod is evicted");
     };
     let why = why_not_surged(&exposed, exposed.len() == moves.len());
     // A PDB that covers other applications too may allow all of this one to go. So may one that covers only its leader.
@@ -220,13 +235,13 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
         );
         Notes
             .finding(Check::Protected, message)
-            .because("a PDB keeps some of its pods")
+            .because("a PDB keeps some of the pods running")
     } else if ready == 1 {
         let has_more = workload.is_some_and(|workload| workload.replicas > 1);
         let state = if has_more {
-            "only one replica ready"
+            "only one replica is ready"
         } else {
-            "one replica"
+            "the workload has one replica"
         };
         let message = if last.is_blocked_by_budget {
             format!(
@@ -239,29 +254,29 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
             .finding(Check::SingleReplica, message)
             .because(cause(state, last))
     } else if matches!(last.handover, SurgeOutcome::Paced(_)) && last.handover.awaits_replacement(workload) {
-        let message = format!("The pods of {name} are evicted maxUnavailable at a time.{why}");
+        let message = format!("The pods of {name} are evicted in batches, as maxUnavailable allows.{why}");
         Notes
             .finding(Check::Paced, message)
-            .because("its pods are evicted maxUnavailable at a time")
+            .because("the pods are evicted in batches, as maxUnavailable allows")
     } else if let Some((limit, hook)) = pacing(moves, ready) {
         let message =
             format!("EvictionHook {hook} lets the pods of {name} be evicted {limit} at a time.{why}");
         Notes
             .finding(Check::Paced, message)
-            .because("a hook's group keeps some of its pods")
+            .because("an EvictionHook limits how many pods are evicted at a time")
     } else if exposed.len() == ready && !matches!(last.handover, SurgeOutcome::Aborted(_)) {
         let message = format!(
-            "{name} {will} be down: all {ready} ready replicas are evicted, and no PDB keeps one.{why}"
+            "{name} {will} be down: all {ready} ready replicas are evicted, and no PDB prevents that.{why}"
         );
         Warns
             .finding(Check::AllReplicas, message)
-            .because(cause("all replicas evicted together", last))
+            .because(cause("all replicas are evicted together", last))
     } else {
         // After an abort, the last replica waits until another one is available.
         let kept = (ready - exposed.len()).max(1);
         let message = format!("{name} keeps {kept} of {ready} ready replicas.{why}");
         Notes
             .finding(Check::FewerReplicas, message)
-            .because("it keeps some of its replicas")
+            .because("some of the replicas keep running")
     }
 }

@@ -14,12 +14,13 @@ use crate::pod_fields;
 const TRUST_OPERATOR: &str =
     "Do not edit these PDBs. The operator's manual says what it needs for node maintenance.";
 const ADD_INSTANCE: &str =
-    "Through the operator, add an instance or allow the downtime. Do not edit the PDB.";
-const REPORT_TO_OPERATOR: &str = "Correct this through the operator, which would revert a change of the PDB.";
+    "Configure the operator to add an instance or to allow the downtime. Do not edit the PDB.";
+const REPORT_TO_OPERATOR: &str =
+    "Correct the PDB in the operator's configuration. The operator would revert a direct change.";
 const MAY_BE_INTENDED: &str =
-    "An operator may keep its pods this way on purpose. Its manual says how to let them go.";
+    "The operator may block evictions this way on purpose. Its manual says how to allow them.";
 const REMOVE_OWN: &str =
-    "Leave the operator's PDBs as they are, and keep your own from selecting these pods.";
+    "Leave the operator's PDBs as they are, and change your own PDBs so that they do not select these pods.";
 
 /// The operator that may relax the pod's only PDB, and so decides whether that blocks.
 pub(super) fn relaxing<'a>(
@@ -89,20 +90,24 @@ pub(super) fn finding(
     };
     if relaxing(cluster, pod, budget).is_none() {
         let cause = format!(
-            "its PDB keeps the only instance, which has a volume, and {operator} has none to hand over to"
+            "the PDB protects the only instance, which has a volume, and {operator} has no other to fail over to"
         );
         return finding.because(cause).with_remedy(ADD_INSTANCE);
     }
     // It names no PDB, so that it covers all of this operator's.
     let state = match cause {
-        Cause::Unready | Cause::OthersFail => "its PDB is used up by pods that are missing or failing",
-        Cause::UsedUp | Cause::UsedUpOnAnyNode => "its PDB runs out",
-        _ => "its PDB allows no disruption",
+        Cause::Unready | Cause::OthersFail => {
+            "the PDB allows no eviction while other pods are missing or failing"
+        }
+        Cause::UsedUp | Cause::UsedUpOnAnyNode => "the PDB runs out of allowed disruptions",
+        _ => "the PDB allows no disruption",
     };
-    let message = format!("PDBs keep these pods, unless {operator} relaxes them once the node is cordoned.");
+    let message = format!(
+        "PDBs block the eviction of these pods, unless {operator} relaxes the PDBs once the node is cordoned."
+    );
     Warns
         .finding(finding.check, message)
-        .because(format!("{state}, unless {operator} relaxes it"))
+        .because(format!("{state}, unless {operator} relaxes the PDB"))
         .with_remedy(TRUST_OPERATOR)
         .with_command(show_command(None, pod_fields::namespace(pod)))
 }

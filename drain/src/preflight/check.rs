@@ -172,12 +172,12 @@ fn outcomes<'d>(
         if matters && !certain.contains(&(key(one.pod), one.finding.check, one.outcome)) {
             one.outcome = one.outcome.uncertain();
             one.finding.message = format!(
-                "This may happen, if the scheduler places other pods first: {}",
+                "If the scheduler places other pods first, this may happen: {}",
                 one.finding.message
             );
             one.finding = one
                 .finding
-                .because("other pods may take the room that its replacement needs")
+                .because("other pods may take the room that a replacement needs")
                 .with_remedy(None);
             first.push(one);
         }

@@ -40,18 +40,20 @@ pub(super) enum Cause {
 impl Cause {
     const fn clause(self) -> &'static str {
         match self {
-            Self::OnlyReplica => "its PDB needs the only replica",
-            Self::EveryReplica => "its PDB needs every replica",
-            Self::EveryPod => "its PDB needs every pod, and they cannot be scaled",
-            Self::AtMinimum => "its PDB needs every replica, and its HPA allows more",
-            Self::Unready => "its PDB protects a pod that is failing",
-            Self::OthersFail => "its PDB is used up by pods that are missing or failing",
-            Self::OthersStart => "its PDB waits for pods that are starting",
-            Self::UsedUp => "its PDB runs out, since replacements cannot run",
-            Self::UsedUpOnAnyNode => "its PDB runs out, and no other node could run replacements",
-            Self::NotObserved => "its PDB is not computed yet",
-            Self::NotComputable => "Kubernetes cannot count the pods of its PDB",
-            Self::Several => "several PDBs select its pods",
+            Self::OnlyReplica => "the PDB does not allow evicting the only replica",
+            Self::EveryReplica => "the PDB does not allow evicting any replica",
+            Self::EveryPod => "the PDB does not allow evicting any pod, and the pods cannot be scaled",
+            Self::AtMinimum => "the PDB requires every current replica, but the HPA allows more replicas",
+            Self::Unready => "the PDB does not allow evicting a pod that is failing",
+            Self::OthersFail => "the PDB allows no eviction while other pods are missing or failing",
+            Self::OthersStart => "the PDB allows no eviction until starting pods are ready",
+            Self::UsedUp => "the PDB runs out of allowed disruptions, since replacements cannot run",
+            Self::UsedUpOnAnyNode => {
+                "the PDB runs out of allowed disruptions, and even a new node could not run replacements"
+            }
+            Self::NotObserved => "Kubernetes has not computed the PDB's status yet",
+            Self::NotComputable => "Kubernetes cannot count the pods of the PDB",
+            Self::Several => "several PDBs select the same pod, so Kubernetes rejects its eviction",
         }
     }
 
@@ -59,27 +61,28 @@ impl Cause {
     const fn remedy(self) -> Option<&'static str> {
         Some(match self {
             Self::OnlyReplica => {
-                "If it supports a second replica, run two. Else maxUnavailable: 1 in the PDB lets it go down."
+                "Run two replicas if the application supports that. Otherwise give the PDB maxUnavailable: 1, remove any \
+                    minAvailable, and accept downtime."
             }
             Self::EveryReplica => {
-                "If the application can do with one pod less, use maxUnavailable: 1 in the PDB."
+                "If the application tolerates one unavailable pod, give the PDB maxUnavailable: 1, and remove any minAvailable."
             }
             Self::EveryPod => {
                 "If a pod may be lost, lower minAvailable in the PDB. A pod without a controller is not recreated."
             }
             Self::Unready => "Repair the pod, or set unhealthyPodEvictionPolicy: AlwaysAllow in the PDB.",
-            Self::OthersFail => "Repair those pods first.",
+            Self::OthersFail => "Repair the missing or failing pods first.",
             Self::UsedUp => {
-                "Add a node first. If your upgrade does, as on a managed cluster, run check with --spare-nodes 1."
+                "Add a node first. If your upgrade adds one, as on a managed cluster, run check with --spare-nodes 1."
             }
             Self::UsedUpOnAnyNode => {
-                "Let the pods run elsewhere, or let the PDB allow as many disruptions as a node has of them."
+                "Let the pods run on other nodes, or relax the PDB so that all its pods on one node may be evicted together."
             }
             Self::AtMinimum => {
                 "Raise minReplicas of the HorizontalPodAutoscaler, so that the PDB has a pod to spare."
             }
             Self::NotComputable => budgets::NOT_COMPUTABLE_REMEDY,
-            Self::Several => "Narrow their selectors, so that each pod has one PDB.",
+            Self::Several => "Narrow the PDBs' selectors, so that each pod has one PDB.",
             Self::OthersStart | Self::NotObserved => return None,
         })
     }
@@ -284,7 +287,7 @@ impl<'a> Disruptions<'a> {
         let (finding, cause) = match budgets::verdict(account.budget) {
             Verdict::NotObserved => (Warns.finding(Check::BudgetNotObserved, state), Cause::NotObserved),
             Verdict::NotComputable(_) if pods::is_daemon_set_pod(&pod.metadata) => (
-                Notes.finding(Check::DaemonSetPod, format!("The pod stays. {state}")),
+                Notes.finding(Check::DaemonSetPod, format!("The pod stays on the node. {state}")),
                 Cause::NotComputable,
             ),
             Verdict::NotComputable(_) => (
@@ -306,7 +309,7 @@ impl<'a> Disruptions<'a> {
             }
             _ if lost > 0 => {
                 let message = format!(
-                    "The PDB {name} runs out: the pods that are evicted first get no running replacement."
+                    "The PDB {name} runs out of allowed disruptions: the pods that are evicted first get no running replacement."
                 );
                 let cause = if needs_node {
                     Cause::UsedUp
@@ -316,7 +319,7 @@ impl<'a> Disruptions<'a> {
                 (Blocks.finding(Check::BudgetUsedUp, message), cause)
             }
             _ => {
-                let message = format!("{state} The others are missing, unschedulable or failing.");
+                let message = format!("{state} The other pods are missing, unschedulable or failing.");
                 (Blocks.finding(Check::BudgetExhausted, message), Cause::OthersFail)
             }
         };

@@ -82,7 +82,7 @@ impl SurgeOutcome {
                 ))
             }
             Self::Surged(obstacle) => {
-                let message = "Only a surge can move the pod, and it may leave the topology spread skewed.";
+                let message = "The pod can only move if its replacement starts first, which may leave the topology spread skewed.";
                 let skew = (*obstacle == Some(Obstacle::Spread))
                     .then(|| Warns.finding(Check::SpreadAtRisk, message));
                 skew.into_iter().chain(missing_pre_stop(pod, service)).collect()
@@ -145,7 +145,10 @@ fn names_hpa(declared: &Declared) -> bool {
 pub(super) fn ignored_raise(facts: &Facts, pod: &Pod, declared: &Declared) -> Option<Finding> {
     let workload = facts.workloads.of(pod).filter(|_| facts.surge != Mode::Off)?;
     let why = workload.ignored_raise(names_hpa(declared))?;
-    let message = format!("The HPA of {} is not raised: {why}.", workload.name);
+    let message = format!(
+        "Drydock does not raise minReplicas in the HPA of {}: {why}.",
+        workload.name
+    );
     Some(Warns.finding(Check::InvalidAnnotation, message))
 }
 
@@ -160,7 +163,7 @@ fn missing_pre_stop(pod: &Pod, service: Option<&Service>) -> Option<Finding> {
     Some(
         Notes
             .finding(Check::NoPreStop, message)
-            .because(format!("it is behind a Service and has {missing}")),
+            .because(format!("the workload is behind a Service and has {missing}")),
     )
 }
 
@@ -272,9 +275,9 @@ impl SurgeContext<'_, '_> {
             (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != Mode::Off => self
                 .no_replacement(pod, false)
                 .map_or(SurgeOutcome::Paced(None), |why| SurgeOutcome::TimesOut(why, None)),
-            (None, Some(kind)) if Owner::named(kind).is_some() => {
-                SurgeOutcome::None(format!("its {kind} could not be read, so this is an assumption"))
-            }
+            (None, Some(kind)) if Owner::named(kind).is_some() => SurgeOutcome::None(format!(
+                "this is an assumption, since the pod's {kind} could not be read"
+            )),
             (None, _) => none(ONLY_DEPLOYMENTS),
             // Nobody should add the annotation only to learn that it does not help, or without knowing of a second writer.
             (Some((deployment, Err(skip @ Skip::NotAnnotated(_)))), _) => {
@@ -348,8 +351,9 @@ impl SurgeContext<'_, '_> {
             Method::Paced | Method::EvictFirst(_) if replicas.lost > 0 => replicas.cause.clone(),
             Method::Paced | Method::EvictFirst(_) if method == Method::Paced || !others.is_last() => {
                 let (ready, wanted) = (replicas.ready, deployment.replicas);
-                let why =
-                    format!("only {ready} of {wanted} replicas are ready, which uses up maxUnavailable");
+                let why = format!(
+                    "only {ready} of {wanted} replicas are ready, so maxUnavailable allows no further eviction"
+                );
                 return Ok(SurgeOutcome::TimesOut(why, None));
             }
             Method::Paced | Method::EvictFirst(_) | Method::Surge => match self.no_replacement(pod, true) {

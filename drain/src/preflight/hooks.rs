@@ -24,7 +24,7 @@ use crate::pod_fields;
 use crate::pods::Profile;
 use crate::readiness::{self, Failure};
 
-const REPAIR_POD: &str = "Repair the pod, or roll back its deploy, before you drain its node.";
+const REPAIR_POD: &str = "Repair the pod, or roll back its workload, before you drain its node.";
 
 /// The failure of the container that has this port.
 fn failing_server<'a>(pod: &'a Pod, port: &str) -> Option<Failure<'a>> {
@@ -287,7 +287,7 @@ impl<'a> Hooks<'a> {
         let finding = severity.finding(Check::HookWouldFail, message);
         Some(
             finding
-                .because(format!("its hook {verdict} a pod, since {state}"))
+                .because(format!("an EvictionHook {verdict} a pod, since {state}"))
                 .with_remedy(REPAIR_POD)
                 .with_command(failure.map(|one| one.command(pod))),
         )
@@ -324,7 +324,7 @@ impl<'a> Hooks<'a> {
             findings.extend(conflict.map(|message| Warns.finding(Check::HookOrderConflict, message)));
             if self.groups.contains_key(&account.key()) && !has_budget && !account.is_reported_protected() {
                 let message = format!(
-                    "No PDB selects the pods of EvictionHook {name}: direct evictions ignore its limit."
+                    "No PDB selects the pods of EvictionHook {name}: evictions that bypass Drydock ignore the hook's limit on unavailable pods."
                 );
                 findings.push(Warns.finding(Check::HookWithoutBudget, message));
             }
@@ -416,16 +416,16 @@ impl<'a> Hooks<'a> {
         let name = hooks::name(account.hook);
         Some(match self.groups.get(&account.key())?.check(&account.selection, pod, is_surged)? {
             NoSlot::ForNow(cause) | NoSlot::ForGood(cause) if !hooks::waits_for_slot_without_limit(&account.hook.spec) => {
-                let message = format!("EvictionHook {name} delays the pod, and then lets it go without a slot: {cause}.");
+                let message = format!("EvictionHook {name} delays the eviction while the pod waits for a slot in the hook's group, and then allows the eviction anyway: {cause}.");
                 Warns.finding(Check::HookSlot, message)
             }
             NoSlot::ForNow(cause) => Warns.finding(Check::HookGroupExhausted,
-                format!("EvictionHook {name} keeps the pod while other members are unavailable: {cause}."),
+                format!("EvictionHook {name} blocks the eviction while other pods of the hook's group are unavailable: {cause}."),
             ),
             NoSlot::ForGood(cause) => self.blocking.finding(Check::HookGroupUsedUp,
                 format!(
-                    "EvictionHook {name} keeps the pod for the whole drain: {cause}. Repair those members, or drain \
-                     their nodes one after another, as a rollout does."
+                    "EvictionHook {name} blocks the eviction for the whole drain: {cause}. Repair those pods, or drain their nodes one after \
+                        another, as a rollout does."
                 ),
             ),
         })

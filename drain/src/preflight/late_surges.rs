@@ -28,13 +28,13 @@ impl LateSurge {
         let when = self
             .ended_by
             .as_ref()
-            .map(|pod| format!(", when {pod}, which leaves last, has to go"));
+            .map(|pod| format!(", when {pod} has to be evicted as the last pod"));
         let needs = self.needs.map_or_else(
             || "may need longer".to_owned(),
             |time| format!("needs {}", text(time)),
         );
         format!(
-            "The surge ends after {}{}, and a replacement {needs}.",
+            "The wait for a replacement ends after {}{}, and a replacement {needs}.",
             text(self.gets),
             when.unwrap_or_default()
         )

@@ -37,7 +37,7 @@ fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
     Some(
         Warns
             .finding(check, message)
-            .because("the drain waits for its pods to finish"),
+            .because("the drain waits for the pods to finish"),
     )
 }
 
@@ -57,9 +57,9 @@ pub(super) fn seems_endless(pod: &Pod, now: Timestamp) -> bool {
 /// What saves the work of a task. Waiting does only if the task ends.
 pub(super) fn remedy(pod: &Pod, now: Timestamp) -> &'static str {
     if seems_endless(pod, now) {
-        "It does not seem to end by itself. An EvictionHook with http or job can have it save its state first."
+        "The pod does not seem to end by itself. An EvictionHook with spec.http or spec.job can make the pod save its state first."
     } else {
-        "An EvictionHook with wait lets it finish, whoever drains."
+        "An EvictionHook with spec.wait lets the pod finish first, whichever tool drains the node."
     }
 }
 
@@ -102,12 +102,12 @@ fn lost_work(pod: &Pod, awaited: Awaited, work: Work, now: Timestamp) -> Option<
     let finding = Warns.finding(if is_of_job { Check::Job } else { Check::RunningWork }, message);
     Some(if work == Work::Killed {
         finding
-            .because("its running work is killed")
+            .because("the eviction kills running work")
             .with_remedy(remedy(pod, now))
     } else if awaited == Awaited::No {
-        finding.because("its running pods may lose unsaved work")
+        finding.because("the running pods may lose unsaved work")
     } else {
-        finding.because("its work is lost only if it outlasts the wait")
+        finding.because("work is lost only if the pods run longer than the drain waits")
     })
 }
 
@@ -120,32 +120,32 @@ fn unmanaged(pod: &Pod) -> Finding {
             );
             Warns
                 .finding(Check::Unmanaged, message)
-                .because("only its operator can recreate a pod without a controller")
+                .because("the pod has no controller, so only its operator can recreate it")
         }
         None => Warns
             .finding(
                 Check::Unmanaged,
                 "Nothing creates these pods again: they have no controller.",
             )
-            .because("a pod without a controller is deleted for good"),
+            .because("the pod has no controller, so nothing recreates it"),
     }
 }
 
 fn lost_empty_dir(content: Content) -> Finding {
-    let message = "What these pods have in emptyDir volumes is lost.";
+    let message = "The data in the emptyDir volumes of these pods is lost.";
     match content {
         Content::Data => Warns
             .finding(Check::EmptyDir, message)
-            .because("its emptyDir data is lost"),
+            .because("the data in an emptyDir volume is lost"),
         Content::Unknown => Notes
             .finding(Check::EmptyDir, message)
-            .because("its emptyDir volumes are emptied"),
+            .because("the emptyDir volumes are emptied"),
         Content::Disposable => Notes
             .finding(
                 Check::ScratchVolume,
                 "The emptyDir volumes of these pods look like caches, and are emptied.",
             )
-            .because("its caches in emptyDir volumes are emptied"),
+            .because("the caches in emptyDir volumes are emptied"),
     }
 }
 
@@ -179,7 +179,7 @@ pub(super) fn check(subject: &Subject<'_>, rules: &Rules, now: Timestamp) -> (Ve
     }
     findings.extend(empty_dir_content(pod).map(lost_empty_dir));
     if found.has_scheduling_group() {
-        let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. They are not checked.";
+        let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. Those pods are not checked.";
         findings.push(Warns.finding(Check::PodGroup, message));
     }
     for habit in pod_fields::habits(pod).into_iter().filter(|_| is_interrupted) {
@@ -210,7 +210,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
             findings.push(
                 Warns
                     .finding(Check::PinnedVolume, message)
-                    .because("the data of its volume stays on the node"),
+                    .because("a volume's data stays on the node, so a replacement starts without it"),
             );
         }
     }
@@ -227,7 +227,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
         );
         let finding = Warns
             .finding(Check::HostPathData, message)
-            .because("its data in a hostPath stays behind");
+            .because("the data in a hostPath stays on the node, so a replacement starts without it");
         findings.push(finding.with_remedy("Move the data to a PersistentVolumeClaim first."));
     }
     findings
@@ -244,11 +244,11 @@ pub(super) fn shared_claim(cluster: &Cluster<'_>, pod: &Pod) -> Option<Finding> 
         .of(pod)
         .filter(|workload| !workload.runs_replicas())?;
     let message = format!(
-        "In a surge, two instances of {} write to the claim {}.",
+        "While a replacement starts first (a surge), two instances of {} write to the claim {}.",
         workload.name,
         shown(claim)
     );
-    let remedy = "If it does not support that, opt out: annotate it with evictionrequest.coordination.k8s.io/surge=false.";
+    let remedy = "If the application does not support that, annotate the workload with evictionrequest.coordination.k8s.io/surge=false.";
     let finding = Warns.finding(Check::SharedVolume, message).with_remedy(remedy);
-    Some(finding.because("in a surge, two instances write to its ReadWriteMany volume"))
+    Some(finding.because("the old pod and its replacement write to a ReadWriteMany volume at the same time"))
 }

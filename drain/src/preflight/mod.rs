@@ -66,8 +66,8 @@ use crate::plan::Rules;
 use crate::pod_fields;
 
 /// What no object shows before the drain.
-pub const UNKNOWN: &str = "admission webhooks, what interceptors, operators and autoscalers do, pod affinity, which of \
-    several nodes the scheduler picks, whether replacements become ready, how long volumes take to detach";
+pub const UNKNOWN: &str = "admission webhooks; what interceptors, operators and autoscalers do; pod affinity; which of several nodes \
+    the scheduler picks; whether replacements become ready; how long volumes take to detach";
 
 /// The unfinished pods of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -18,25 +18,28 @@ pub(super) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
     let (check, message) = match (verdict(pod, placement), placement.elsewhere(pod)) {
         (Verdict::Stay(cause @ Pinned::UnknownVolume(_)), _) => (
             Check::OwnPod,
-            format!("It may have to stay: {cause}. So would the node's DaemonSet pods. {REBOOT}"),
+            format!(
+                "The pod may have to stay on the node: {cause}. The node's DaemonSet pods would then stay too. {REBOOT}"
+            ),
         ),
         (Verdict::Stay(cause), _) => (
             Check::OwnPod,
-            format!("It stays: {cause}. So do the node's DaemonSet pods. {REBOOT}"),
+            format!("The pod stays on the node: {cause}. The node's DaemonSet pods stay too. {REBOOT}"),
         ),
         (Verdict::Wait(other), _) => (
             Check::OwnServer,
-            format!("It is evicted last, and waits for {other}, which is not ready."),
+            format!("The pod is evicted last, and waits for {other}, which is not ready."),
         ),
         (Verdict::Go, Ok(())) => (
             Check::OwnServer,
-            "It is evicted last; the drain may pause until it runs on another node.".to_owned(),
+            "The pod is evicted last, and the drain may pause until its replacement runs on another node."
+                .to_owned(),
         ),
         (Verdict::Go, Err(cause)) => (
             Check::OwnServer,
             format!(
-                "It cannot move: {cause}. While all other replicas are ready, it is evicted last and is Pending \
-                     until the node returns; otherwise it stays."
+                "The pod cannot move: {cause}. If all other replicas are ready, the pod is evicted last, and its \
+                    replacement is Pending until the node returns. Otherwise the pod stays on the node."
             ),
         ),
     };
@@ -67,7 +70,7 @@ pub(super) fn state(facts: &Facts, name: &str, node: Option<&Node>) -> Vec<Findi
     let Some(node) = node else { return findings };
     if let Some(held) = release(node, Mark::Keep) {
         let message = format!(
-            "The node is under maintenance already ({}). The plan and options of a running drain apply too, and are not predicted.",
+            "The node is under maintenance already ({}). If a drain is running there, its plan and options apply too, and this prediction ignores them.",
             held.maintenances.join(", ")
         );
         findings.push(
@@ -78,13 +81,13 @@ pub(super) fn state(facts: &Facts, name: &str, node: Option<&Node>) -> Vec<Findi
     } else if node.spec.iter().any(|spec| spec.unschedulable == Some(true)) {
         findings.push(Notes.finding(
             Check::Cordoned,
-            "The node is cordoned already, and stays so after the maintenance.",
+            "The node is cordoned already, and stays cordoned after the maintenance.",
         ));
     }
     if node.metadata.deletion_timestamp.is_some() {
         findings.push(Warns.finding(
             Check::NodeDeleting,
-            "The node is being deleted. Once it is gone, its pods are deleted whatever protects them.",
+            "The node is being deleted. Once the node is gone, Kubernetes deletes its pods regardless of PDBs and hooks.",
         ));
     }
     findings

@@ -23,8 +23,7 @@ use crate::node_drain::upgrader_of;
 use crate::{pod_fields, surge};
 
 /// Why the bridge does not help where a PDB allows no disruption.
-pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to drain a node with a PDB that allows no \
-    disruption, so the eviction bridge cannot help there.";
+pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to drain a node while a PDB of its pods allows no disruption, so Drydock's eviction bridge cannot help there.";
 
 /// What an upgrade does to a workload, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -273,18 +272,18 @@ impl<'a> Judge<'a> {
         let why = if is_pending {
             "the next node may be drained before a replacement runs"
         } else if goes_at_once {
-            "all their nodes may be drained at once"
+            "the nodes of all replicas may be drained at once"
         } else if self.is_kept_apart(step.pod) {
             return None;
         } else {
-            "the scheduler may put them on one node"
+            "the scheduler may put all replicas on one node"
         };
         let message = format!(
-            "{} may be down: no PDB keeps one of its replicas, and {why}.",
+            "{} may be down: no PDB keeps a replica running, and {why}.",
             key.1
         );
         let finding = Warns.finding(Check::Unprotected, message);
-        Some(finding.because(format!("no PDB keeps one of its replicas, and {why}")))
+        Some(finding.because(format!("no PDB keeps a replica running, and {why}")))
     }
 
     /// Whether a rollout may evict so many replicas together. Only anti-affinity keeps a replacement out of another's zone for certain.
@@ -316,13 +315,13 @@ impl<'a> Judge<'a> {
         }
         let missing = surge::describe_missing_probe(pod);
         let message = format!(
-            "{} is behind the Service {} and has {missing}: its replacement counts as available before it listens.",
+            "{} is behind the Service {} and has {missing}: a replacement pod counts as available before it accepts connections.",
             workload.name,
             self.cluster.service_of(pod)?.metadata.name.as_deref()?
         );
         let finding = Warns.finding(Check::NoReadinessProbe, message);
         Some(finding.because(format!(
-            "{missing}, so its replacement counts as available before it listens"
+            "the pod has {missing}, so a replacement counts as available before it accepts connections"
         )))
     }
 }

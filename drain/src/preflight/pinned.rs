@@ -170,7 +170,7 @@ pub(super) fn annotate(
             && let Some(pin) = staying.get(&std::ptr::from_ref(*pod))
         {
             let awaited = if pin.is_some() {
-                finding.cause = format!("{}; it cannot move, so it leaves last", finding.cause);
+                finding.cause = format!("{}; the pod cannot move, so it is evicted last", finding.cause);
                 "surges and hooks"
             } else {
                 "surges"
@@ -180,7 +180,7 @@ pub(super) fn annotate(
                 after: None,
             };
             finding.message = format!(
-                "{} It leaves after the {awaited} on its node, since {}.",
+                "{} The pod is evicted after the {awaited} of the other pods on its node, since {}.",
                 finding.message,
                 stay.cause()
             );

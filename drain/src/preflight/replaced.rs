@@ -21,7 +21,7 @@ use crate::names::shown;
 use crate::{budgets, operators, pod_fields};
 
 const MOVE_FIRST: &str =
-    "Upgrade those nodes in place, or move each member and its data to a new node before the next drain.";
+    "Upgrade those nodes in place, or move each pod and its data to a new node before the next drain.";
 
 /// The pods that serve, and are lost with their nodes.
 #[derive(Default)]
@@ -71,14 +71,13 @@ impl<'a> Tied<'a> {
         };
         let mut judged = vec![Judged::new(pod, stranded(pod), outcome)];
         if group_limit.is_some_and(|limit| lost > limit) {
-            let message =
-                "Members that have lost their node never return, so the hook's group keeps the next one.";
+            let message = "Pods whose node was replaced never return, so the EvictionHook blocks the eviction of the next pod in its group.";
             let finding = Blocks
                 .finding(Check::HookGroupUsedUp, message)
                 .with_remedy(MOVE_FIRST);
             judged.push(Judged::new(
                 pod,
-                finding.because("its hook's group runs out as nodes are replaced"),
+                finding.because("pods are lost with their replaced nodes, until an EvictionHook allows no further eviction"),
                 Outcome::Blocks,
             ));
         }
@@ -106,13 +105,13 @@ fn only_budget<'a>(cluster: &Cluster<'a>, pod: &Pod) -> Option<&'a PodDisruption
 fn stranded(pod: &Pod) -> Finding {
     let (message, cause) = if claims(pod).next().is_some() {
         (
-            "Where its node is replaced, the data of its volume is lost, and its replacement stays Pending for good.",
-            "its data is lost when its node is replaced",
+            "If the node is replaced, the data of the pod's volume is lost, and the pod's replacement stays Pending forever.",
+            "the pod's data is lost when its node is replaced",
         )
     } else {
         (
-            "It can only run on this node. Where that is replaced, its replacement stays Pending for good.",
-            "it is tied to a node that is replaced",
+            "The pod can only run on this node. If the node is replaced, the pod's replacement stays Pending forever.",
+            "the pod can only run on a node that is replaced",
         )
     };
     Warns
@@ -135,19 +134,22 @@ fn used_up<'a>(
     let (outcome, unless) = match relaxing(cluster, pod, budget) {
         Some(operator) => (
             Outcome::MayBlock,
-            format!(", unless {operator} replaces the members"),
+            format!(", unless {operator} replaces the lost pods"),
         ),
-        None if lost == allowed => (Outcome::MayBlock, ", unless the tied pods come last".to_owned()),
+        None if lost == allowed => (
+            Outcome::MayBlock,
+            ", unless the nodes that the pods are tied to are drained last".to_owned(),
+        ),
         None => (Outcome::Blocks, String::new()),
     };
     let message = format!(
-        "The PDB {} runs out{unless}: a pod whose node is replaced never returns, and its data is lost. A later drain hangs.",
+        "The PDB {} runs out of allowed disruptions{unless}: a pod whose node is replaced never returns, and its data is lost. A later drain hangs.",
         shown(budgets::name(budget))
     );
     let finding = Warns
         .finding(Check::BudgetUsedUp, message)
         .because(format!(
-            "its data is lost as nodes are replaced, and its PDB runs out{unless}"
+            "data is lost as nodes are replaced, and the PDB runs out of allowed disruptions{unless}"
         ))
         .with_remedy(MOVE_FIRST)
         .with_command(show_command(Some(budget), pod_fields::namespace(pod)));

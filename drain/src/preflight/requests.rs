@@ -49,12 +49,12 @@ impl<'a> Requests<'a> {
             self.facts.controller_down.is_none() && self.open.contains_key(pod_fields::uid(pod));
         let is_detached = surge::is_marked(&pod.metadata) && pod.metadata.deletion_timestamp.is_none();
         (is_detached && !is_continued).then(|| {
-            let message = "A surge has detached the pod, and is not known to go on. Without Drydock's controller, it outlasts every \
-                update of its Deployment. Only if the controller does not return, release the node: that reattaches the pod, \
-                and also takes the node out of its maintenance.";
+            let message = "A surge has detached the pod from its ReplicaSet, and may have stopped. Until Drydock's controller \
+                continues the surge, no update of the Deployment replaces this pod. Release the node only if the \
+                controller does not return: that reattaches the pod, and also takes the node out of its maintenance.";
             Warns
                 .finding(Check::Detached, message)
-                .because("a surge has left a pod detached")
+                .because("a surge has left a pod detached from its ReplicaSet")
                 .with_command(format!("kubectl drydock release {} --force", shell::quoted(pod_fields::node(pod))))
         })
     }
@@ -70,7 +70,7 @@ impl<'a> Requests<'a> {
         let waits = drain.escalation().skip_interceptors_after_seconds != Some(0);
         for fault in declared.unreadable.iter().filter(|_| waits) {
             let message = format!(
-                "The eviction waits for a correction, for one heartbeat deadline (20 minutes by default) at most: {fault}"
+                "The eviction waits until you correct an annotation, for at most one heartbeat deadline (20 minutes by default): {fault}"
             );
             findings.push(Warns.finding(Check::InterceptorAnnotation, message));
         }
@@ -79,7 +79,7 @@ impl<'a> Requests<'a> {
         if let Some(excess) = &declared.excess {
             findings.push(until_skipped.finding(
                 Check::TooManyInterceptors,
-                format!("The pod's request will be canceled, since {excess}."),
+                format!("The pod's eviction request will be canceled, since {excess}."),
             ));
         }
         if let Some(why) = &declared.unknown_rule {
@@ -161,7 +161,10 @@ impl<'a> Requests<'a> {
         };
         let finding = severity.finding(
             check,
-            format!("The pod's request is blocked already: {}", condition.message),
+            format!(
+                "The pod's eviction request is blocked already: {}",
+                condition.message
+            ),
         );
         Some(finding.with_command(format!(
             "kubectl drydock explain pod/{} -n {}",
@@ -177,15 +180,15 @@ fn activity(name: &str, facts: &Facts, now: Timestamp) -> Option<Finding> {
         Heard::Silent(since, requests) => Warns.finding(
             Check::InterceptorSilent,
             format!(
-                "{name} does not seem to run: since {} ago it was active for {requests} {} and sent no \
-                 heartbeat. Each request waits until the heartbeat deadline.",
+                "The interceptor {name} does not seem to run: in the last {}, it was active for {requests} {} and sent no \
+                    heartbeat. Each eviction waits for it until the heartbeat deadline.",
                 ago(Some(since), now),
                 if requests == 1 { "request" } else { "requests" }
             ),
         ),
         Heard::NeverAsked => Notes.finding(
             Check::InterceptorUnknown,
-            format!("{name} comes first, and has never sent a heartbeat: make sure that its program runs."),
+            format!("The interceptor {name} acts first, and has never sent a heartbeat: make sure that its program runs."),
         ),
     };
     Some(finding.with_command(RULES.to_owned()))

@@ -24,13 +24,13 @@ use crate::{pod_fields, pods};
 pub(super) enum NoRoom {
     #[error("no other node is schedulable")]
     NoNode,
-    #[error("its node selector, node affinity or tolerations rule out the other schedulable nodes")]
+    #[error("the pod's node selector, node affinity or tolerations rule out the other schedulable nodes")]
     Constraints,
     #[error("the volume of claim {0} cannot be used on another schedulable node")]
     Volume(String),
-    #[error("its pod anti-affinity rules out the other nodes")]
+    #[error("pod anti-affinity rules out the other nodes")]
     AntiAffinity,
-    #[error("its topology spread constraint rules out the other nodes")]
+    #[error("a topology spread constraint rules out the other nodes")]
     Spread,
     #[error("the other nodes lack free {0}")]
     Resource(String),
@@ -40,7 +40,7 @@ impl NoRoom {
     /// The message without the name of a claim.
     pub(super) fn cause(&self) -> String {
         match self {
-            Self::Volume(_) => "its volume cannot be used on another schedulable node".to_owned(),
+            Self::Volume(_) => "the pod's volume cannot be used on another schedulable node".to_owned(),
             other => other.to_string(),
         }
     }

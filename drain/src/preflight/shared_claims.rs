@@ -68,7 +68,7 @@ fn findings(cluster: &Cluster<'_>, moves: &[Move<'_>]) -> HashMap<*const Pod, Fi
         );
         let finding = Warns
             .finding(check, message)
-            .because("its pods share a ReadWriteOnce claim, which keeps replacements from starting")
+            .because("the pods share a ReadWriteOnce claim, which keeps replacements from starting")
             .with_remedy(REMEDY)
             .with_command(format!(
                 "kubectl describe {}",

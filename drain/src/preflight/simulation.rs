@@ -26,10 +26,11 @@ use crate::pods::{self, ComesBack};
 use crate::surge::{self, Skip};
 use crate::{names, operators, pod_fields, role, shell, wait_hooks};
 
-const REMOVE_NODE_NAME: &str = "Remove nodeName from its pod template.";
+const REMOVE_NODE_NAME: &str = "Remove nodeName from the workload's pod template.";
 const ASK_OPERATOR: &str = "The operator's manual says how to take a node out of service.";
-const NARROW_TOLERATION: &str = "In its pod template or its chart's values, tolerate only the taints that it needs, such as \
-    node.kubernetes.io/not-ready. As it is, it also fails upgrades that wait for an empty node, such as those of EKS.";
+const NARROW_TOLERATION: &str = "In the pod template or the chart's values, tolerate only the taints that the pod needs, such as \
+    node.kubernetes.io/not-ready. Otherwise the pod also fails upgrades that wait for an empty node, such as \
+    those of EKS.";
 
 /// How the eviction of a pod ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +86,7 @@ impl<'a> Simulation<'a> {
         if is_doomed {
             findings.push(Notes.finding(
                 Check::NamespaceTerminating,
-                "The pod is deleted with its namespace, whatever protects it.",
+                "The pod is deleted with its namespace, regardless of PDBs and hooks.",
             ));
         }
         if is_doomed || pod.metadata.deletion_timestamp.is_some() {
@@ -242,7 +243,7 @@ impl<'a> Simulation<'a> {
         {
             let limit = skip.map(|seconds| format!(", but is skipped {}", when(seconds)));
             finding.message = format!(
-                "{} Its interceptor {} may change that{}.",
+                "{} The pod's interceptor {} may still let the eviction succeed{}.",
                 finding.message,
                 own.name,
                 limit.unwrap_or_default()
@@ -281,7 +282,7 @@ impl<'a> Simulation<'a> {
             return Some(
                 Warns
                     .finding(Check::NoRoom, message)
-                    .because("a quota or LimitRange rejects its replacement"),
+                    .because("a quota or LimitRange rejects the replacement pod"),
             );
         }
         let (room, comes_back) = (self.room.find(pod, is_surged), pod_fields::comes_back(pod));
@@ -305,13 +306,13 @@ impl<'a> Simulation<'a> {
                 );
                 Notes
                     .finding(Check::OtherScheduler, message)
-                    .because("another scheduler places it, and is assumed to find room")
+                    .because("another scheduler places the replacement pod, and is assumed to find room")
             }
             (None, Ok(Destination::Node(_) | Destination::Unknown)) => return None,
             (Some(why), room) => coming_back(pod, &workload, why, room.is_ok()),
             (None, Err(cause)) => {
                 let message = format!("A replacement for {workload} stays Pending: {cause}.");
-                let pending = format!("its replacement stays Pending: {}", cause.cause());
+                let pending = format!("the replacement pod stays Pending: {}", cause.cause());
                 let finding = match cause {
                     NoRoom::Volume(claim) => {
                         Warns.finding(Check::PinnedVolume, message).with_command(format!(
@@ -352,14 +353,17 @@ fn coming_back(pod: &Pod, workload: &str, why: ComesBack, has_room: bool) -> Fin
         let message = format!("The scheduler may put {workload} back on the cordoned node: {why}.");
         let finding = Warns.finding(Check::ToleratesEverything, message);
         (
-            finding.because("it tolerates the cordon, so the scheduler may put it back"),
+            finding.because(
+                "the pod tolerates the cordon, so the scheduler may put it back on the drained node",
+            ),
             NARROW_TOLERATION,
         )
     } else if operators::of_pod(&pod.metadata).is_some() {
         let message = format!("The operator of {workload} may recreate the pod on the cordoned node: {why}.");
         let finding = Warns.finding(Check::ComesBack, message);
         (
-            finding.because("it tolerates the cordon, so its operator may put it back"),
+            finding
+                .because("the pod tolerates the cordon, so its operator may put it back on the drained node"),
             ASK_OPERATOR,
         )
     } else {
@@ -370,7 +374,7 @@ fn coming_back(pod: &Pod, workload: &str, why: ComesBack, has_room: bool) -> Fin
             ComesBack::ToleratesEverything | ComesBack::ToleratesCordon => NARROW_TOLERATION,
         };
         (
-            finding.because(format!("it is recreated on the cordoned node: {why}")),
+            finding.because(format!("the pod is recreated on the cordoned node: {why}")),
             remedy,
         )
     };

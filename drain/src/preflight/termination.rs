@@ -21,7 +21,7 @@ pub(super) fn check(drain: &Drain<'_>, pod: &Pod, node: Option<&Node>, now: Time
             Warns,
             format!("The drain stops waiting {seconds} s after the grace period."),
         ),
-        None => (Blocks, "--ignore-terminating-after limits the wait.".to_owned()),
+        None => (Blocks, "The drain waits for the pod to disappear, unless you limit that with --ignore-terminating-after.".to_owned()),
     };
     let grace = drain
         .rules
@@ -70,11 +70,11 @@ pub(super) fn check(drain: &Drain<'_>, pod: &Pod, node: Option<&Node>, now: Time
         ),
         (true, false) => severity.finding(
             Check::Finalizers,
-            format!("The pod is deleted, and finalizers keep it: {finalizers}. {outlook}"),
+            format!("The pod is terminating, and finalizers prevent its removal: {finalizers}. {outlook}"),
         ),
         (false, false) => Warns.finding(
             Check::Finalizers,
-            format!("Finalizers can keep the pod after its eviction: {finalizers}."),
+            format!("Finalizers can delay the pod's removal after its eviction: {finalizers}."),
         ),
         (false, true) => {
             let grace = u64::try_from(grace?).ok().filter(|grace| *grace > LONG_GRACE)?;

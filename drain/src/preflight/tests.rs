@@ -169,7 +169,7 @@ impl Scene {
         let findings = self.predict().findings;
         let says = |words: &str| findings.iter().any(|one| one.message.contains(words));
         assert!(
-            !(says("The eviction waits") && says("is not surged")),
+            !(says("The eviction waits") && says("No replacement starts first")),
             "{findings:#?}"
         );
         let found: Vec<_> = findings
@@ -582,7 +582,7 @@ fn an_escalation_counts_from_the_start_of_the_drain() {
     for names in ["a.example.com", "nodots"] {
         let skipped = listed(names).with(skip, 0);
         skipped.finds("!BudgetNever Protected");
-        assert!(!format!("{:?}", skipped.predict()).contains("may change that"));
+        assert!(!format!("{:?}", skipped.predict()).contains("may still let the eviction succeed"));
     }
     let single = scene("a").with(skip, 0);
     single.says("skips interceptors");

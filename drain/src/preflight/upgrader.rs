@@ -26,8 +26,8 @@ use crate::surge::{annotation, scaled};
 use crate::{pod_fields, pods, role, times};
 
 const FREE_DEVICE: &str = "Keep a device free on another node, or add a node first.";
-const TRY_UPGRADE: &str = "Keep the PDB: once AKS evicts the pod, a surge satisfies it. If AKS refuses, add a replica for the upgrade.";
-const MORE_TIME: &str = "Shorten the grace period of the pod that leaves last, or raise your drainer's time limit and bridge.deadline.";
+const TRY_UPGRADE: &str = "Keep the PDB: once AKS evicts the pod, Drydock satisfies the PDB by starting a replacement first. If AKS refuses, add a replica for the upgrade.";
+const MORE_TIME: &str = "Shorten the grace period of the pod that is evicted last, or raise your drainer's time limit and bridge.deadline.";
 
 /// The settings of the eviction bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -119,9 +119,9 @@ impl Columns<'_> {
                 "{} But the upgrade's deadline of {limit} ends that wait.",
                 judged.finding.message
             );
-            let finding = Warns
-                .finding(Check::Deadline, message)
-                .because(format!("the deadline of {limit} ends the wait for it"));
+            let finding = Warns.finding(Check::Deadline, message).because(format!(
+                "the upgrade's deadline of {limit} ends the wait for the pod"
+            ));
             *judged = Judged::new(judged.pod, finding, Outcome::Unharmed);
         }
         for judged in &self.plain {
@@ -141,12 +141,12 @@ impl Columns<'_> {
         for judged in &self.plain {
             if doubted.contains(&id(judged.pod)) && judged.outcome != Outcome::Unharmed {
                 let cause = format!(
-                    "{}, and its replacement may find no free device",
+                    "{}, and a replacement may find no free device",
                     judged.finding.summary()
                 );
                 let mut finding = judged.finding.clone().because(cause);
                 finding.message = format!(
-                    "This may happen, if no other node has a device for its ResourceClaim: {}",
+                    "If no other node has a device for the pod's ResourceClaim, this may happen: {}",
                     finding.message
                 );
                 let finding = finding.with_remedy(FREE_DEVICE);
@@ -170,7 +170,7 @@ impl Columns<'_> {
             let finding = judged
                 .finding
                 .clone()
-                .because("its running work is killed, since the provider's upgrade reads no marks");
+                .because("the eviction kills running work, since the provider's upgrade ignores do-not-evict annotations");
             let finding = finding.with_remedy(losses::remedy(judged.pod, now));
             self.ours.push(Judged::new(judged.pod, finding, Outcome::Down));
         }
@@ -207,11 +207,13 @@ impl Columns<'_> {
 /// A finding of the plain drain, for a pod whose wait the deadline ends.
 fn after_deadline<'a>(plain: &Judged<'a>, limit: &str, surge: Option<&LateSurge>) -> Judged<'a> {
     let (mut finding, mut outcome) = (plain.finding.clone(), plain.outcome.uncertain());
-    let mut why = format!("its surge or hook outlasts the deadline of {limit}");
+    let mut why = format!("a replacement or a hook takes longer than the deadline of {limit}");
     if let Some(surge) = surge {
         finding.message = format!("{} {}", finding.message, surge.describe());
         if let Some(other) = &surge.ended_by {
-            why = format!("its surge ends early, so that {other} can stop within the deadline of {limit}");
+            why = format!(
+                "the wait for a replacement ends early, so that {other} can stop within the deadline of {limit}"
+            );
             finding.remedy = Some(MORE_TIME);
             // A start that outlasts a whole drain may really be a later loss of readiness. Here an ordinary one is too slow.
             if plain.outcome == Outcome::Down && surge.needs.is_some() {
@@ -259,7 +261,7 @@ pub(super) fn never_cordoned<'a>(
         let finding = Blocks
             .finding(Check::BudgetNever, message)
             .because(format!(
-                "its PDB allows no disruption, and Karpenter never cordons the node for {operator} to react"
+                "the PDB allows no disruption, and Karpenter never cordons the node, so {operator} never relaxes the PDB"
             ))
             .with_remedy(
                 "Cordon or drain the node yourself, so that the operator moves the pod. Do not edit the PDB.",
@@ -279,9 +281,9 @@ pub(super) fn awaiting_devices<'a>(
     let finding = Warns
         .finding(
             Check::BudgetUsedUp,
-            "The PDB runs out if no other node has a device for the pods' ResourceClaims.",
+            "The PDB runs out of allowed disruptions if no other node has a device for the pods' ResourceClaims.",
         )
-        .because("its PDB runs out if replacements find no free device")
+        .because("the PDB runs out of allowed disruptions if replacements find no free device")
         .with_remedy(FREE_DEVICE);
     let (mut evicted, mut kept) = (BTreeMap::<_, i32>::new(), Vec::new());
     for pod in found.iter().map(|found| &found.pod) {
@@ -314,9 +316,9 @@ pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a FoundPod]) -> Vec<Jud
     let finding = Blocks
         .finding(Check::DoNotDisrupt, message)
         .because(format!(
-            "Karpenter never replaces its nodes, since it has {DO_NOT_DISRUPT}"
+            "Karpenter never replaces the node, since the pod has {DO_NOT_DISRUPT}"
         ))
-        .with_remedy("Remove the annotation from its pod template, and protect it with a PDB.");
+        .with_remedy("Remove the annotation from the pod template, and protect the workload with a PDB.");
     let pods = pods
         .iter()
         .map(|found| &found.pod)

@@ -69,13 +69,13 @@ pub(super) fn walk<'a>(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Walk<'
             End::BlockedByBudget | End::Blocked => reached = reached.min(target.entry),
             End::Gone if target.entry > reached && !drain.is_plain && !facts.is_own(pod) => {
                 let way_out = if target.entry <= last_default {
-                    " If their PDB waits for these pods, use --entry-timeout."
+                    " If the PDB of the blocked pods waits for these pods, use --entry-timeout."
                 } else {
                     ""
                 };
                 findings.push(Notes.finding(
                     Check::NotReached,
-                    format!("The drain evicts these pods only after the blocked ones.{way_out}"),
+                    format!("The drain evicts these pods only after the blocked pods.{way_out}"),
                 ));
             }
             End::Gone | End::Stays => {}
@@ -115,11 +115,13 @@ fn protected(protection: Protection) -> Finding {
     match protection {
         Protection::Unmanaged => Blocks.finding(
             Check::UnmanagedPod,
-            "The pod has no controller. --unmanaged-pods=evict evicts it, and nothing recreates it.",
+            "The pod has no controller, so the drain does not evict it. With --unmanaged-pods=evict the drain does, \
+                and nothing recreates the pod.",
         ),
         Protection::EmptyDir => Blocks.finding(
             Check::EmptyDirPod,
-            "The pod has an emptyDir volume. --emptydir-pods=evict evicts it and deletes the data.",
+            "The pod has an emptyDir volume, so the drain does not evict it. With --emptydir-pods=evict the drain \
+                does, and the data is lost.",
         ),
     }
 }

@@ -118,9 +118,9 @@ impl<'a> Webhooks<'a> {
 pub(super) fn finding(workload: &str, webhook: &str) -> Finding {
     let webhook = word(webhook);
     let message = format!(
-        "The webhook {webhook} decides about {workload}: it may move it, keep it, or let it go down."
+        "The webhook {webhook} decides on the evictions of {workload}: it may move the pods, reject their eviction, or let the workload go down."
     );
-    Warns
-        .finding(Check::EvictionWebhook, message)
-        .because(format!("the eviction webhook {webhook} decides"))
+    Warns.finding(Check::EvictionWebhook, message).because(format!(
+        "the webhook {webhook} decides whether the pods are evicted"
+    ))
 }

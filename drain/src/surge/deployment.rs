@@ -18,8 +18,8 @@ use crate::names::word;
 use crate::owner::Owner;
 
 /// What a surge costs, for whoever is about to start one.
-pub const COSTS: &str = "A surged pod and its replacement run at the same time, as in a rolling update. Meanwhile a small \
-    Deployment reports Available=False.";
+pub const COSTS: &str = "In a surge, a pod and its replacement run at the same time, as in a rolling update. Meanwhile a \
+    Deployment with few replicas reports Available=False.";
 
 /// What the rules read of a Deployment, or of a Rollout, which stands in for one.
 #[derive(Debug, Clone, Default, PartialEq)]

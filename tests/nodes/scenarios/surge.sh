@@ -17,7 +17,7 @@ kubectl create pdb abrupt --selector app=abrupt --min-available 1
 start_load request --fail-early "$(url_of single)" "$(url_of guarded)" "$(url_of pair)"
 
 step "Drain both nodes at once"
-mentions surged kubectl drydock preflight n1 n2
+mentions Surged: kubectl drydock preflight n1 n2
 kubectl get pods --watch-only --no-headers \
   -o 'custom-columns=:.metadata.labels.app,:.status.conditions[?(@.type=="Ready")].reason,:.metadata.deletionTimestamp' >"$CLUSTER/pods.log" &
 drain n1 n2 --name both

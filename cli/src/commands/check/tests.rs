@@ -231,7 +231,10 @@ async fn the_role_view_in_one_namespace_gets_the_findings_that_need_no_nodes() {
     objects.0["/api/v1/namespaces/shop"] = json!({"metadata": {"name": "shop"}});
     let forecast = objects.check(Some("shop"), is_beyond_shop).await.unwrap();
     let text = forecast.summary(Detail::Brief).render(120, Colour::Off);
-    assert!(text.starts_with("1 workload on 1 node,"), "{text}");
+    assert!(
+        text.starts_with("Simulated an upgrade for 1 workload on 1 node,"),
+        "{text}"
+    );
     let printed = json!(forecast);
     assert_eq!(printed["workloads"].as_array().unwrap().len(), 1, "{printed}");
     for (pointer, expected) in [
@@ -472,13 +475,13 @@ async fn a_dump_without_nodes_or_without_most_pods_is_never_a_success() {
         (
             "pods",
             2,
-            Some("pods (the dump lacks 6 of the 8 that its workloads and PDBs count)"),
+            Some("pods (the dump lacks 6 of the 8 pods that its workloads and PDBs count)"),
         ),
         ("nodes", 2, None),
         (
             "nodes",
             1,
-            Some("nodes (the dump lacks 2 of the 3 on which its pods run)"),
+            Some("nodes (the dump lacks 2 of the 3 nodes on which its pods run)"),
         ),
         ("nodes", 0, Some("nodes (not in the dump)")),
     ] {

@@ -33,7 +33,7 @@ fn a_rollout_is_one_workload_and_follows_the_mode_and_its_annotations() {
     rollout("a")
         .pdb(1, 1)
         .finds("Surged")
-        .says("rollout/web is surged");
+        .says("rollout/web gets replacements first");
     let canary = with_canary(&rollout("aaaa"));
     canary.finds("Surged");
     canary
@@ -89,7 +89,7 @@ fn an_hpa_that_has_opted_in_keeps_a_single_replica_up_if_its_extra_pod_can_start
             "spec": {"scaleTargetRef": {"kind": kind, "name": "web"}, "maxReplicas": 2},
         });
         let raised = scene.with("hpa", hpa);
-        raised.pdb(1, 1).finds("Surged").says("by its HPA");
+        raised.pdb(1, 1).finds("Surged").says("through its HPA");
         for down in [
             raised.with("hpa.spec.maxReplicas", 1),
             raised.with("hpa.metadata.annotations", json!({})),

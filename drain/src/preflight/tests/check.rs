@@ -383,7 +383,7 @@ fn a_missing_annotation_is_the_cause_only_if_it_would_help() {
         single.with("deployment.spec.strategy.type", "Recreate"),
         single.volume(&json!({})),
     ] {
-        assert!(scene.ends("Down Down").mentions("no second instance"));
+        assert!(scene.ends("Down Down").mentions("an extra pod"));
     }
 }
 
@@ -438,7 +438,7 @@ fn a_pdb_that_runs_out_names_spare_nodes_only_if_they_would_help() {
     assert!(
         alone
             .ends_with_spares(1, "Unharmed Unharmed")
-            .mentions("Assumed: no spare node")
+            .mentions("assumes that no spare node")
     );
     assert!(!two.mentions("spare node"));
     let pinned = alone.with("pods.*.spec.nodeSelector.host", "a");
@@ -452,7 +452,7 @@ fn the_pods_of_another_scheduler_are_not_simulated() {
     assert!(tainted.ends("Blocks Blocks").mentions("stays Pending"));
     let other = tainted.with("pods.*.spec.schedulerName", "fargate-scheduler");
     assert!(!other.ends("Unharmed Unharmed").mentions("stays Pending"));
-    assert!(other.mentions("which are not simulated"));
+    assert!(other.mentions("simulates only the default scheduler"));
     other
         .with("pods.*.spec.nodeSelector.host", "a")
         .ends("Blocks Blocks");
@@ -466,7 +466,11 @@ fn a_surge_does_not_save_what_is_in_a_host_path() {
             json!([{"name": "a", "hostPath": {"path": "/srv/wiki"}}]),
         )
         .with("pods.0.spec.containers.0.volumeMounts", json!([{"name": "a"}]));
-    assert!(writer.ends("Down MayGoDown").mentions("stays behind"));
+    assert!(
+        writer
+            .ends("Down MayGoDown")
+            .mentions("hostPath stays on the node")
+    );
     writer
         .with("pods.0.spec.containers.0.volumeMounts.0.readOnly", true)
         .ends("Down Unharmed");
@@ -476,7 +480,7 @@ fn a_surge_does_not_save_what_is_in_a_host_path() {
     assert!(
         !writer
             .with("pods.0.spec.nodeSelector.host", "a")
-            .mentions("stays behind")
+            .mentions("hostPath stays on the node")
     );
 }
 
@@ -621,7 +625,7 @@ fn no_remedy_makes_a_rollout_or_a_drain_hang() {
     let recreated = upgraded("a").with("deployment.spec.strategy.type", "Recreate");
     assert!(recreated.volume(&json!({})).mentions("ReadWriteMany volume and"));
     let lax = upgraded("aa").owned_by("StatefulSet").pdb(2, 0);
-    assert!(lax.ends("Down Down").mentions("maxUnavailable: 1 in its PDB"));
+    assert!(lax.ends("Down Down").mentions("Give the PDB maxUnavailable: 1"));
 }
 
 #[test]

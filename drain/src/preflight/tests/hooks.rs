@@ -353,11 +353,11 @@ fn a_workload_is_not_down_while_a_group_keeps_one_of_its_pods() {
 fn a_hook_that_waits_for_a_pdb_is_not_said_to_open_it() {
     let closed = hooked("ab").pdb(2, 2);
     closed.finds("!BudgetNever Hook Protected");
-    assert!(!format!("{:?}", closed.predict()).contains("may change that"));
+    assert!(!format!("{:?}", closed.predict()).contains("may still let the eviction succeed"));
     closed
         .with("hooks.0.spec.job", Value::Null)
         .with("hooks.0.spec.wait", json!({}))
-        .says("db.hook.drydock may change that");
+        .says("db.hook.drydock may still let the eviction succeed");
 }
 
 #[test]
@@ -397,7 +397,7 @@ fn a_group_that_nobody_has_asked_for_keeps_no_pod_for_good() {
     assert_eq!(checks(&full), ["HookGroupUsedUp"]);
     let continuing = full.with("hooks.0.spec.onFailure", "Continue");
     assert!(checks(&continuing).is_empty());
-    continuing.says("lets it go without a slot");
+    continuing.says("allows the eviction anyway");
     assert_eq!(
         checks(&continuing.with("hooks.0.spec.group", json!({}))),
         ["HookGroupUsedUp"]

@@ -187,7 +187,7 @@ fn an_eviction_webhook_decides_about_the_pods_that_it_is_meant_for() {
     let (evictions, undecided) = (["pods/eviction"].as_slice(), "MayGoDown MayGoDown");
     machine.ends("Down Down");
     let decided = machine.with_webhook("virt-launcher-eviction-interceptor.kubevirt.io", evictions);
-    assert!(decided.ends(undecided).mentions("Not seen: what the webhook"));
+    assert!(decided.ends(undecided).mentions("cannot tell what the webhook"));
     machine.with_webhook("vpod.kb.io", evictions).ends(undecided);
     machine
         .with_webhook("mutator.kubevirt.io", &["pods"])
@@ -334,7 +334,7 @@ fn no_advice_edits_the_pdb_of_an_operator() {
                 .with("budgets.0.status.desiredHealthy", 0),
             "integer minAvailable",
         ),
-        (closed.pdb(2, 1), "Narrow their selectors"),
+        (closed.pdb(2, 1), "Narrow the PDBs' selectors"),
     ] {
         assert!(scene.owned_by("StatefulSet").mentions(advice), "{advice}");
         let operated = scene.controlled_by("agones.dev/v1", "GameServer");
@@ -359,7 +359,7 @@ fn only_a_task_that_ends_is_advised_to_be_waited_for() {
         (old.controlled_by("example.com/v1", "Stream"), false),
         (task.controlled_by("apps/v1", "Deployment"), false),
     ] {
-        assert_eq!(scene.ends("Down Down").mentions("lets it finish"), ends);
+        assert_eq!(scene.ends("Down Down").mentions("lets the pod finish"), ends);
     }
 }
 

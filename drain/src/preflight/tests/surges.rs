@@ -70,7 +70,7 @@ fn one_replica_per_node_is_evicted_without_waiting() {
     let apart = surged("ab").with("pods.*.spec.affinity", anti_affinity());
     apart
         .finds("?NoRoom Paced")
-        .says("It is not surged: pod anti-affinity");
+        .says("No replacement starts first: pod anti-affinity");
     apart
         .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}))
         .says("waits 30 s");
@@ -214,10 +214,10 @@ fn a_last_replica_that_cannot_move_leaves_after_the_surges_of_its_entry() {
         ("pods.1.spec.affinity", beside, false),
     ] {
         let prediction = local.with("surge", "all").with(path, value).predict();
-        let stays = prediction
-            .findings
-            .iter()
-            .any(|one| one.message.contains("It leaves after the surges and hooks"));
+        let stays = prediction.findings.iter().any(|one| {
+            one.message
+                .contains("The pod is evicted after the surges and hooks")
+        });
         assert_eq!(stays, expected, "{path}: {prediction:#?}");
     }
     let spec = json!({"podSelector": {"matchLabels": {"app": "web"}}, "wait": {}, "timeoutSeconds": 60});
@@ -231,7 +231,7 @@ fn a_last_replica_that_cannot_move_leaves_after_the_surges_of_its_entry() {
     let findings = both_pinned.predict().findings;
     let staying = findings
         .iter()
-        .filter(|one| one.message.contains("It leaves after"));
+        .filter(|one| one.message.contains("The pod is evicted after"));
     assert_eq!(
         staying.flat_map(|one| &one.pods).collect::<Vec<_>>(),
         ["shop/web-0"],
@@ -267,7 +267,7 @@ fn a_last_replica_without_a_pin_stays_only_for_independent_surges() {
         let findings = scene.predict().findings;
         let staying = findings
             .iter()
-            .filter(|one| one.message.contains("It leaves after"));
+            .filter(|one| one.message.contains("The pod is evicted after"));
         let staying: Vec<_> = staying.flat_map(|one| &one.pods).collect();
         assert_eq!(
             staying,

@@ -220,7 +220,7 @@ fn a_pod_that_tolerates_the_cordon_also_fails_an_upgrade_that_waits_for_an_empty
     assert!(
         operator
             .ends("Down MayBlock")
-            .mentions("tolerate only the taints that it needs")
+            .mentions("tolerate only the taints that the pod needs")
     );
     operator.on(EKS).ends("MayBlock MayBlock");
 }

@@ -197,7 +197,7 @@ async fn the_plugin_says_why_it_stays_and_an_uncordon_keeps_it() -> Result<()> {
         "no other node can use its claim data",
     )
     .await?;
-    says("check -n last-told -o json", "leaves last").await?;
+    says("check -n last-told -o json", "so it is evicted last").await?;
 
     scope.set_unschedulable(&scope.name, true).await?;
     for pod in [&db, &web] {

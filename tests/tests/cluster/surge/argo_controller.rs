@@ -132,7 +132,10 @@ async fn single(app: Workload, plugin: &Plugin) -> Result<()> {
     app.protect(pdb("web", "minAvailable", 1), 1).await?;
     app.add_node(node("spare")).await?;
     let predicted = plugin.ok(&format!("preflight {}", app.name)).await?;
-    ensure!(predicted.contains("rollout/web is surged"), "{predicted}");
+    ensure!(
+        predicted.contains("rollout/web gets replacements first"),
+        "{predicted}"
+    );
     app.request_eviction(&pod).await?;
     app.reports(&pod, "Waiting for the replacement web-").await?;
     let explained = plugin

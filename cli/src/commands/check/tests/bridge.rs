@@ -74,7 +74,7 @@ async fn the_exclusion_of_a_namespace_is_named_beside_the_harm() {
     for (excluded, is_named) in [("shop", true), ("kube-system", false)] {
         let forecast = bridged(excluded).check(None, |_| false).await.unwrap();
         let brief = text(&forecast, Detail::Brief);
-        let (_, harm) = brief.split_once("Go down").unwrap();
+        let (_, harm) = brief.split_once("Workloads that go down").unwrap();
         assert_eq!(harm.contains("excludes shop"), is_named, "{brief}");
         // A rollout needs no bridge.
         assert!(!text(&forecast, Detail::Rollout).contains("excludes"));

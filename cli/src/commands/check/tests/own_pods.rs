@@ -14,10 +14,14 @@ async fn an_outage_of_drydock_is_listed_apart_but_a_block_is_not() {
         let forecast = objects.check(None, |_| false).await.unwrap();
         let text = forecast.summary(Detail::Brief).render(120, Colour::Off);
         assert!(
-            text.contains("system/server") && !text.contains("Go down"),
+            text.contains("system/server") && !text.contains("Workloads that go down"),
             "{text}"
         );
-        assert_eq!(text.contains("Block the upgrade"), has_pdb, "{text}");
+        assert_eq!(
+            text.contains("Workloads that block the upgrade"),
+            has_pdb,
+            "{text}"
+        );
         assert_eq!(text.contains("own pods"), !has_pdb, "{text}");
     }
 }
