@@ -14,7 +14,7 @@ pub const CONTROLLER: &str = "drydock-controller";
 const HANDOVER: SignedDuration = SignedDuration::from_secs(5);
 /// What [`Liveness::Handover`] means for a drain.
 pub const WAITS_FOR_LEADER: &str =
-    "The controller is changing its leader. Work continues when a replica has the Lease.";
+    "The controller is electing a new leader. Work continues when a replica acquires the Lease.";
 /// How long a new object may stay without a status.
 const FIRST_STATUS: SignedDuration = SignedDuration::from_secs(15);
 
@@ -54,9 +54,10 @@ impl Liveness {
             // A controller can run outside the cluster, and its environment can move the Lease or turn it off.
             None if controllers.is_empty() || controllers.iter().any(pod_fields::is_ready) => Self::NoLease,
             None => down("none of its pods is ready"),
-            Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER => {
-                down(&format!("the Lease was last renewed {:.0}", renewed.0))
-            }
+            Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER => down(&format!(
+                "its leader election Lease was last renewed {:.0}",
+                renewed.0
+            )),
             // A leader renews its Lease several times within a third of the duration.
             Some(renewed) if holder.is_empty() || now.duration_since(renewed.0) > duration / 3 => {
                 Self::Handover
@@ -72,7 +73,7 @@ impl Liveness {
             Self::Running(_) | Self::Handover => None,
             Self::Down(why) => Some(why),
             Self::NoLease | Self::Unknown(_) => (now.duration_since(unseen_since?) > FIRST_STATUS)
-                .then_some("The controller has not seen this yet, and may be down."),
+                .then_some("The controller has not processed this object yet, and may be down."),
         }
     }
 }

@@ -45,7 +45,7 @@ impl ExitStatus {
     /// All codes in order, with what they mean in a few words.
     pub const ALL: [(Self, &'static str); 14] = [
         (Self::Success, "success"),
-        (Self::Failure, "an error without a code of its own"),
+        (Self::Failure, "any other error"),
         (Self::Usage, "the command line is wrong"),
         (Self::NotFound, "an object does not exist"),
         (Self::Forbidden, "permission is denied, or the dump is incomplete"),
@@ -56,7 +56,10 @@ impl ExitStatus {
             Self::Blocked,
             "check or preflight found something that blocks a drain",
         ),
-        (Self::Ended, "what was waited for will not happen"),
+        (
+            Self::Ended,
+            "the awaited drain, rollout or eviction failed or was ended early",
+        ),
         (Self::Unreachable, "the cluster cannot be reached"),
         (Self::Unhealthy, "doctor found a failure"),
         (Self::NotChecked, "doctor could not check everything"),
@@ -71,8 +74,8 @@ impl ExitStatus {
 }
 
 /// What still works without Drydock's server.
-const RECOVERY: &str = "Find the cause: kubectl drydock doctor\n\
-    If that lasts, return a node that nobody works on to service (undo: kubectl cordon): kubectl drydock release NODE --force";
+const RECOVERY: &str = "Find the cause: kubectl drydock doctor\nIf Drydock stays unavailable, you can return a node to service once nobody is \
+    working on it (undo: kubectl cordon): kubectl drydock release NODE --force";
 
 /// Why a command failed. It displays without advice on an outage, so that other messages can quote it.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +110,7 @@ pub enum Error {
     #[error("{0}")]
     Forbidden(String),
     /// A dump lacks objects that the verdict depends on.
-    #[error("{0} kubectl drydock check --help shows how to make a whole dump")]
+    #[error("{0} kubectl drydock check --help shows how to make a complete dump")]
     IncompleteDump(String),
     /// The cluster does not accept the credential, so no role would help.
     #[error(
@@ -273,7 +276,7 @@ impl Error {
 
     /// The stand-in has answered instead of a server.
     pub(crate) fn of_stand_in() -> Self {
-        Self::NotAvailable("the stand-in answers for it".to_owned())
+        Self::NotAvailable("a stand-in is responding in its place".to_owned())
     }
 
     /// The error of a call. `is_ours` tells whether it went to Drydock's API.

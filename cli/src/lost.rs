@@ -11,8 +11,8 @@ use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, quoted};
 
 /// The restore comes first, since it replaces whatever was applied before it.
-pub(crate) const RESTORE_FIRST: &str = "Pods are evicted without them. If there is a backup, restore it first: see \
-    docs/operations/backup-restore.md. Otherwise apply them again.";
+pub(crate) const RESTORE_FIRST: &str = "Pods are now evicted without those hooks and interceptors. If there is a backup, restore it first: see \
+    docs/operations/backup-restore.md. Otherwise apply the missing objects again.";
 
 /// Something that is gone, in printable sentences.
 #[derive(Debug, Serialize)]
@@ -40,10 +40,10 @@ pub(crate) fn lost<'a>(
         .collect();
     let nodes = names.first().map(|first| Lost {
         message: printable(&format!(
-            "These nodes stay cordoned, since their maintenances have vanished: {}.",
+            "These nodes stay cordoned, since their maintenances no longer exist: {}.",
             abridged(&names)
         )),
-        advice: "Unless a restore brings the maintenances back, return each node that nobody works on to service (undo: kubectl cordon):",
+        advice: "Unless a restore brings the maintenances back, return each node to service once nobody is working on it (undo: kubectl cordon):",
         command: Some(same_cluster.command(&format!("kubectl drydock release {}", quoted(first)))),
     });
     hooks.into_iter().chain(nodes).collect()

@@ -30,7 +30,7 @@ pub(crate) fn describe_pods(left: &[String], requested: &BTreeSet<String>) -> St
     ) {
         (0, _) => "No pods left.".to_owned(),
         (left, 0) => format!("{} left.", counted(left, "pod")),
-        (left, waiting) => format!("{} left, {waiting} waiting to leave.", counted(left, "pod")),
+        (left, waiting) => format!("{} left, {waiting} waiting for eviction.", counted(left, "pod")),
     }
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn describe(node: &Node, deadline: Option<DeadlineSetting>, now: Time
         None => format!(" {what} has ended."),
     };
     let end = match (drain.notice, drain.limit) {
-        (Some(Notice::Announced(window)), _) => ends("The notice for its machine", window),
+        (Some(Notice::Announced(window)), _) => ends("The termination notice for its machine", window),
         // The time runs only once evictions have begun.
         (_, Some(limit)) if first_attempt.is_some() => ends("The drainer's time limit", limit),
         _ => String::new(),

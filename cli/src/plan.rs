@@ -45,7 +45,9 @@ fn parse_plan(bytes: &[u8]) -> Result<Value, String> {
         .into_iter()
         .filter_map(at)
         .filter(|value| value.is_array());
-    let plan = plans.next().ok_or("has no list of entries and no drainPlan")?;
+    let plan = plans
+        .next()
+        .ok_or("must be a list of entries, or have the field drainPlan")?;
     if plans.next().is_some() {
         return Err("has both drainPlan and spec.drainPlan".to_owned());
     }

@@ -35,7 +35,7 @@ pub(crate) fn mark<'a>(maintenance: &mut NodeMaintenance, nodes: impl IntoIterat
     let derived = skipped.into_iter().map(|node| Blocker {
         reason: RESTORED.to_owned(),
         message: format!(
-            "The maintenance was restored from a backup, and skips node {node} until it is confirmed."
+            "The maintenance was restored from a backup, and skips node {node} until you confirm the maintenance."
         ),
         node,
         ..Blocker::default()

@@ -28,7 +28,7 @@ pub(crate) fn expression(text: &str) -> Result<String, String> {
         checked(type_)?;
         let mut known = ["True", "False", "Unknown"].into_iter();
         match known.find(|one| one.eq_ignore_ascii_case(status)) {
-            None => Err(format!("{status:?} is none of True, False and Unknown")),
+            None => Err(format!("{status:?} must be True, False or Unknown")),
             Some("True") if type_ == "Ready" => {
                 Err("every healthy node is Ready: did you mean condition=Ready=False?".to_owned())
             }

@@ -152,7 +152,7 @@ heading() { echo; bold "$*"; }
 show() {
   echo "  \$ kubectl $*"
   kubectl "$@" 2>&1 |
-    sed -e '/^ *Or[ ,]/,$d' -e '/^Recorded until/d' -e '/^To see what it did/,/ report /d' -e '/^To return the nodes/,$d' -e '/: stage Drain$/d' -e '/^$/d' |
+    sed -e '/^ *Or[ ,]/,$d' -e '/^Recorded until/d' -e '/^To see how workloads/,/ report /d' -e '/^To return the nodes/,$d' -e '/: stage Drain$/d' -e '/^$/d' |
     sed -e 's/^/    /' -e 's/^\( *\)\(Since [^.]*\.\) /\1\2\n\1/' -e 's/^\( *\)\(kubectl patch .*\) -p /\1\2 \\\n\1  -p /' |
     sed -e '/ Only if that$/{N;s/ \(Only if that\)\(\n *\)/\2\1 /}' | fold -s -w 120 || fail "kubectl $*"
 }

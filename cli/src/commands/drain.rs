@@ -48,14 +48,14 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
     }
     if matches!(result, Ok(()) | Err(Error::TimedOut(_))) {
         let uncordon = if started.spec.complete_on_uncordon == Some(true) {
-            "does the same"
+            "also works"
         } else {
-            "is reverted"
+            "would be reverted"
         };
         let complete = session.for_same_cluster(&format!("kubectl drydock complete {name}"));
         note(&format!(
-            "To return the nodes to service (kubectl uncordon {uncordon}):\n  {complete}\n\
-             Do that also after you delete a node, or a new node of its name is drained."
+            "To return the nodes to service (kubectl uncordon {uncordon}):\n  {complete}\nRun that even if you delete a \
+             node, or a new node with its name gets drained."
         ));
     }
     result
@@ -85,7 +85,7 @@ async fn start(
         if let (Some(selector), Ok(all @ [_, _, ..])) = (&flags.nodes.selector, nodes.as_deref()) {
             let rollout = format!("kubectl drydock rollout start -l {} --dry-run", quoted(selector));
             note(&format!(
-                "All {} nodes are drained at once. A rollout takes them a few at a time:\n  {}",
+                "All {} nodes are drained at once. To drain a few at a time, use a rollout:\n  {}",
                 all.len(),
                 session.for_same_cluster(&rollout)
             ));
@@ -95,7 +95,7 @@ async fn start(
         let mut done = "created";
         if let Some(old) = &found {
             maintenance::remove(session, old).await?;
-            done = "created, in place of a completed one";
+            done = "created, replacing a completed maintenance";
         }
         let object = with_busy_pod_default(flags.options.default_busy_pod_timeout(), |seconds| {
             let spec = NodeMaintenanceSpec {
@@ -149,7 +149,7 @@ fn changes(
         return Err("selects other nodes");
     }
     if !given.drain_plan.is_empty() && own_entries(found) != own_entries(given) {
-        return Err("its plan cannot change");
+        return Err("has a different drain plan, which cannot change");
     }
     // A drain of some pods must not pass for a drain of the node, unless it is asked for by name.
     let daemon_sets = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();
@@ -187,7 +187,8 @@ async fn summarize(
         let names: Vec<String> = nodes?.iter().map(Node::name_any).collect();
         if names.is_empty() {
             return Ok(vec![format!(
-                "Warning: the selector matches no node. Until it is canceled, {name} drains every node that matches later."
+                "Warning: the selector matches no node. The maintenance {name} drains every node that matches later, \
+                 until you cancel it."
             )]);
         }
         preflight::losses(session, &names, spec, left_out, clock).await

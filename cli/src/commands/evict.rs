@@ -71,7 +71,7 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     {
         Some(result) => result,
         None => Err(Error::TimedOut(format!(
-            "pods are left after {} s; their evictions continue. See: kubectl drydock explain POD -n {namespace}",
+            "some pods are not evicted after {} s; their evictions continue. See: kubectl drydock explain POD -n {namespace}",
             flags.wait.timeout.as_secs()
         ))),
     }
@@ -91,7 +91,7 @@ async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result
             Ok(request) => return Ok(json!(request)),
             Err(error) => (
                 Error::from(error),
-                "is under way, and takes no further requester now",
+                "is already in progress, and no requester can be added now",
             ),
         }
     };

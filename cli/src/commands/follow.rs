@@ -277,8 +277,8 @@ impl Observed {
 
 pub(super) fn warn_of_stored_status(denied: &Error) {
     note(&format!(
-        "Warning: this is only the stored status. It is not checked against the nodes and their pods, and does not \
-         count the pods of later steps: {denied}"
+        "Warning: this shows only the maintenance's stored status. It is not checked against the nodes and their pods, \
+         and omits the pods of the drain plan's later steps: {denied}"
     ));
 }
 

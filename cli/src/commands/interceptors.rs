@@ -129,7 +129,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         notes.extend(
             read.unread()
                 .iter()
-                .map(|what| format!("The list may be incomplete: not read: {what}")),
+                .map(|what| format!("The list may be incomplete. Could not read: {what}")),
         );
     }
     let interceptors = as_requested(found.interceptors, own);
@@ -186,7 +186,7 @@ fn describe(heard: &Heard, now: Timestamp) -> String {
         Heard::Last(at) => format!("{} ago", ago(Some(*at), now)),
         Heard::Silent(since, requests) => {
             format!(
-                "silent for {} in {}",
+                "no heartbeat for {} in {}",
                 ago(Some(*since), now),
                 counted(*requests, "request")
             )

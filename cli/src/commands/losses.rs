@@ -45,8 +45,8 @@ pub(super) async fn pause(
     let lines = match read::pods_on_as(session, nodes, |pod| Evicted::of(&pod, &rules)).await {
         Ok(pods) => losses(&pods, given),
         Err(error) => vec![format!(
-            "Pods without a controller and emptyDir data would be lost for good, and the pods cannot be read: {error}\n  \
-             Choose with --unmanaged-pods and --emptydir-pods."
+            "The drain may permanently delete emptyDir data, and pods that have no controller. The pods cannot be read \
+             to check that: {error}\n  Choose what happens to them with --unmanaged-pods and --emptydir-pods."
         )],
     };
     if lines.is_empty() {
@@ -98,7 +98,7 @@ fn losses(pods: &[Evicted], given: &NodeMaintenanceSpec) -> Vec<String> {
     [
         (
             unmanaged,
-            "these pods, which no controller creates again",
+            "these pods, which no controller will recreate",
             "--unmanaged-pods",
         ),
         (with_data, "the emptyDir data of these pods", "--emptydir-pods"),
@@ -107,7 +107,7 @@ fn losses(pods: &[Evicted], given: &NodeMaintenanceSpec) -> Vec<String> {
     .filter(|(names, ..)| !names.is_empty())
     .map(|(names, what, flag)| {
         format!(
-            "You will lose {what}: {}\n  {flag}=block keeps the pods, and {flag}=evict skips this pause.",
+            "You will lose {what}: {}\n  Pass {flag}=block to keep the pods, or {flag}=evict to evict them without this pause.",
             abridged(&names)
         )
     })

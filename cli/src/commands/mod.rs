@@ -78,7 +78,7 @@ pub(crate) async fn run(program: &Program) -> Result<(), Error> {
             roles(command)
         ))),
         Err(Error::OutputClosed) if waits(command) => Err(Error::Io {
-            what: "the wait has ended early: standard output".to_owned(),
+            what: "stopped waiting, since standard output was closed".to_owned(),
             source: std::io::ErrorKind::BrokenPipe.into(),
         }),
         result => result,
@@ -134,18 +134,20 @@ fn waits(command: &Command) -> bool {
 const fn roles(command: &Command) -> &'static str {
     match command {
         Command::Check(_) => {
-            "the ClusterRole view: on the cluster, or with --namespace in that namespace. --selector also lists nodes"
+            "the ClusterRole view, bound cluster-wide or in the namespace given with --namespace. --selector also needs \
+             permission to list nodes"
         }
         Command::Evict(_) => "the ClusterRole drydock-requester, bound in the pod's namespace",
         Command::Explain(_) | Command::Interceptors(_) => {
             "the ClusterRole drydock-node-operator or, for a pod, view in its namespace"
         }
         Command::Drain(_) => {
-            "the ClusterRole drydock-node-operator, and drydock-node-admin for a grace period or an escalation"
+            "the ClusterRole drydock-node-operator, and also drydock-node-admin to override the grace period or to use \
+             an escalation flag such as --ignore-pdbs-after"
         }
         Command::Rollout(_) => {
-            "the ClusterRole drydock-node-operator; drydock-node-admin for a grace period or an escalation; and for a \
-             Job, permission to create Jobs in its namespace"
+            "the ClusterRole drydock-node-operator; also drydock-node-admin to override the grace period or to use an \
+             escalation flag such as --ignore-pdbs-after; and for a Job, permission to create Jobs in its namespace"
         }
         Command::Uncordon(_) => {
             "the ClusterRole drydock-node-operator, and drydock-node-admin for a cordon that is not Drydock's"
@@ -176,7 +178,7 @@ pub(crate) fn what_continues(program: &Program) -> Option<String> {
         }
         Command::Complete(_) | Command::Cancel(_) => {
             return Some(
-                "Ctrl-C undoes nothing: the nodes of an ended maintenance return to service.".to_owned(),
+                "Ctrl-C undoes nothing: if the maintenance was already ended, its nodes still return to service.".to_owned(),
             );
         }
         _ => return None,

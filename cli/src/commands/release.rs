@@ -77,7 +77,7 @@ async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
                 )));
                 if let Ok(patch) = reattachment(session, pod).await {
                     note(&format!(
-                        "Whoever may patch pods in its namespace, as with the role edit, can reattach it:\n  {}",
+                        "Anyone who may patch pods in that namespace (for example, with the role edit) can reattach the pod:\n  {}",
                         patch_command(pod, patch)
                     ));
                 }
@@ -134,7 +134,8 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
             return print(&format!("node/{name} is released already\n"));
         }
         return Err(Error::NotFound(format!(
-            "no maintenance has left a record on node {name}. If it is cordoned by hand: kubectl uncordon {name}"
+            "no maintenance is recorded on node {name}, so there is nothing to release. If it was cordoned by hand: \
+             kubectl uncordon {name}"
         )));
     };
     let mut patch = with_removal(&node, release.patch, scale_down::removal)?;
@@ -161,7 +162,9 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         (false, false) => String::new(),
     };
     if release.maintenances.is_empty() {
-        note("The node had no readable record: a maintenance that selects it can take it again.");
+        note(
+            "The node had no readable record of its maintenances, so a maintenance that selects the node can cordon and drain it again.",
+        );
         return print(&format!("node/{name} released{outcome}\n"));
     }
     print(&format!(
@@ -196,7 +199,8 @@ async fn remove_gates(session: &Session, node: &str) {
     };
     if let Err(error) = removed.await {
         note(&printable(&format!(
-            "Warning: DaemonSet pods of the node keep their scheduling gate until the controller removes it, or you repeat this with --force: {error}"
+            "Warning: DaemonSet pods of the node keep their scheduling gate until the controller removes the gate, or \
+             you repeat this command with --force: {error}"
         )));
     }
 }

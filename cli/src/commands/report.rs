@@ -61,7 +61,7 @@ pub(super) async fn run(
         && matches!(session.find::<Namespace>(None, name).await, Ok(None))
     {
         return Err(Error::NotFound(format!(
-            "there is no namespace {}, and no harm in it is recorded in this period",
+            "there is no namespace {}, and the history has no affected workload in it for this period",
             printable(name)
         )));
     }
@@ -123,7 +123,7 @@ fn subject(text: &str) -> Result<Subject, Error> {
         "nm" | "nodemaintenance" | "nodemaintenances" => Ok(Subject::Maintenance(name)),
         "nr" | "noderollout" | "noderollouts" => Ok(Subject::Rollout(name)),
         _ => Err(Error::Usage(format!(
-            "{text} starts with none of node/, nm/ and nr/. For the workloads of a namespace, use -n"
+            "{text} must start with node/, nm/ (a maintenance) or nr/ (a rollout). For the workloads of a namespace, use -n"
         ))),
     }
 }
@@ -240,8 +240,9 @@ async fn why_missing(session: &Session, namespace: &str) -> String {
         "kubectl create configmap {CONFIG_MAP} -n {}",
         shell::quoted(namespace)
     ));
-    let remedy =
-        format!("The controller may not create it. Apply the chart or the manifests again, or run: {create}");
+    let remedy = format!(
+        "The controller has no permission to create it. Apply the chart or the manifests again, or run: {create}"
+    );
     if matches!(session.find::<Lease>(Some(namespace), LEASE).await, Ok(Some(_))) {
         format!("It was deleted. {remedy}")
     } else if matches!(installation::service(session).await, Ok(Some(_))) {
@@ -296,7 +297,7 @@ pub(super) async fn epilogue(
         namespace: None,
     };
     let mut lines = text::epilogue(&Report::new(&reading, &scope), Terminal::size().0);
-    lines.push(format!("To see what it did to workloads:\n  {command}"));
+    lines.push(format!("To see how workloads were affected:\n  {command}"));
     note(&lines.join("\n"));
 }
 

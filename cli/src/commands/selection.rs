@@ -12,8 +12,7 @@ use crate::node_state::reported_nodes;
 use crate::output::counted;
 use crate::progress::Snapshot;
 
-const NODES_UNREAD: &str =
-    "You may not read nodes, so cordons, node failures and other drainers are missing.";
+const NODES_UNREAD: &str = "You have no permission to read nodes, so cordons, node failures and drains by other programs are not shown.";
 
 /// The objects that a name stands for.
 #[derive(Default)]

@@ -455,7 +455,7 @@ mod tests {
         let text = listed(node, json!([]), loss).await;
         assert!(
             text.starts_with("Warning: Drydock's server came back without")
-                && text.contains("have vanished: a.")
+                && text.contains("no longer exist: a.")
                 && text.ends_with("kubectl drydock release a No maintenances."),
             "{text}"
         );
@@ -527,7 +527,11 @@ mod tests {
             pod("web", "ReplicaSet"),
         );
         for (code, pods, end) in [
-            (200, json!([agent, db, web]), "2 pods left, 1 waiting to leave."),
+            (
+                200,
+                json!([agent, db, web]),
+                "2 pods left, 1 waiting for eviction.",
+            ),
             (200, json!([web]), "1 pod left."),
             (200, json!([agent]), "No pods left."),
             (403, json!([]), ""),

@@ -59,7 +59,7 @@ impl Cause {
         let minutes = TOLERANCE.as_secs() / 60;
         match self {
             Self::Server => format!(
-                "waiting for Drydock's server, which may be moving to another node. If that lasts: {}",
+                "waiting for Drydock's server, which may be moving to another node. If this continues, run: {}",
                 session.for_same_cluster(DOCTOR)
             ),
             Self::Cluster => format!("waiting for the cluster: {error}"),

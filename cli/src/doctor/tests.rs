@@ -669,7 +669,7 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
 
 #[test]
 fn an_outage_is_reported_without_advice_to_run_doctor() {
-    check(NotChecked, "the stand-in answers for it\n", |facts| {
+    check(NotChecked, "a stand-in is responding in its place\n", |facts| {
         facts.maintenances = Err(Error::of_stand_in());
     });
     check(NotChecked, "(--request-timeout)\n", |facts| {

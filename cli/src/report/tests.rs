@@ -414,7 +414,7 @@ fn a_later_drain_of_some_pods_does_not_undo_the_drain_of_a_node() {
     let text = brief(&reading, &last_day()).replace('\n', " ");
     assert!(
         text.contains("3 nodes drained")
-            && text.contains("has left pods: node-7 (2 pods removed)")
+            && text.contains("pods remain after a later drain: node-7 (2 pods removed)")
             && !text.contains("Not drained"),
         "{text}"
     );

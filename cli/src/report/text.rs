@@ -138,7 +138,7 @@ impl Report {
         notes.truncate(limit);
         notes.extend((more > 0).then(|| {
             format!(
-                "The bridge was in the way of {}: -o wide",
+                "The eviction bridge also delayed {}: see -o wide",
                 counted(more, "earlier drain")
             )
         }));
@@ -248,10 +248,10 @@ impl Report {
 
     fn totals(&self) -> Vec<String> {
         let labels = [
-            (Effect::Replaced, "Replaced first"),
-            (Effect::HandedOver, "Handed over"),
+            (Effect::Replaced, "Replaced before eviction"),
+            (Effect::HandedOver, "Removed after a hook"),
             (Effect::Finished, "Allowed to finish"),
-            (Effect::Served, "Other replicas served"),
+            (Effect::Served, "Other replicas kept serving"),
         ];
         let counts = labels
             .iter()
@@ -295,7 +295,7 @@ impl Report {
         parts.extend((more > 0).then(|| format!("and {more} shorter")));
         (!parts.is_empty()).then(|| {
             format!(
-                "Not observed, since no controller was recording, or its watch was late: {}.",
+                "Not observed: {}. No controller was recording then, or its watch lagged, so outages may be missing.",
                 parts.join(", ")
             )
         })
@@ -307,26 +307,26 @@ impl Report {
         let (undrained, refilled) = (self.unfinished(false), self.unfinished(true));
         let notes = [
             (!undrained.is_empty()).then(|| format!("Not drained: {}.", abridged(&undrained))),
-            (!refilled.is_empty()).then(|| format!("Drained, but a later drain has left pods: {}.", abridged(&refilled))),
+            (!refilled.is_empty()).then(|| format!("Drained once, but pods remain after a later drain: {}.", abridged(&refilled))),
             self.is_behind.then(|| {
                 format!("The recorder is behind: what happened after {} is missing.", self.time(self.recorded_until, "%H:%M:%SZ"))
             }),
             self.store_loss.as_ref().map(drydock_drain::history::StoreLoss::message),
             (!unconfirmed.is_empty())
-                .then(|| format!("Without pods, and perhaps removed by their owners: {}.", abridged(&unconfirmed))),
+                .then(|| format!("These workloads have no pods, and may be down or removed by their owners: {}.", abridged(&unconfirmed))),
             self.operated.as_ref().map(|names| {
                 let names = such_as(",", names);
                 format!("The report cannot see a change of leader in an operator's workload{names}. Writes may have failed while pods were ready.")
             }),
             self.gaps(if is_wide { usize::MAX } else { GAPS }),
-            self.was_corrupted.then(|| "The earlier history was corrupted.".to_owned()),
+            self.was_corrupted.then(|| "The earlier history was corrupted, so older drains are missing.".to_owned()),
             (cut.harms > 0).then(|| {
                 let (harms, namespaces) = (counted(cut.harms, "harmed workload"), such_as(" in namespaces", &cut.namespaces));
                 format!("The history is full, and has lost the names of {harms}{namespaces}.")
             }),
             (cut.has_inexact_counts && self.namespace.is_none())
-                .then(|| "Since details were cut, a workload may be counted once for each node.".to_owned()),
-            cut.drains_until.map(|at| format!("The history is full, and has lost drains until {}.", time(at))),
+                .then(|| "The history has dropped details to save space, so a workload may be counted once for each node.".to_owned()),
+            cut.drains_until.map(|at| format!("The history is full, and has lost drains up to {}.", time(at))),
         ];
         let stops = self.stops(if is_wide { usize::MAX } else { STOPS });
         stops.into_iter().chain(notes.into_iter().flatten()).collect()
@@ -360,7 +360,7 @@ impl Report {
         let event = if row.outcome.is_indirect() {
             format!("was lost at {time}, during or after a drain of {node}")
         } else {
-            format!("left {node} at {time}, in a drain")
+            format!("was removed from {node} at {time}, in a drain")
         };
         let text = format!(
             "Pod {} {event} by {}{effect}: {cause}. {}",
@@ -399,7 +399,7 @@ impl Section {
                 lines.push(start.take().unwrap_or_else(|| " ".repeat(indent)) + &part);
             }
         }
-        lines.extend((self.more > 0).then(|| format!("  and {} more: -o wide", self.more)));
+        lines.extend((self.more > 0).then(|| format!("  and {} more: see -o wide", self.more)));
         lines
     }
 }
@@ -431,7 +431,7 @@ fn drains(report: &Report) -> Vec<String> {
         "STARTED",
         "TO LAST EVICTION",
         "PODS",
-        "LAST TO LEAVE",
+        "LAST REMOVED",
         "ROLLOUT OR MAINTENANCE",
     ];
     table(&header, &rows).lines().map(str::to_owned).collect()

@@ -158,7 +158,8 @@ fn look_at(node: &RolloutNode) -> Option<Advice> {
 fn still_triggered(name: &str) -> Advice {
     does(
         format!(
-            "{name} is back in service, and is not taken again until its trigger has been false. Find out why the action did not cure it:"
+            "{name} is back in service, but still matches the trigger. The rollout does not process the node again until \
+             the trigger has been false. Find out why the action did not fix the node:"
         ),
         format!("kubectl get node {} -o yaml", quoted(name)),
     )
@@ -177,7 +178,8 @@ fn own_store(cause: Option<&Cause>) -> Advice {
             "Move Drydock's store to another node by a backup and a restore: see docs/operations/backup-restore.md.",
         ),
         Some(Cause::StoreQuorum) => does(
-            "Repair the member of Drydock's etcd that is down, or its node. Neither a skip nor a higher limit helps. Find the cause:",
+            "Repair the member of Drydock's etcd that is down, or its node. Neither skipping a node nor raising \
+             --max-unavailable helps. Find the cause:",
             DOCTOR,
         ),
         Some(_) => does("Check the controller and its permissions:", DOCTOR),
@@ -186,7 +188,8 @@ fn own_store(cause: Option<&Cause>) -> Advice {
 
 fn inhibited() -> Advice {
     says(
-        "Wait for the program that inhibits shutdown, often a package upgrade: systemd-inhibit --list on the node shows it. See docs/guides/node-agent.md#inhibitors.",
+        "A program on the node inhibits shutdown, often a package upgrade. Wait for it to finish. To see which program, \
+         run systemd-inhibit --list on the node. See docs/guides/node-agent.md#inhibitors.",
     )
 }
 
@@ -225,7 +228,7 @@ struct Adviser<'a> {
 impl Adviser<'_> {
     fn blocked(&self, reason: &BlockedReason) -> Vec<Advice> {
         let mut advice = match reason {
-            BlockedReason::Paused => return vec![does("Continue:", self.command("resume"))],
+            BlockedReason::Paused => return vec![does("Resume the rollout:", self.command("resume"))],
             BlockedReason::Window => return self.window(),
             BlockedReason::Limit => return self.limit(),
             BlockedReason::NodeFailed => return Vec::new(),
@@ -234,7 +237,9 @@ impl Adviser<'_> {
             BlockedReason::Breaker => return self.breaker(),
             BlockedReason::Trigger => {
                 return vec![says(
-                    "A triggered node starts after --when-for, and after a backoff if it was taken recently. If the trigger cannot be evaluated, repeat rollout start with a corrected --when.",
+                    "The rollout starts a node once the node has matched the trigger for --when-for. A node that was \
+                     processed recently also waits for a backoff. If the trigger cannot be evaluated, repeat rollout \
+                     start with a corrected --when.",
                 )];
             }
             BlockedReason::ControlPlane => return vec![control_plane()],
@@ -242,11 +247,11 @@ impl Adviser<'_> {
             BlockedReason::NoNodeSelected => {
                 return vec![
                     does(
-                        "Compare its selector with the labels of the nodes:",
+                        "Compare the rollout's selector with the labels of the nodes:",
                         "kubectl get nodes --show-labels",
                     ),
                     does(
-                        "A selector cannot change. To start again with another:",
+                        "The selector cannot be changed. To use a different selector, cancel this rollout and start a new one:",
                         self.command("cancel"),
                     ),
                 ];
@@ -262,7 +267,7 @@ impl Adviser<'_> {
             BlockedReason::Other(_) => return self.draining(),
             BlockedReason::Gate => return self.before_gates(),
             BlockedReason::OtherMaintenance => vec![does(
-                "A node starts when its other maintenance has ended. See the maintenances:",
+                "The rollout does not start a node until the node's other maintenance has ended. See the maintenances:",
                 "kubectl drydock status",
             )],
             BlockedReason::NoAgent => vec![does(
@@ -305,11 +310,11 @@ impl Adviser<'_> {
     fn restored(&self) -> Vec<Advice> {
         vec![
             does(
-                "It was restored from a backup. If it is no longer wanted, end it:",
+                "The rollout was restored from a backup. If you no longer want it, cancel it:",
                 self.command("cancel"),
             ),
             does(
-                "Or confirm that it may take its nodes again. It then drains them and runs its action, which cannot be undone:",
+                "Or confirm the rollout. It then drains its nodes again and runs its action, which cannot be undone:",
                 format!(
                     "kubectl annotate {RESOURCE} {} {RESTORED_ANNOTATION}-",
                     self.progress.name
@@ -339,7 +344,8 @@ impl Adviser<'_> {
         let spec = &self.rollout.spec;
         if spec.trigger.is_none() && spec.gates.iter().any(|gate| gate.name == TRIGGER_GUARD) {
             return vec![says(
-                "An older release of Drydock has dropped the trigger, without which the whole pool would be taken. Upgrade Drydock, and repeat rollout start with --when.",
+                "An older release of Drydock has dropped the rollout's trigger. The rollout is blocked, since it would \
+                 otherwise drain every selected node. Upgrade Drydock, and repeat rollout start with --when.",
             )];
         }
         let Some(closed) = self.closed_gate(&GateTime::Before, &self.details()) else {
@@ -359,15 +365,18 @@ impl Adviser<'_> {
         match (&gate.objects, &gate.prometheus) {
             (Some(objects), _) => does(
                 format!(
-                    "The gate {name} passes when its objects exist, the controller may list them (chart value rollouts.gateRules), and all meet its expression. See them:"
+                    "The gate {name} passes when its objects exist, the controller may list them (chart value \
+                     rollouts.gateRules), and the gate's expression is true for all of them. See the objects:"
                 ),
                 format!("kubectl get {} -o yaml", kubectl_arguments(objects)),
             ),
             (_, Some(_)) => says(format!(
-                "The gate {name} passes when its query returns nothing, and its Prometheus is in the chart value rollouts.prometheus.sources and has had data for a few minutes. Pending alerts count too, and silences in Alertmanager have no effect."
+                "The gate {name} passes when its query returns nothing. Its Prometheus must be listed in the chart value \
+                 rollouts.prometheus.sources, and must have had data for a few minutes. Pending alerts count too, and \
+                 silences in Alertmanager have no effect."
             )),
             _ => does(
-                format!("The gate {name} passes when the node meets its expression. See the gates:"),
+                format!("The gate {name} passes when its expression is true for the node. See the gates:"),
                 format!(
                     "kubectl get {RESOURCE} {} -o 'jsonpath={{.spec.gates}}'",
                     self.progress.name
@@ -399,22 +408,26 @@ impl Adviser<'_> {
         if self.details().cause == Some(Cause::PodRejected) {
             return vec![
                 does(
-                    "Pod Security, a quota or a missing ServiceAccount rejects the Job's pod. Fix what the message names; a privileged pod needs a namespace that allows it. See its labels:",
+                    "Pod Security, a quota or a missing ServiceAccount rejects the Job's pod. Fix what the message \
+                     names; a privileged pod needs a namespace that allows it. See the namespace's labels:",
                     format!("kubectl get namespace {namespace} --show-labels"),
                 ),
                 does(
-                    "To change the job template, end this rollout and start another, which takes the finished nodes again:",
+                    "To change the job template, cancel this rollout and start a new one. The new rollout also repeats \
+                     the nodes that are already done:",
                     self.command("cancel"),
                 ),
             ];
         }
         vec![
             does(
-                "The CronJob must exist and be suspended, and its namespace must be in the chart value rollouts.jobNamespaces. See it:",
+                "The CronJob must exist and be suspended, and its namespace must be in the chart value \
+                 rollouts.jobNamespaces. See the CronJob:",
                 format!("kubectl get {cron_job}"),
             ),
             does(
-                "If its job template has changed, change it back, or end this rollout and start another, which takes the finished nodes again:",
+                "If the CronJob's job template has changed, change it back. Or cancel this rollout and start a new one, \
+                 which also repeats the nodes that are already done:",
                 self.command("cancel"),
             ),
         ]
@@ -424,7 +437,10 @@ impl Adviser<'_> {
         let mut nodes: Vec<&RolloutNode> = self.progress.in_phase(Phase::Draining).collect();
         nodes.retain(|node| !node.reason.is_empty());
         if nodes.is_empty() {
-            return vec![does("The cause is not in a drain. Check the controller:", DOCTOR)];
+            return vec![does(
+                "No node's drain reports a cause. Check the controller:",
+                DOCTOR,
+            )];
         }
         let explain = |node: &RolloutNode| {
             does(
@@ -447,8 +463,9 @@ impl Adviser<'_> {
             if node.maintenance.is_empty() {
                 advice.extend(self.logs(node));
                 advice.push(does(
-                    format!("Node {name} was deleted. Once you know why it failed, check its workloads again, and continue. \
-                         A node that has joined since may then count as its replacement, and get no action:"),
+                    format!("Node {name} was deleted. Once you know why the node failed, retry: the rollout checks the node's \
+                        workloads again, and continues. A node that has joined since may then count as the replacement, and \
+                        miss the action:"),
                     self.on_node("retry", name),
                 ));
                 advice.push(does(
@@ -501,10 +518,10 @@ impl Adviser<'_> {
                 "{name} is drained, and waits for you or another program to reboot it."
             ))),
             Until::Deleted => Some(says(format!(
-                "{name} is drained, and waits for you or another program to delete its Node."
+                "{name} is drained, and waits for you or another program to delete its Node object."
             ))),
             Until::Recovered => Some(says(format!(
-                "{name} is drained, and returns to service when its trigger is false again. Repair it."
+                "{name} is drained, and returns to service when it no longer matches the trigger. Repair the node."
             ))),
             Until::Drained | Until::Other(_) => None,
         }
@@ -515,7 +532,8 @@ impl Adviser<'_> {
         if let Some(rule) = self.skippable.unmatched.get(&node.name) {
             return Some(does(
                 format!(
-                    "The Job's pod has the {}, which {} does not match, so the pod cannot start. Label the node, or skip it. See its labels:",
+                    "The Job's pod has the {}, which {} does not match, so the pod cannot start. Label the node, or skip \
+                     it. See the node's labels:",
                     printable(rule),
                     node.name
                 ),
@@ -531,7 +549,7 @@ impl Adviser<'_> {
             .filter(|_| !node.job.is_empty())?;
         Some(does(
             format!(
-                "See the output of the Job on {} (needs get on jobs and pods/log there, which the role view grants):",
+                "See the output of the Job on {} (you need get on jobs and pods/log in the Job's namespace, which the role view grants):",
                 node.name
             ),
             job_log(&job.namespace, &node.job),

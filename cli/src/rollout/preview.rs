@@ -91,7 +91,7 @@ impl<'a> Preview<'a> {
                 postponed
                     .last
                     .contains(member.name)
-                    .then(|| "has a pod that a hook takes last".to_owned()),
+                    .then(|| "has a pod that is evicted last in its hook's group".to_owned()),
                 unavailable.get(member.name).map(ToString::to_string),
                 closed.map(|gate| format!("waits while {gate}")),
                 inhibitor.map(|cause| format!("its reboot is blocked: {cause}")),
@@ -104,7 +104,7 @@ impl<'a> Preview<'a> {
             rows.push(row);
         }
         let order = match (rows.is_empty() && spec.trigger.is_some(), has_zones) {
-            (true, _) => "No node is triggered now.\n".to_owned(),
+            (true, _) => "No node matches the trigger now.\n".to_owned(),
             (_, true) => table(&["ORDER", "NODE", "TOPOLOGY", "NOTE"], &rows),
             (_, false) => table(&["ORDER", "NODE", "NOTE"], &rows),
         };
@@ -123,7 +123,7 @@ impl<'a> Preview<'a> {
                 .map(|one| format!("{}: {}", one.name, one.text)),
         );
         lines.push(format!(
-            "Unavailable: at most {} of {}, and {} now",
+            "Unavailable nodes: at most {} of {} allowed, {} now",
             pool.limit(),
             pool.selected.len(),
             unavailable.len()
@@ -154,8 +154,8 @@ impl<'a> Preview<'a> {
         let is_by_label = requirements
             .any(|one| one.key == REBOOT_REQUIRED_LABEL && ["In", "Exists"].contains(&one.operator.as_str()));
         (is_by_label && spec.continuous == Some(true)).then(|| {
-            "only the nodes that need a reboot count against --max-unavailable, so one can start while another node of \
-             the pool is down. Instead, select the whole pool with -l, and add --when reboot-required."
+            "only the nodes that need a reboot count against --max-unavailable, so the rollout can drain one while \
+             another node of the pool is down. Instead, select the whole pool with -l, and add --when reboot-required."
                 .to_owned()
         })
     }
@@ -177,7 +177,7 @@ impl<'a> Preview<'a> {
             .collect();
         (!names.is_empty()).then(|| {
             format!(
-                "these nodes wait until they have a node agent that reboots (docs/guides/node-agent.md): {}",
+                "these nodes wait until they run a node agent with reboots enabled (docs/guides/node-agent.md): {}",
                 abridged(&names)
             )
         })
@@ -187,7 +187,8 @@ impl<'a> Preview<'a> {
         self.triggers.iter().find_map(|(name, value)| {
             let error = value.as_ref().err()?;
             Some(format!(
-                "the trigger cannot be evaluated on node {name}, which does not start: {error}. Test optional fields with has()."
+                "the trigger cannot be evaluated on node {name}, so the rollout does not start that node: {error}. Test \
+                 optional fields with has()."
             ))
         })
     }
@@ -213,14 +214,16 @@ impl<'a> Preview<'a> {
         let limit = max_unavailable(Some(breaker.max_triggered.as_ref()?), self.nodes.len()).ok()?;
         let triggered = self.triggers.values().filter(|value| **value == Ok(true)).count();
         (triggered > limit).then(|| {
-            format!("{triggered} nodes are triggered, and the breaker allows {limit}: no node starts until rollout resume.")
+            format!("{triggered} nodes match the trigger, but the breaker allows only {limit}. The rollout starts no node until \
+                you run rollout resume.")
         })
     }
 
     fn causes_its_alerts(&self) -> Option<String> {
         self.rollout.spec.gates.iter().any(|gate| gate.prometheus.is_some()).then(|| {
-            "a drain or a reboot can itself cause an alert, which then blocks the next node until it resolves. Leave out \
-             such alerts and those that always fire, as in alertname!~\"Watchdog|KubeNodeNotReady\"."
+            "a drain or a reboot can itself cause an alert, which then blocks the next node until it resolves. Exclude \
+             such alerts from the gate's query, and also alerts that always fire, as in \
+             alertname!~\"Watchdog|KubeNodeNotReady\"."
                 .to_owned()
         })
     }
@@ -239,7 +242,7 @@ impl<'a> Preview<'a> {
             .filter(|gate| gate.error.is_some())
             .map(|gate| {
                 format!(
-                    "on node {}, {gate}. Unless the action changes that, the node fails after it.",
+                    "on node {}, {gate}. Unless the action fixes that, the node fails this gate after the action.",
                     node.name_any()
                 )
             })

@@ -62,7 +62,7 @@ fn breaker(breaker: &Breaker) -> String {
         .max_starts
         .map(|count| format!("{count} starts in {period}"));
     let limits: Vec<String> = triggered.into_iter().chain(starts).collect();
-    format!("trips above {}", limits.join(" or "))
+    format!("stops starting nodes above {}", limits.join(" or "))
 }
 
 fn gate(gate: &Gate) -> String {

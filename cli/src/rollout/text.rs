@@ -48,7 +48,7 @@ pub(crate) fn screen(
     lines.extend(
         progress
             .uncured()
-            .map(|text| line(Meaning::Warning, &format!("Not cured: {text}"))),
+            .map(|text| line(Meaning::Warning, &format!("Not fixed: {text}"))),
     );
     let mut below = Vec::new();
     if let Some(blocked) = &progress.blocked {
@@ -139,7 +139,7 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
     if let Some(text) = after.uncured()
         && before.is_none_or(|one| one.still_triggered_nodes != after.still_triggered_nodes)
     {
-        lines.push(format!("not cured: {text}"));
+        lines.push(format!("not fixed: {text}"));
     }
     if let Some(at) = after.next_window
         && before.and_then(|one| one.next_window) != Some(at)
@@ -183,7 +183,7 @@ pub(crate) fn explanation(
     }
     text.wrapped("Progress", &counts(&progress.counts));
     if let Some(uncured) = progress.uncured() {
-        text.wrapped("Not cured", &uncured);
+        text.wrapped("Not fixed", &uncured);
     }
     if let Some(blocked) = &progress.blocked {
         text.wrapped("Waits", &blocked_for(blocked, now));

@@ -53,7 +53,7 @@ export function Check() {
       {data ? "Check again" : "Check"}
     </button>
   );
-  const idle = "What will block, and what will go down, when each node is drained in turn?";
+  const idle = "Predicts which workloads will block a drain or go down if the nodes are drained one by one.";
   return (
     <Card title="Next upgrade" total={0} tools={button}>
       <div class="check" aria-live="polite">

@@ -113,7 +113,7 @@ export function Evictions({ state: { evictions, sources } }: { state: State }) {
       <a href={`#pod/${pod}`}>{pod}</a>
       <p>{message}</p>
       <p class="line muted">
-        {interceptor ? `Step: ${interceptor}` : "Pending"}
+        {interceptor ? `Active interceptor: ${interceptor}` : "Pending"}
         <Time at={since} />
       </p>
     </li>

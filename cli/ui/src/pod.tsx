@@ -60,14 +60,14 @@ export function Pod({ pod }: { pod: Explanation }) {
       ))}
       {pod.ignoreBudgetsAfter && (
         <p>
-          A requester bypasses PDBs <Time at={pod.ignoreBudgetsAfter} until />: the pod is deleted instead of
-          evicted.
+          PDBs stop protecting this pod <Time at={pod.ignoreBudgetsAfter} until />: a requester has asked that
+          the pod then be deleted instead of evicted.
         </p>
       )}
       {pod.cancellationNote && <p>{pod.cancellationNote}</p>}
       {blocked?.reason !== "BusyPod" &&
         pod.habits?.map((habit) => (
-          <p key={habit}>The pod has the annotation {habit}, which does not keep it here.</p>
+          <p key={habit}>The pod has the annotation {habit}, which does not delay this eviction.</p>
         ))}
       {pod.requestedAt && (
         <>

@@ -20,7 +20,8 @@ function summary({ sources, rollouts, maintenances, otherDrains, blockers, evict
   const parts = [
     unfinished.length > 0 && count(unfinished.length, "rollout"),
     active.length > 0 && count(active.length, "active maintenance"),
-    otherDrains.total > 0 && `${count(otherDrains.total, "node")} cordoned or drained by others`,
+    otherDrains.total > 0 &&
+      `${count(otherDrains.total, "node")} cordoned or drained by other programs or users`,
     blockers.total > 0 && count(blockers.total, "blocker"),
     evictions.total > 0 && `${count(evictions.total, "eviction")} in progress`,
   ];

@@ -87,9 +87,12 @@ impl History {
             None => return false,
         };
         let message = if is_by_replacement {
-            format!("On {}, for a pod of {}.", loss.node, suspect.workload)
+            format!(
+                "The pod ran on {}, where a pod of {} needed room.",
+                loss.node, suspect.workload
+            )
         } else {
-            format!("On {}.", loss.node)
+            format!("The pod ran on {}.", loss.node)
         };
         let drain = match &suspect.site {
             Some(site) => self.drain_at(site, loss.at),

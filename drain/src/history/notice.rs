@@ -43,7 +43,7 @@ pub struct Notice {
 impl Notice {
     fn new(regarding: ObjectReference, harm: Harm, drain: &Drain) -> Self {
         let (reason, consequence) = match harm.effect {
-            Effect::Down => ("DownInDrain", ", and no pod was ready"),
+            Effect::Down => ("DownInDrain", ", and the workload had no ready pod"),
             Effect::Interrupted => ("HookLostInDrain", ""),
             _ => ("SurgeLostInDrain", ""),
         };
@@ -55,7 +55,7 @@ impl Notice {
                 harm.pod
             )
         } else {
-            format!("Pod {} left {node} in a drain by {drainer}", harm.pod)
+            format!("Pod {} was removed from {node} in a drain by {drainer}", harm.pod)
         };
         let note = format!("{event}{consequence}: {cause} ({outcome:?}). {message}");
         Self {

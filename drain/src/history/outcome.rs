@@ -50,30 +50,30 @@ const OTHER: (&str, &str) = (NOT_SURGED, "other");
 const UNKNOWN: (&str, &str) = ("unknown", "");
 
 outcomes! {
-    Surged: ("surged", ""), "it was replaced first";
-    HandedOver: NOT_ELIGIBLE, "it left after its hook";
-    SurgeAborted: ("surge_aborted", ""), "its replacement could not start";
-    SurgeTimedOut: ("surge_timed_out", ""), "its replacement was not ready in time";
-    SurgeFailed: OTHER, "its surge failed";
+    Surged: ("surged", ""), "a replacement was ready before the eviction";
+    HandedOver: NOT_ELIGIBLE, "the pod was removed after its hook";
+    SurgeAborted: ("surge_aborted", ""), "the replacement pod could not start";
+    SurgeTimedOut: ("surge_timed_out", ""), "the replacement pod was not ready in time";
+    SurgeFailed: OTHER, "the surge (starting a replacement first) failed";
     HookFailed: ("hook_failed", ""), "its hook failed or timed out";
     Deadline: ("deadline", ""), "the drain reached its time limit first";
-    Bypassed: BYPASSED, "not protected: it was removed before its interceptors were done";
-    Deleted: BYPASSED, "not protected: it was deleted, not evicted";
-    NodeLost: BYPASSED, "not protected: it ended with its node";
+    Bypassed: BYPASSED, "not protected: the pod was removed before its interceptors were done";
+    Deleted: BYPASSED, "not protected: the pod was deleted, not evicted";
+    NodeLost: BYPASSED, "not protected: the pod was lost together with its node";
     BridgeFailed: FAILED, "not protected: the eviction bridge failed";
     ServerUnavailable: FAILED, "not protected: Drydock's server was unavailable";
     BridgeOff: UNKNOWN, "not protected: the eviction bridge is off";
-    NotRequested: UNKNOWN, "not protected: its eviction did not wait at the eviction bridge";
-    NotDraining: (NOT_SURGED, "not_draining"), "not protected: its node was not being drained";
-    Unprotected: (NOT_SURGED, "unprotected"), "not protected: its drainer does not retry an eviction";
-    NoInterceptors: (NOT_SURGED, "no_interceptors"), "it has neither a surge nor a hook";
-    NotEligible: NOT_ELIGIBLE, "it is not eligible for a surge";
-    Strategy: (NOT_SURGED, "strategy"), "its update strategy allows no extra pod";
-    Volume: (NOT_SURGED, "volume"), "a replacement cannot share its volume";
-    Placement: (NOT_SURGED, "placement"), "a replacement that starts first had no suitable node, or could skew a spread";
-    NotReady: (NOT_SURGED, "not_ready"), "it was not ready";
-    Budget: (NOT_SURGED, "budget"), "a surge would have changed what its PDB allows";
-    NotSurged: OTHER, "it was not replaced first";
+    NotRequested: UNKNOWN, "not protected: the eviction bridge did not delay the eviction";
+    NotDraining: (NOT_SURGED, "not_draining"), "not protected: the pod's node was not being drained";
+    Unprotected: (NOT_SURGED, "unprotected"), "not protected: the program that evicted the pod does not retry evictions";
+    NoInterceptors: (NOT_SURGED, "no_interceptors"), "the pod has neither a surge (a replacement that starts first) nor a hook";
+    NotEligible: NOT_ELIGIBLE, "the pod is not eligible for a surge (a replacement that starts first)";
+    Strategy: (NOT_SURGED, "strategy"), "the workload's update strategy allows no extra pod";
+    Volume: (NOT_SURGED, "volume"), "a replacement cannot share the pod's volume";
+    Placement: (NOT_SURGED, "placement"), "an extra pod had no suitable node, or could have skewed the topology spread";
+    NotReady: (NOT_SURGED, "not_ready"), "the pod was not ready, so it was not replaced first";
+    Budget: (NOT_SURGED, "budget"), "an extra pod would have changed how many disruptions the PDB allows";
+    NotSurged: OTHER, "the pod was not replaced before its eviction";
     Preempted: UNKNOWN, "its pod was preempted";
     Unready: UNKNOWN, "its pod stopped being ready";
     HandingOver: UNKNOWN, "its pod stopped being ready during its hook";
@@ -287,7 +287,7 @@ impl Account {
     pub fn sentence(&self) -> String {
         if (self.outcome, self.hook) == (Outcome::Bypassed, Hook::Unfinished) {
             return self.reworded(
-                "Bypassed: it was removed during its hook, as when a runner deletes its finished pod.",
+                "Bypassed: the pod was removed during its hook, as when a CI runner deletes its finished pod.",
             );
         }
         format!("{:?}: {}.", self.outcome, self.cause(None))

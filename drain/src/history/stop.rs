@@ -35,16 +35,18 @@ impl Stop {
         let state = if is_drained {
             "The node has been drained since."
         } else {
-            "If it was interrupted, drain again or uncordon."
+            "If the drain was interrupted, drain again or uncordon the node."
         };
         match self.held_seconds.map(times::seconds) {
             None => format!(
-                "The drain of {node} by {drainer} stopped after about {after}, while the eviction bridge held its pods. \
-                 {state} If the drainer reached a time limit, raise that, or set bridge.deadline to it."
+                "The drain of {node} by {drainer} stopped after about {after}, while the eviction bridge was delaying \
+                 its evictions. {state} If that program reached its time limit, raise the limit, or set the chart value \
+                 bridge.deadline to that limit."
             ),
             Some(held) => format!(
-                "The drain of {node} by {drainer} was not done after {after}, since the eviction bridge held its pods for \
-                 {held}. Many drainers give up then. If this one has a time limit, set bridge.deadline to it."
+                "The drain of {node} by {drainer} was not done after {after}, because the eviction bridge delayed its \
+                 evictions for {held}. Many programs give up on a drain after that long. If this program has a time \
+                 limit, set the chart value bridge.deadline to that limit."
             ),
         }
     }

@@ -44,7 +44,7 @@ impl StoreLoss {
         );
         let names: Vec<_> = self.missing.iter().take(LISTED).map(String::as_str).collect();
         match self.missing.len() {
-            0 => format!("{loss} They exist again."),
+            0 => format!("{loss} Those objects exist again."),
             1..=LISTED => format!("{loss} Missing: {}.", names.join(", ")),
             _ => format!("{loss} Missing: {}, and more.", names.join(", ")),
         }

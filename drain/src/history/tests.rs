@@ -325,7 +325,7 @@ fn a_task_is_interrupted_whatever_owns_it_and_whether_or_not_it_has_a_sibling() 
             assert_eq!(world.effects(), [Effect::Interrupted], "{kind}");
             assert_eq!(
                 world.history.drains[0].harms[0].cause(),
-                "the pod was still at work"
+                "the pod had not finished its work"
             );
         }
     }

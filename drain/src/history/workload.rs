@@ -106,10 +106,10 @@ impl Workload {
     /// Why its pod was not replaced before it left, if that has done the harm.
     pub(super) fn limitation(&self, is_task: bool, is_down: bool) -> Option<&'static str> {
         match self.kind.as_str() {
-            "StatefulSet" if is_down => Some("a StatefulSet cannot be replaced first"),
+            "StatefulSet" if is_down => Some("a StatefulSet's pod cannot be replaced before it stops"),
             JOB => Some("the Job's pod was still running"),
             POD => Some("the pod has no controller, so nothing replaces it"),
-            _ => is_task.then_some("the pod was still at work"),
+            _ => is_task.then_some("the pod had not finished its work"),
         }
     }
 }

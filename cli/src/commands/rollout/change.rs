@@ -81,7 +81,7 @@ fn report_change(target: &Target, object: &Value, done: &str) -> Result<(), Erro
 /// For a rollout that is about to drain nodes for `--exec`.
 fn exec_reminder(rollout: &NodeRollout) -> Option<&'static str> {
     (uses_exec(rollout) && rollout.spec.paused != Some(true)).then_some(
-        "If its rollout start --exec has exited, repeat it: drained nodes wait for the command until --action-timeout.",
+        "If rollout start --exec is no longer running, run it again. Drained nodes wait for its command until --action-timeout.",
     )
 }
 
@@ -179,7 +179,7 @@ pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -
             quoted(&patch)
         );
         note(&format!(
-            "A continuous rollout never takes a skipped node again. To undo this skip:\n  {}",
+            "A continuous rollout never processes a skipped node again. To undo this skip:\n  {}",
             session.for_same_cluster(&undo)
         ));
     }
@@ -231,7 +231,8 @@ pub(super) async fn cancel(
         for node in progress.in_phase(Phase::Acting) {
             let complete = format!("kubectl drydock complete nm/{}", node.maintenance);
             note(&format!(
-                "The rollout waits for the work on {}, and leaves it cordoned if that times out. If nobody works on it:\n  {}",
+                "The rollout waits for the work on {}, and leaves the node cordoned if the wait times out. If nobody is \
+                 working on the node:\n  {}",
                 node.name,
                 session.for_same_cluster(&complete)
             ));
@@ -239,7 +240,7 @@ pub(super) async fn cancel(
     } else if !acting.is_empty() {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         note(&format!(
-            "It is deleted once the action on {} has ended. See: {explain}",
+            "The rollout is deleted once the action on {} has ended. See: {explain}",
             abridged(&acting)
         ));
     }

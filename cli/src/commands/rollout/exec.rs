@@ -282,7 +282,9 @@ impl<'a> Runner<'a> {
                     .get_or_insert_with(|| "the command was interrupted.".to_owned());
             }
             if let Err(error) = interruptible(self.settle(false)).await {
-                note(&format!("Outcomes were not recorded: {error}"));
+                note(&format!(
+                    "The outcomes of the commands were not recorded: {error}"
+                ));
             }
         }
         for (node, run) in &self.runs {
@@ -296,7 +298,7 @@ impl<'a> Runner<'a> {
 
     async fn settle(&mut self, is_strict: bool) -> Result<(), Error> {
         if !self.runs.is_empty() {
-            note("Waiting for the commands that have started. Ctrl-C interrupts.");
+            note("Waiting for the commands that have started. Press Ctrl-C to interrupt them.");
         }
         let mut wait = Wait::new(self.session, REPEAT).brief();
         if is_strict {

@@ -142,7 +142,7 @@ impl Follower<'_> {
         self.show(&progress)?;
         let (rollout, progress) = &*self.before.insert((rollout, progress));
         let then = if runner.is_some() {
-            "After retry or skip, repeat this command. "
+            "After rollout retry or rollout skip, repeat this command. "
         } else {
             ""
         };

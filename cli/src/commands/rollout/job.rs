@@ -27,10 +27,11 @@ pub(super) async fn warnings(session: &Session, job: &JobAction, members: &[&Nod
     let mut warnings = Vec::new();
     match may_create_jobs(session, namespace).await {
         Some(false) => warnings.push(format!(
-            "Warning: no node starts while the controller may not create Jobs in the namespace {namespace}. Add it to {FIX}."
+            "Warning: the rollout cannot start any node, since the controller has no permission to create Jobs in the \
+             namespace {namespace}. Add the namespace to {FIX}."
         )),
         None if session.dry_run != DryRun::None => warnings.push(format!(
-            "Not checked: no node starts unless the namespace {namespace} is in {FIX}."
+            "Not checked: the rollout cannot start any node unless the namespace {namespace} is in {FIX}."
         )),
         _ => {}
     }
@@ -40,9 +41,9 @@ pub(super) async fn warnings(session: &Session, job: &JobAction, members: &[&Nod
         Ok(Some(found)) if found.spec.suspend != Some(true) => Some("is suspended"),
         _ => None,
     };
-    warnings.extend(
-        awaited.map(|what| format!("Warning: no node starts until the CronJob {namespace}/{name} {what}.")),
-    );
+    warnings.extend(awaited.map(|what| {
+        format!("Warning: the rollout cannot start any node until the CronJob {namespace}/{name} {what}.")
+    }));
     if let Ok(Some(found)) = &cron_job
         && let Some(template) = &found.spec.job_template.spec
     {
@@ -107,13 +108,13 @@ mod tests {
                 Some(false),
                 Some(true),
                 DryRun::Client,
-                Some("ops. Add it to the chart value"),
+                Some("ops. Add the namespace to the chart value"),
             ),
             (
                 Some(false),
                 Some(true),
                 DryRun::None,
-                Some("ops. Add it to the chart value"),
+                Some("ops. Add the namespace to the chart value"),
             ),
             (None, Some(true), DryRun::Client, Some("Not checked")),
             (None, Some(true), DryRun::None, None),

@@ -103,7 +103,7 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
             "kubectl drydock rollout status {} --watch",
             quoted(&name)
         ));
-        note(&format!("To follow it:\n  {status}"));
+        note(&format!("To watch its progress:\n  {status}"));
     }
     Ok(())
 }
@@ -155,7 +155,7 @@ async fn start(
         Some(_) if flags.waits() => {
             let cancel = session.for_same_cluster(&format!("kubectl drydock rollout cancel {name} --wait"));
             return Err(Error::Refused(format!(
-                "the rollout {name} is complete. To take its nodes again, choose another --name, or delete it:\n  {cancel}"
+                "the rollout {name} is complete. To run it on its nodes again, choose another --name, or delete it:\n  {cancel}"
             )));
         }
         _ if nodes.is_empty() && given.continuous != Some(true) => {
@@ -170,7 +170,7 @@ async fn start(
             let mut done = "created";
             if let Some(old) = &old {
                 remove(session, old).await?;
-                done = "created, in place of a complete one";
+                done = "created, replacing a completed rollout";
             }
             (
                 Box::pin(create(session, name, spec, flags.default_busy_pod_timeout())).await?,
@@ -265,15 +265,15 @@ fn difference(found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Option
     old.drain_plan.clear();
     new.drain_plan.clear();
     Ok(if found.node_selector != given.node_selector {
-        Some("other nodes".to_owned())
+        Some("a different node selector".to_owned())
     } else if describe(&found.action) != describe(&given.action)
         || reboots(&found.action) != reboots(&given.action)
     {
-        Some(format!("another action ({})", describe(&found.action)))
+        Some(format!("a different action ({})", describe(&found.action)))
     } else if found.continuous.unwrap_or_default() != given.continuous.unwrap_or_default() {
-        Some("another value of --continuous".to_owned())
+        Some("a different value of --continuous".to_owned())
     } else {
-        (!is_same_plan || old != new).then(|| "another reason or other drain options".to_owned())
+        (!is_same_plan || old != new).then(|| "a different reason or different drain options".to_owned())
     })
 }
 
@@ -325,8 +325,8 @@ mod tests {
             )
         );
         for (given, cause) in [
-            (json!({"nodeSelector": {}}), "other nodes"),
-            (json!({"action": {"reboot": null}}), "another action (reboot)"),
+            (json!({"nodeSelector": {}}), "a different node selector"),
+            (json!({"action": {"reboot": null}}), "a different action (reboot)"),
             (json!({"continuous": true}), "--continuous"),
             (json!({"minReadySeconds": 1800}), "raise --return-timeout"),
             (json!({"template": {"emptyDirPods": "Block"}}), "drain options"),

@@ -14,7 +14,7 @@ const NEAR_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
 impl Adviser<'_> {
     pub(super) fn window(&self) -> Vec<Advice> {
-        let mut advice = vec![says("Wait: it continues when the next window opens.")];
+        let mut advice = vec![says("Wait: the rollout continues when its next window opens.")];
         if self
             .progress
             .next_window
@@ -31,15 +31,15 @@ impl Adviser<'_> {
     pub(super) fn breaker(&self) -> Vec<Advice> {
         vec![
             does(
-                "So many nodes at once often share one cause, which draining them does not fix. Look at them:",
+                "When this many nodes match the trigger, they often share one cause that a drain does not fix. Check the nodes:",
                 "kubectl get nodes",
             ),
             does(
-                "Only if all of them are to be drained and get the action, reset the breaker:",
+                "Reset the breaker only if you want the rollout to drain all those nodes and run its action on them:",
                 self.command("resume"),
             ),
             does(
-                "To keep further nodes from starting afterwards:",
+                "To stop the rollout from starting more nodes after that:",
                 self.command("pause"),
             ),
         ]
@@ -47,7 +47,8 @@ impl Adviser<'_> {
 
     pub(super) fn limit(&self) -> Vec<Advice> {
         let mut advice = vec![does(
-            "Nodes that are not ready, cordoned or in a maintenance count as unavailable. Wait for the work on them, or repair them:",
+            "Nodes that are not ready, cordoned or in a maintenance count as unavailable. Wait until the work on those \
+             nodes is done, or repair them:",
             "kubectl get nodes",
         )];
         let names: Vec<String> = self
@@ -59,7 +60,8 @@ impl Adviser<'_> {
         if !names.is_empty() {
             advice.push(does(
                 format!(
-                    "Or skip them{}. They miss the action and no longer count, so more nodes are out of service at once:",
+                    "Or skip those nodes{}. They miss the action and no longer count as unavailable, so more nodes are \
+                     out of service at once:",
                     self.how_long()
                 ),
                 format!("{} {}", self.command("skip"), names.join(" ")),
@@ -75,8 +77,8 @@ impl Adviser<'_> {
         let raised = limit.saturating_add(1);
         advice.extend(self.patch(
             &format!(
-                "Or let {raised} nodes be unavailable at once. Pods may then lack room, and a workload without a PDB can lose \
-                 more replicas. Control-plane nodes still go one at a time:"
+                "Or let {raised} nodes be unavailable at once. Evicted pods may then find no free capacity, and a \
+                 workload without a PDB can lose more replicas. Control-plane nodes are still drained one at a time:"
             ),
             &json!({"maxUnavailable": raised}),
         ));

@@ -227,7 +227,7 @@ fn a_lost_store_is_named_with_the_nodes_that_stay_cordoned() {
             &json!({"metadata": metadata, "spec": {"unschedulable": is_cordoned}}),
         );
     }
-    let nodes = "These nodes stay cordoned, since their maintenances have vanished: a.";
+    let nodes = "These nodes stay cordoned, since their maintenances no longer exist: a.";
     cache.health.store_loss = typed(json!({"at": time(0), "missing": []})).unwrap();
     assert_eq!(column(&cache, "/lost", "message"), [nodes]);
     assert_eq!(column(&cache, "/lost", "command"), ["kubectl drydock release a"]);

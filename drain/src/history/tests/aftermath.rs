@@ -125,7 +125,7 @@ fn what_a_replacement_preempts_is_harmed_by_the_drain() {
             let harm = (
                 expected,
                 "its pod was preempted".to_owned(),
-                "On b, for a pod of shop/web.",
+                "The pod ran on b, where a pod of shop/web needed room.",
             );
             assert_eq!(
                 found,

@@ -178,7 +178,7 @@ fn nothing_is_told_of_an_autoscaler_of_a_pdb_or_of_a_drain_that_ends() {
 
 #[test]
 fn pods_that_terminate_past_five_minutes_after_a_hold_suggest_a_failure() {
-    let delayed = ["was not done after 5m, since the eviction bridge held its pods for 3m25s"];
+    let delayed = ["was not done after 5m, because the eviction bridge delayed its evictions for 3m25s"];
     for (held, gone, deadline, expected) in [
         (205, 325, None, &delayed[..]),
         (205, 290, None, &[]),

@@ -24,7 +24,7 @@ async fn ctrl_c_saves_a_pod_without_a_controller_and_a_flag_skips_the_pause() ->
         terminal.interrupt()?;
         let (status, drawn) = timeout(TIMEOUT, terminal.finish()).await??;
         ensure!(
-            status.code() == Some(130) && drawn.contains(&format!("creates again: {name}/bare")),
+            status.code() == Some(130) && drawn.contains(&format!("will recreate: {name}/bare")),
             "{drawn}"
         );
         ensure!(drawn.contains("before anything was changed"), "{drawn}");

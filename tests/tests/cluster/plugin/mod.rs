@@ -385,7 +385,7 @@ async fn a_drain_is_shown_in_a_terminal_until_its_end() -> Result<()> {
     ensure!(drawn.contains("\u{1b}[1m"), "a terminal has colours: {drawn:?}");
     let (drawn, advice) = drawn.split_at(drawn.rfind("To return").context("advice")?);
     // How much the history has recorded by now varies.
-    let start = ["Recorded until", "To see what"]
+    let start = ["Recorded until", "To see how workloads"]
         .iter()
         .find_map(|words| drawn.find(words));
     let (drawn, epilogue) = drawn.split_at(start.unwrap_or(drawn.len()));
@@ -644,7 +644,7 @@ async fn a_node_is_released_from_a_maintenance_that_vanished() -> Result<()> {
         .ok(&format!("complete drain-{name} --wait --timeout 50s"))
         .await?;
     let (_, error) = plugin.ends(&format!("release {name}"), 3).await?;
-    ensure!(error.contains("no maintenance has left a record"), "{error}");
+    ensure!(error.contains("no maintenance is recorded on node"), "{error}");
 
     plugin.ok(&format!("drain {name} --wait --timeout 50s")).await?;
     let host = cluster.host()?;

@@ -128,7 +128,7 @@ impl Steps<'_> {
             (
                 "rollout start -l pool=exec --name exec --reboot",
                 7,
-                "another action",
+                "a different action",
             ),
             ("rollout pause nr/exec", 0, "noderollout/exec paused"),
             ("rollout status exec --watch --timeout 1s", 6, "explain nr/exec"),

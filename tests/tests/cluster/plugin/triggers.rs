@@ -49,7 +49,11 @@ async fn a_triggered_rollout_is_resumed_after_its_breaker_and_counts_the_whole_p
         .await?;
     let start = "rollout start --name when -l pool=when --when taint=notice --until recovered";
     plugin
-        .prints(start, 0, "2 nodes are triggered, and the breaker allows 1")
+        .prints(
+            start,
+            0,
+            "2 nodes match the trigger, but the breaker allows only 1",
+        )
         .await?;
 
     follow(
@@ -70,7 +74,7 @@ async fn a_triggered_rollout_is_resumed_after_its_breaker_and_counts_the_whole_p
         .await?;
     advice_in(&plugin, "when", "Running").await?;
     plugin
-        .prints("explain nr/when", 0, "when its trigger is false again")
+        .prints("explain nr/when", 0, "when it no longer matches the trigger")
         .await?;
     plugin.kubectl_ends("taint node when-0 when-1 notice-", 0).await?;
     scope

@@ -74,7 +74,7 @@ async fn a_plain_drain_is_reported_to_operators_and_owners() -> Result<()> {
     let lines = [
         "1 node drained, by kubectl. 4 pods of 3 workloads removed; 2 workloads were down.",
         &format!("{own}/web still down {a}"),
-        "a StatefulSet cannot be replaced first; its hook was not run",
+        "a StatefulSet's pod cannot be replaced before it stops; its hook was not run",
         &format!("Interrupted {own}/bare {a}"),
     ];
     says(&plugin, &format!("report {a}"), &lines).await?;

@@ -202,7 +202,7 @@ async fn a_server_that_comes_back_empty_is_noticed() -> Result<()> {
     says(&plugin, "report", &[&format!("Missing: {}/db.", scope.name)]).await?;
     cluster.event("drydock-history", "StoreLost").await?;
     scope.create(hook("db", 600)).await?;
-    says(&plugin, "report", &["They exist again."]).await?;
+    says(&plugin, "report", &["Those objects exist again."]).await?;
     ensure!(!warns().await?);
 
     // The same under a controller that keeps running.
