@@ -13,31 +13,34 @@ pub const BRIDGE_PROBE_CAUSE: &str = "DrydockEvictionBridge";
 /// The message of that response. It is all that the bridge of release 0.2 can be recognized by. The leader gets it as a warning.
 pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe";
 /// What an own pod that stays means for the work on its node.
-pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot it, but while it is down \
-    Drydock may be unavailable. Do not delete the node.";
+pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot the node, but Drydock may be \
+    unavailable while the node is down. Do not delete the node.";
 /// What to know before `release`, since the plugin cannot tell whether the work on a node is done.
-pub const BEFORE_RELEASE: &str =
-    "Make sure that nobody works on the machine: pods start on a released node until you run kubectl cordon.";
+pub const BEFORE_RELEASE: &str = "Make sure that nobody works on the machine: once the node is released, pods can start on it until you run \
+     kubectl cordon.";
 
 /// A sentence and a command for a blocker of a maintenance.
 #[must_use]
 pub fn hint(reason: &str, maintenance: &str) -> Option<(String, Option<String>)> {
     let (text, command) = match reason {
         OWN_POD => return Some((REBOOT.to_owned(), None)),
-        OWN_POD_WAITING => ("A pod of Drydock waits for another replica. If that lasts:".to_owned(), DOCTOR.to_owned()),
+        OWN_POD_WAITING => ("One of Drydock's own pods waits for another replica before it is evicted. If the wait \
+            continues, find the cause:".to_owned(), DOCTOR.to_owned()),
         CONTROLLER_DOWN => (
-            "Without the controller nothing is cordoned, evicted or returned, and the status is stale. Find the cause:".to_owned(),
+            "While the controller is down, Drydock cordons no node, evicts no pod and returns no node to service, and \
+             the status is stale. Find the cause:".to_owned(),
             DOCTOR.to_owned(),
         ),
         RESTORED => (
             format!(
-                "{maintenance} was restored from a backup and skips nodes that are back in service. Cancel it, or \
-                 confirm that it may take them again, and evict their pods:"
+                "{maintenance} was restored from a backup and skips nodes that are back in service. Cancel the \
+                 maintenance, or confirm that it may cordon those nodes again and evict their pods:"
             ),
             format!("kubectl annotate nodemaintenances.coordination.k8s.io {maintenance} {RESTORED_ANNOTATION}-"),
         ),
         RELEASED => (
-            format!("{maintenance} skips nodes that were released by force. End it before you drain them again. That returns its other nodes to service too, so finish the work on them first:"),
+            format!("{maintenance} skips nodes that were released by force. Complete the maintenance before you drain \
+                those nodes again. That also returns its other nodes to service, so finish the work on them first:"),
             format!("kubectl drydock complete {maintenance}"),
         ),
         _ => return None,

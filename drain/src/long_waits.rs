@@ -67,13 +67,13 @@ pub fn warnings(facts: &Facts, drain_timeout: Duration) -> Vec<String> {
     long.retain(|(_, subject, _)| named.insert(*subject));
     let sentences = long.iter().take(MAX_WARNINGS).map(|((total, why), subject, node)| {
         format!(
-            "{subject} can hold the drain of {node} for {}, and --drain-timeout fails the node after {}: {why}.",
+            "{subject} can delay the drain of {node} for {}, but --drain-timeout marks the node as failed after {}: {why}.",
             text(*total),
             text(drain_timeout)
         )
     });
     let more = long.len().saturating_sub(MAX_WARNINGS);
-    let rest = (more > 0).then(|| format!("Workloads that can exceed --drain-timeout too: {more}."));
+    let rest = (more > 0).then(|| format!("Further workloads that can exceed --drain-timeout: {more}."));
     sentences.chain(rest).collect()
 }
 

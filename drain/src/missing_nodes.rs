@@ -70,9 +70,9 @@ impl MissingNodes {
         Some(Self {
             message,
             advice: if selected == 0 {
-                "Unless you want that, end the maintenance:"
+                "If you do not want that, complete the maintenance:"
             } else {
-                "Once its other nodes may return to service, end the maintenance:"
+                "Complete the maintenance once its other nodes may return to service:"
             },
             command: format!("kubectl drydock complete {name}"),
         })

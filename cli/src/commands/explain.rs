@@ -166,7 +166,8 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
                 Ok(Subject::Pod(kind.to_owned(), name))
             }
             _ => Err(Error::Usage(format!(
-                "{what} cannot be explained: there is no pod {name} in a namespace {kind}, and {kind}/ is none of pod/, deploy/, sts/, node/, nm/ and er/"
+                "cannot explain {what}: there is no pod {name} in a namespace {kind}. For another kind of object, \
+                 start the name with pod/, deploy/, sts/, node/, nm/ or er/"
             ))),
         };
     }
@@ -298,7 +299,7 @@ pub(super) async fn explain_subject(
 async fn readable_maintenances(session: &Session) -> Result<Option<Vec<NodeMaintenance>>, Error> {
     match session.all(None).await {
         Err(error) if error.is_forbidden() => {
-            note("maintenances are not shown: you may not list them");
+            note("maintenances are not shown: you have no permission to list them");
             Ok(None)
         }
         result => result.map(Some),
@@ -310,7 +311,9 @@ fn nothing_on(node: &Node, all: &[NodeMaintenance]) -> String {
     let mut sentences = vec![format!("No pod has to be evicted from node {}.", node.name_any())];
     for one in all.iter().filter(|one| is_active_on(one, node)) {
         let (name, stage) = (one.name_any(), &one.spec.stage);
-        sentences.push(format!("It is under the maintenance {name} (stage {stage})."));
+        sentences.push(format!(
+            "The node is under the maintenance {name} (stage {stage})."
+        ));
     }
     sentences.join(" ")
 }

@@ -43,7 +43,10 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
         }
     }
     if let Some(cause) = &explanation.stays_because {
-        text.wrapped("Why", &format!("It stays, since {cause}."));
+        text.wrapped(
+            "Why",
+            &format!("The pod stays on the node for now, since {cause}."),
+        );
     }
     for sentence in &explanation.budgets {
         if blocked.is_none_or(|blocked| blocked.message != *sentence) {
@@ -83,7 +86,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     for habit in explanation.habits.iter().filter(|_| !is_awaited) {
         text.wrapped(
             "Note",
-            &format!("It has the annotation {habit}, which does not keep it here."),
+            &format!("The pod has the annotation {habit}, which does not block this eviction."),
         );
     }
     text.advice(&explanation.advice);
@@ -106,7 +109,7 @@ fn describe_turn(turn: &Turn, is_final: bool, now: Timestamp) -> String {
         TurnState::Failed => format!("failed {} ago", ago(turn.ended, now)),
         TurnState::PassedOver => "skipped".to_owned(),
         TurnState::Canceled => "stopped by the cancellation".to_owned(),
-        TurnState::Active if is_final => "was active last".to_owned(),
+        TurnState::Active if is_final => "was the last active step".to_owned(),
         TurnState::Active => format!("active for {}", ago(turn.since, now)),
     }
 }
@@ -181,7 +184,7 @@ impl Text {
             // Only a pod that exists has a node.
             (State::Evicted, _) if !explanation.node.is_empty() => (Meaning::Good, "ended, but still exists"),
             (State::Evicted, _) => (Meaning::Good, "gone"),
-            (State::Canceled, _) => (Meaning::Warning, "its request was canceled"),
+            (State::Canceled, _) => (Meaning::Warning, "eviction canceled"),
         };
         let heading = self.colour.paint(Meaning::Heading, &printable(&line));
         let state = self.colour.paint(meaning, state);

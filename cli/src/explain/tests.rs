@@ -538,7 +538,7 @@ fn more_replicas_are_no_advice_if_the_surge_cannot_add_one() {
     metadata.labels = typed(json!({"pod-template-hash": "h"}));
     let web = json!({"metadata": {"name": "web", "namespace": "shop"}});
     scene.surroundings.workloads = Workloads::new(&[typed(web)], &[], &[], &[]);
-    scene.says("2 replicas", "A surge opens");
+    scene.says("2 replicas", "once an extra pod is ready");
     let name = drydock_drain::surge::DEPLOYMENT_INTERCEPTOR;
     let status = json!({
         "conditions": blocked("Budget", "exceeded quota"),
@@ -547,7 +547,7 @@ fn more_replicas_are_no_advice_if_the_surge_cannot_add_one() {
         "interceptors": [{"name": name, "activationTime": now()}],
     });
     scene.request = Some(request(0, &status));
-    scene.says("A surge opens the PDB", "2 replicas");
+    scene.says("once an extra pod is ready", "2 replicas");
 }
 
 #[test]
@@ -555,8 +555,7 @@ fn a_wait_in_place_of_the_eviction_is_named_also_after_an_attempt() {
     let report =
         json!({"name": IMPERATIVE_EVICTION, "heartbeatTime": now(), "message": "The wait has begun again."});
     let request = request(2, &json!({"interceptors": [report]}));
-    Scene::new(Some(pod(&json!({}))), Some(request))
-        .says("when the wait in the last message", "about to act");
+    Scene::new(Some(pod(&json!({}))), Some(request)).says("has postponed the eviction", "about to act");
 }
 
 #[test]
@@ -641,7 +640,7 @@ fn a_cancellation_is_no_missed_heartbeat_and_forbid_is_shown() {
     scene.maintenances = vec![maintenance(
         &json!([{"namespace": "shop", "pod": "db-0", "reason": "RequestObstructed"}]),
     )];
-    scene.says("RequestObstructed", "Request it again");
+    scene.says("RequestObstructed", "request its eviction again");
     scene.request = Some(request(
         0,
         &json!({"evictionRequestCancellationPolicy": "Forbid"}),

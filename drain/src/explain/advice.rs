@@ -42,7 +42,7 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
     };
     match Reason::parse(&blocked.reason) {
         _ if explanation.state == State::LeftAlone && blocker(facts).is_none() => {
-            vec![says("Nothing to do: drains do not wait for it.")]
+            vec![says("Nothing to do: drains do not wait for this pod.")]
         }
         Some(reason) => case.for_reason(reason),
         None => case.about_drydock(&blocked.reason),
@@ -51,7 +51,7 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
 
 pub(super) fn see_node(node: &str) -> Advice {
     does(
-        "See the other pods on its node:",
+        "See the other pods on the same node:",
         format!("kubectl drydock explain node/{node}"),
     )
 }
@@ -163,8 +163,9 @@ impl Case<'_> {
             }
             Reason::ReplacementNotReady => self.replacement("Find out why the replacement is not ready."),
             Reason::StaticPod => vec![says(format!(
-                "To end it, move its manifest out of the kubelet's directory on {node}, often /etc/kubernetes/manifests. \
-                 Nothing replaces the pod until you move the file back, and it may be part of the control plane."
+                "To stop this static pod, move its manifest out of the kubelet's directory on {node}, often \
+                 /etc/kubernetes/manifests. The pod may be part of the control plane, and nothing replaces it until \
+                 you move the file back."
             ))],
             Reason::DaemonSetPod => vec![says(text::ONLY_BY_DRAIN), see_node(node)],
             Reason::ClockSkew => vec![says(text::COMPARE_CLOCKS)],
@@ -179,8 +180,9 @@ impl Case<'_> {
             Reason::NoNodeSelected => self.no_node_selected(),
             Reason::VolumeAttached => self.attached_volumes(),
             Reason::UnmanagedPod | Reason::EmptyDirPod => {
-                let evict =
-                    self.evict("Save its data, which an eviction deletes for good. Then evict this pod:");
+                let evict = self.evict(
+                    "An eviction deletes this pod's local data for good. Save the data, then evict the pod:",
+                );
                 std::iter::once(evict).chain(self.consent()).collect()
             }
             Reason::LoadBalancer => vec![says(text::AWAIT_LOAD_BALANCERS)],
@@ -192,7 +194,7 @@ impl Case<'_> {
             Reason::HookJob => self.hook_job(),
             Reason::BusyPod => self.busy(),
             Reason::PodGroup => vec![does(
-                "Unblock the member of its group that must stay:",
+                "If another pod of the same PodGroup cannot be evicted, unblock that pod first. See the pods:",
                 format!("kubectl get pods -n {namespace} -o wide"),
             )],
             Reason::CancellationForbidden => vec![self.sources(text::AWAIT_CANCELLATION)],
@@ -235,7 +237,7 @@ impl Case<'_> {
         let request = self.request();
         vec![
             does(
-                "To keep the pod, delete the request:",
+                "To keep the pod, delete its EvictionRequest:",
                 format!("kubectl delete {request}"),
             ),
             does(
@@ -252,7 +254,7 @@ impl Case<'_> {
             return vec![does(text::REMOVE_OBSTRUCTION, command)];
         };
         let look = does(
-            "See the request:",
+            "See the EvictionRequest that is in the way:",
             format!("kubectl get {} -o yaml", self.request()),
         );
         // A drain that skips interceptors replaces a canceled request, such as that of a pod with too many of them.
@@ -276,11 +278,11 @@ impl Case<'_> {
         }
         vec![
             does(
-                "Compare the selector with the nodes' labels:",
+                "Compare the maintenance's node selector with the nodes' labels:",
                 "kubectl get nodes --show-labels",
             ),
             does(
-                "It drains every node that comes to match. If that is not meant:",
+                "The maintenance will drain any node that matches later. If you do not want that, cancel the maintenance:",
                 format!("kubectl drydock cancel {}", self.maintenance()),
             ),
         ]
@@ -288,10 +290,13 @@ impl Case<'_> {
 
     fn attached_volumes(&self) -> Vec<Advice> {
         let node = &self.explanation.node;
-        let text = format!("The CSI driver has not detached the volumes of node {node} yet:");
+        let text = format!(
+            "The CSI driver has not detached the volumes of node {node} yet. See which volumes are attached:"
+        );
         self.or_option(
             does(text, "kubectl get volumeattachments"),
-            "Or stop waiting for them. If the node is shut down first, their pods may not start elsewhere for minutes:",
+            "Or stop waiting for the volumes. If the node is shut down before they are detached, the pods that use \
+             them may be unable to start on another node for minutes:",
             &json!({"volumeDetachTimeoutSeconds": 0}),
         )
     }
@@ -310,14 +315,14 @@ impl Case<'_> {
     fn busy(&self) -> Vec<Advice> {
         let left = order::wait(self.facts).and_then(|wait| until(wait.until()?, self.facts.now));
         let left = left
-            .map(|left| format!(", or its eviction is requested in {left}"))
+            .map(|left| format!(" If the pod is still busy, its eviction is requested in {left}."))
             .unwrap_or_default();
         let mut advice = self.or_option(
             self.evict(text::EVICT_BUSY).risky(),
             "Or stop waiting for all busy pods of the drain, and lose their work for good:",
             &json!({"busyPodTimeoutSeconds": 0}),
         );
-        advice.insert(0, says(format!("Wait: the pod finishes{left}.")));
+        advice.insert(0, says(format!("Wait for the pod to finish its work.{left}")));
         advice
     }
 
@@ -365,7 +370,7 @@ impl Case<'_> {
         match self.explanation.state {
             State::NotRequested | State::Canceled if self.awaits_drain() => {
                 let first = does(
-                    "The drain has not requested its eviction yet. See what comes before it:",
+                    "The drain has not requested this pod's eviction yet. See what the drain is waiting for:",
                     format!("kubectl drydock explain nm/{}", self.maintenance()),
                 );
                 std::iter::once(first)
@@ -373,12 +378,12 @@ impl Case<'_> {
                     .chain(self.consent())
                     .collect()
             }
-            State::Canceled => vec![self.evict("Request it again, if the pod still has to be evicted:")],
+            State::Canceled => vec![self.evict("If the pod still has to be evicted, request its eviction again:")],
             State::Intercepted => {
-                self.at_hook(hooks::look(self.facts).unwrap_or_else(|| says("Wait for the active step.")))
+                self.at_hook(hooks::look(self.facts).unwrap_or_else(|| says("Wait for the step that is marked active above.")))
             }
             State::Evicting if self.is_postponed() => self.or_skip(says(
-                "Wait: the pod is evicted when the wait in the last message is over.",
+                "Wait: Drydock has postponed the eviction. The last message above says what Drydock is waiting for.",
             )),
             State::Pending | State::Evicting => {
                 vec![says("Wait: the controller is about to act on the request.")]
@@ -395,8 +400,8 @@ impl Case<'_> {
         }
         let end = pod.and_then(|pod| pod.metadata.deletion_timestamp.as_ref());
         vec![match end.and_then(|end| until(end.0, now)) {
-            Some(left) => says(format!("Wait: its grace period ends in {left}.")),
-            None => says("Wait: its grace period has just ended, and the kubelet is removing it."),
+            Some(left) => says(format!("Wait: the pod's grace period ends in {left}.")),
+            None => says("Wait: the pod's grace period has just ended, and the kubelet is removing the pod."),
         }]
     }
 
@@ -418,7 +423,8 @@ impl Case<'_> {
     }
 
     fn about_drydock(&self, reason: &str) -> Vec<Advice> {
-        let unknown = || says("This plugin does not know the reason: update it.");
+        let unknown =
+            || says("This version of the plugin does not know the reason above. Update the plugin.");
         vec![hint(reason, self.maintenance()).map_or_else(unknown, Advice::from)]
     }
 
@@ -445,7 +451,8 @@ impl Case<'_> {
     fn consent(&self) -> impl Iterator<Item = Advice> {
         order::protections(self.facts).flat_map(|(maintenance, protection)| {
             let text = format!(
-                "{} is Block. To evict all such pods and lose their data for good:",
+                "The drain does not evict this pod, because the maintenance's {} is Block. To evict all such pods and \
+                 lose their data for good:",
                 protection.field()
             );
             set_option(maintenance, &text, &json!({protection.field(): "Evict"}))
@@ -455,8 +462,9 @@ impl Case<'_> {
     fn deadlock(&self) -> impl Iterator<Item = Advice> {
         self.facts.draining().filter_map(|maintenance| {
             let text = format!(
-                "The plan takes {} only after pods that PDBs block. If those wait for it, as storage waits for its users, \
-                 that is a deadlock. Let the next entry start, although the blocked pods may still need its pods:",
+                "The drain plan evicts {} only after other pods, which PDBs block. If those pods are in turn waiting \
+                 for that pod, as storage waits for the pods that use it, the drain is in a deadlock. You can start \
+                 the plan's next step early, but the blocked pods may still need the pods that this step evicts:",
                 pod_fields::full_name(order::waits_behind_budgets(self.facts, maintenance)?)
             );
             Some(set_option(maintenance, &text, &json!({"entryTimeoutSeconds": 5})))
@@ -474,7 +482,10 @@ impl Case<'_> {
         if self.explanation.state != State::Intercepted || !budget::has_tried_surge(self.facts) {
             return Vec::new();
         }
-        let look = self.describe("A surge opens the PDB once the obstacle in the message is gone. See:");
+        let look = self.describe(
+            "The PDB will allow the eviction once an extra pod is ready (a surge). Remove the \
+            obstacle that the message above names. See the pod's events:",
+        );
         std::iter::once(look).chain(retry_now(self.facts)).collect()
     }
 
@@ -485,7 +496,10 @@ impl Case<'_> {
 
     fn replacement(&self, text: &str) -> Vec<Advice> {
         self.intercepted(does(
-            format!("{text} The wait has a time limit, after which only a PDB protects the pod. See:"),
+            format!(
+                "{text} Drydock waits for the replacement only for a limited time. After that, only a PDB \
+                protects this pod. See the details:"
+            ),
             self.see_replacement(),
         ))
     }
@@ -517,7 +531,7 @@ impl Case<'_> {
         let text = format!("{} recreates the pod on this node: {why}.", workload.name);
         if let Some(owner) = owner(&workload.metadata) {
             return Some(vec![says(format!(
-                "{text} {owner} manages it: remove that there."
+                "{text} {owner} manages it, so remove that setting there."
             ))]);
         }
         let mut steps = Vec::new();
@@ -547,7 +561,8 @@ impl Case<'_> {
         };
         Some(with_undo(
             format!(
-                "{text} Remove that. This replaces all its pods, which need room on another node and leave their local data behind:"
+                "{text} Remove that setting from the pod template. The change replaces all pods of the workload. The \
+                 new pods need room on another node, and local data stays behind:"
             ),
             format!(
                 "kubectl patch {object} --type=json -p {}",

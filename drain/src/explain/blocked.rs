@@ -47,7 +47,8 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
         return Some(found(CONTROLLER_DOWN, None, why));
     }
     if is_restored(facts) {
-        let message = "Its eviction request was restored from a backup, and is not confirmed.";
+        let message = "The pod's EvictionRequest was restored from a backup, and nobody has confirmed that the pod \
+            should still be evicted.";
         return Some(found(RESTORED, None, message));
     }
     // The request does not know of these.
@@ -94,7 +95,7 @@ fn reported(facts: &Facts<'_>) -> Option<Blocked> {
     let (_, blocker) = blocker(facts)?;
     if !blocker.pod.is_empty() && blocker.pod != pod_fields::name(facts.pod?) {
         let message = format!(
-            "It stays with {}/{}, which Drydock needs.",
+            "The pod stays on the node as long as {}/{} does, which Drydock needs.",
             blocker.namespace, blocker.pod
         );
         return Some(found(&blocker.reason, None, &message));
@@ -124,14 +125,16 @@ fn terminating(facts: &Facts<'_>) -> Option<Blocked> {
     }
     if let Some(node) = facts.node.filter(|node| !is_node_ready(node)) {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        let message =
-            format!("It is deleted, and its node {name} is not ready: nobody confirms that it has stopped.");
+        let message = format!(
+            "The pod is terminating, but its node {name} is not ready, so the kubelet cannot confirm that the \
+                pod has stopped."
+        );
         return Some(found(Reason::NodeUnreachable.as_str(), Some(deadline), &message));
     }
     let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
     (!finalizers.is_empty()).then(|| {
         let message = format!(
-            "It is deleted, and finalizers keep it: {}.",
+            "The pod is terminating, but these finalizers block its deletion: {}.",
             finalizers.join(", ")
         );
         found(Reason::Finalizers.as_str(), Some(deadline), &message)
@@ -165,7 +168,7 @@ pub(super) fn by_budgets(facts: &Facts<'_>, since: Option<Timestamp>) -> Option<
         }
         _ => {
             let message = format!(
-                "More than one PDB selects it, so it cannot be evicted: {}.",
+                "More than one PDB selects the pod, so Kubernetes rejects its eviction: {}.",
                 names.join(", ")
             );
             found(Reason::MultipleBudgets.as_str(), since, &message)

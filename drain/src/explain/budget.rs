@@ -36,8 +36,7 @@ pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
     match budgets::of_pod(pod, facts.budgets).as_mut_slice() {
         [] => vec![list],
         all if !all.iter().all(|one| shell::can_print(budgets::name(one))) => {
-            let text =
-                "The name of a PDB cannot be printed in a command. Ask its owner to correct or delete it.";
+            let text = "The name of a PDB cannot be printed in a command. Ask its owner to correct or delete that PDB.";
             vec![list, says(text)]
         }
         [budget] => one(facts, pod, budget, reason),
@@ -69,21 +68,24 @@ fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -
         return Vec::new();
     };
     let rest = counts(kept).map_or_else(
-        || "has not counted its pods yet, so read it first".to_owned(),
+        || "has no pod counts in its status yet, so check its spec first".to_owned(),
         |(desired, expected)| format!("keeps {desired} of its {expected} pods ready"),
     );
-    let (text, kept) = ("Kubernetes evicts no pod with several PDBs.", budgets::name(kept));
+    let (text, kept) = (
+        "Kubernetes does not evict a pod that several PDBs select.",
+        budgets::name(kept),
+    );
     let each = others.iter().flat_map(|one| match (owner(&one.metadata), budgets::name(one)) {
         _ if operators::of_budget(one, pod, &facts.surroundings.workloads).is_some() => vec![says(format!(
-            "{text} Leave an operator's PDB as it is, and keep your own from selecting these pods."
+            "{text} Leave an operator's PDB as it is, and change your own PDB so that it does not select these pods."
         ))],
-        (Some(owner), name) => vec![says(format!("{text} {owner} manages {name}: narrow its selector there."))],
+        (Some(owner), name) => vec![says(format!("{text} {owner} manages the PDB {name}: narrow the PDB's selector there."))],
         // A PDB without a selector selects no pod. Unlike a deletion, that can be undone.
         (None, name) => change(
             one,
             &format!(
-                "{text} Keep {kept}, which {rest}. Narrow the selector of {name}. Or turn {name} off, so that it no \
-                 longer protects any pod, not even those without another PDB:"
+                "{text} Keep the PDB {kept}, which {rest}, and narrow the selector of the PDB {name}. Or remove that \
+                 selector: {name} then protects no pod at all, not even pods that have no other PDB:"
             ),
             &json!({"selector": null}),
         ),
@@ -153,7 +155,7 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
     let is_new = conditions.any(|one| {
         one.type_ == "DisruptionAllowed" && now.duration_since(one.last_transition_time.0) < LONG_WAIT
     });
-    wait("it has lost a healthy pod only in the last minutes, and a replacement may be on its way")
+    wait("the PDB lost a healthy pod only in the last few minutes, and a replacement may be on its way")
         .filter(|_| is_new && selected.iter().all(|one| pod_fields::is_ready(one)))
 }
 
@@ -188,8 +190,9 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
     {
         advice.extend(awaited(&unready));
         advice.push(says(format!(
-            "Do not edit the PDB: {operator} may relax it once the pod can go. If this lasts, see that operator's log, and \
-             what its manual says about node maintenance. An only instance cannot hand over to another."
+            "Do not edit the PDB: {operator} may relax the PDB once the pod is safe to evict. If the pod stays \
+             blocked, read that operator's log, and what its manual says about node maintenance. If this is the only \
+             instance, the operator has no other instance to fail over to."
         )));
         return advice;
     }
@@ -198,18 +201,28 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         advice.splice(0..0, recovery(facts, pod, budget));
     }
     match verdict {
-        Verdict::Allows(_) if reason != Reason::BudgetNotObserved => advice.push(says("It allows a disruption now: the next attempt should succeed.")),
+        Verdict::Allows(_) if reason != Reason::BudgetNotObserved => advice.push(says(
+            "The PDB allows a disruption \
+            now, so the next eviction attempt should succeed.",
+        )),
         Verdict::Allows(_) | Verdict::NotObserved => advice.push(says(
-            "If it lasts, check kube-controller-manager's disruption controller, and drydock-controller's permission to watch PDBs.",
+            "The PDB's status may be out of date. If the pod stays blocked, check kube-controller-manager's \
+             disruption controller, and drydock-controller's permission to watch PDBs.",
         )),
         _ if Health::of(pod) == Health::Unready => {
             advice.extend(awaited(&[pod]));
-            let text = "Or let the PDB release every pod that is not ready, even one that is about to recover:";
-            advice.extend(change(budget, text, &json!({"unhealthyPodEvictionPolicy": "AlwaysAllow"})));
+            let text = "Or let the PDB allow the eviction of every pod that is not ready, even one that is about to \
+                recover:";
+            advice.extend(change(
+                budget,
+                text,
+                &json!({"unhealthyPodEvictionPolicy": "AlwaysAllow"}),
+            ));
         }
         Verdict::NotComputable(_) | Verdict::Never { expected: 0 } => {
             advice.push(says(
-                "maxUnavailable and percentages need a controller with a scale subresource for every selected pod. Use a number in minAvailable.",
+                "Set minAvailable to a whole number. Kubernetes can evaluate maxUnavailable or a percentage only if \
+                 every selected pod has a controller with a scale subresource.",
             ));
             if !ready.is_empty() {
                 advice.extend(lower(ready.len()));
@@ -218,7 +231,8 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         verdict @ (Verdict::Never { .. } | Verdict::Exhausted { .. }) => {
             advice.extend(missing(facts, pod, &unready));
             // A further replica would fail as the replacement does, as under a full quota.
-            if let (Verdict::Never { .. }, [], false) = (verdict, unready.as_slice(), has_tried_surge(facts)) {
+            if let (Verdict::Never { .. }, [], false) = (verdict, unready.as_slice(), has_tried_surge(facts))
+            {
                 advice.extend(scale(facts, pod, budget));
             }
             advice.extend(lower(healthy));
@@ -255,7 +269,8 @@ fn lowering(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize
         ""
     };
     let text = format!(
-        "Lowering the PDB leaves {rest}.{loss} Only if that is acceptable, lower the PDB until the pod has left:"
+        "If you lower the PDB, the eviction leaves {rest}.{loss} Only if that is acceptable, lower the PDB until the \
+         pod is evicted:"
     );
     // Only this form needs no scale subresource.
     change(
@@ -322,13 +337,13 @@ fn awaited(unready: &[&Pod]) -> Option<Advice> {
 fn missing(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
     if pods::is_daemon_set_pod(&pod.metadata) {
         return vec![says(
-            "A DaemonSet's pods return only with their nodes: drain fewer nodes at a time.",
+            "An evicted DaemonSet pod runs again only when its node returns to service. Drain fewer nodes at a time.",
         )];
     }
     let mut advice = Vec::from_iter(awaited(unready));
     if lacks_node(facts, pod) {
         advice.push(does(
-            "No schedulable node can run a replacement. First add one, or complete a maintenance whose work is done:",
+            "No schedulable node can run a replacement. First add a node, or complete a maintenance whose work is done:",
             "kubectl drydock status",
         ));
     }
@@ -348,18 +363,24 @@ fn scale(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<A
         .filter(|_| !lacks_node(facts, pod))?;
     let replicas = workload.replicas_to_open(budget)?;
     if let Some(command) = workload.scale(replicas) {
-        return Some(does("Run more replicas, so that one can be evicted:", command));
+        return Some(does(
+            "Run more replicas, so that the PDB allows an eviction:",
+            command,
+        ));
     }
     let condition = if workload.runs_replicas() {
         "With"
     } else {
-        "If the application supports several, then with"
+        "If the application supports several replicas, run more. With"
     };
-    let setter = workload
-        .scaled_by()
-        .map(|owner| format!(" {owner} sets those of {}: raise them there.", workload.name));
+    let setter = workload.scaled_by().map(|owner| {
+        format!(
+            " {owner} sets the replicas of {}: raise them there.",
+            workload.name
+        )
+    });
     Some(says(format!(
-        "{condition} {replicas} replicas one can be evicted.{}",
+        "{condition} {replicas} replicas, the PDB allows an eviction.{}",
         setter.unwrap_or_default()
     )))
 }

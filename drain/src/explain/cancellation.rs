@@ -10,7 +10,8 @@ pub fn why_not_cancelable(status: &EvictionRequestStatus) -> Option<&'static str
         if status.is_condition_true(JOB_RUNNING) {
             "The hook's Job cannot be canceled: it runs until it ends or times out, and if it succeeds, the pod is evicted."
         } else {
-            "An interceptor forbids cancellation: unless it allows that again, the pod is evicted."
+            "An interceptor forbids cancellation: the pod will be evicted, unless the interceptor allows cancellation \
+             again."
         }
     })
 }

@@ -102,7 +102,7 @@ impl HookFailure {
         let limit = match self.end {
             _ if !self.blocks => String::new(),
             Some(end) => format!(" The hook has no time limit, but a requester stops waiting at {end:.0}."),
-            None => " The wait has no time limit, since onFailure is Block.".to_owned(),
+            None => " The wait has no time limit, because the hook has onFailure: Block.".to_owned(),
         };
         format!("{hook} has failed for pod {pod}, which has been waiting {wait}.{limit}")
     }

@@ -82,7 +82,8 @@ pub(super) fn broken_pod(facts: &Facts<'_>) -> Option<Vec<Advice>> {
     // Nothing would recreate a pod without a controller, and a container that runs again may be recovering.
     if pods::workload(&pod.metadata).is_some() && !failure.is_running {
         let text = format!(
-            "Or delete {name} without its hook. Its emptyDir data and any work that it has not handed over are lost for good:"
+            "Or delete {name} without running the hook. The pod's emptyDir data and any work that the pod has not \
+             handed over are lost for good:"
         );
         let object = shell::object("pod", name, pod_fields::namespace(pod));
         advice.push(does(text, format!("kubectl delete {object}")).risky());
@@ -101,15 +102,17 @@ pub(super) fn look(facts: &Facts<'_>) -> Option<Advice> {
             let (name, namespace) = (shell::quoted(&holder.pod), shell::quoted(namespace));
             return Some(if holder.phase == Phase::Replacing {
                 let text =
-                    "The hook's slot is free once the workload has as many ready pods as before. See the pods:";
+                    "The hook starts for the next pod once the workload has as many ready pods as before the last \
+                     eviction. See the pods:";
                 does(text, format!("kubectl get pods -n {namespace} -o wide"))
             } else {
                 let command = format!("kubectl drydock explain pod/{name} -n {namespace}");
-                does("See what the pod that holds the hook's slot waits for:", command)
+                does("This pod waits while another pod uses the hook's slot. See what that pod is waiting for:", command)
             });
         };
         let text = match own.phase {
-            Phase::Failed => "Fix the cause; the hook is retried. See the log of its Job:",
+            Phase::Failed => "The hook failed, and Drydock will retry it. Find the cause in the log of the hook's \
+                Job, and fix it:",
             Phase::Running => "Wait for the hook. See the log of its Job:",
             _ => return None,
         };

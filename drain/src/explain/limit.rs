@@ -39,13 +39,16 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         return Some(if turn.deadline == deadline {
             (
                 deadline,
-                format!("It is skipped in {next}, at a requester's deadline."),
+                format!("The active step is skipped in {next}, at a requester's deadline."),
             )
         } else {
             let end = turn
                 .deadline
                 .filter(|_| reason == Some(Reason::InterceptorSilent));
-            (end, format!("Without a heartbeat, it is skipped in {next}."))
+            (
+                end,
+                format!("Without a heartbeat from the interceptor, its step is skipped in {next}."),
+            )
         });
     }
     let is_surge = [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR].contains(&turn.name.as_str());
@@ -64,9 +67,9 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
     };
     let own = own.filter(|own| deadline.is_none_or(|deadline| *own < deadline));
     let text = match (own, deadline.and_then(left)) {
-        (Some(own), _) => format!("This step times out in {}.", left(own)?),
+        (Some(own), _) => format!("The active step times out in {}.", left(own)?),
         (None, Some(next)) => {
-            format!("A requester's deadline ends this step in {next}, unless it has ended by then.")
+            format!("A requester's deadline ends the active step in {next} at the latest.")
         }
         (None, None) if is_surge => {
             format!("The annotation {TIMEOUT_ANNOTATION} limits the wait for the replacement.")

@@ -52,9 +52,12 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
         _ if !is_unexplained => Vec::new(),
         // With a volume, another strategy would not suffice.
         Skip::Recreate if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => vec![says(format!(
-            "No replacement starts first: {skip}. If two instances may run at once, use RollingUpdate."
+            "Drydock does not start a replacement before the eviction: {skip}. If two instances may run at once, \
+             change the strategy to RollingUpdate."
         ))],
-        _ => vec![says(format!("No replacement starts first: {skip}."))],
+        _ => vec![says(format!(
+            "Drydock does not start a replacement before the eviction: {skip}."
+        ))],
     }
 }
 
@@ -64,7 +67,9 @@ fn opt_in(facts: &Facts<'_>, skip: &Skip) -> Option<Vec<Advice>> {
     let text = "A second writer can corrupt the data. Only if two instances may write to the volume at once, opt in to surges";
     let [name, namespace] = [workload.name.as_str(), pod_fields::namespace(pod)].map(shell::quoted);
     let annotate = format!("kubectl annotate {name} -n {namespace}");
-    let mut advice = vec![says(format!("The pod is not surged: {skip}."))];
+    let mut advice = vec![says(format!(
+        "Drydock does not start a replacement before the eviction (a surge): {skip}."
+    ))];
     advice.extend(match owner(&workload.metadata) {
         Some(owner) => vec![says(format!("{text} through {owner}.")).risky()],
         None => with_undo(

@@ -22,26 +22,30 @@ pub(crate) fn why_it_stays(
     if pods::is_static(&pod.metadata) && !has_agent {
         return Some((
             Check::StaticPod,
-            "Static pods stay: only the kubelet of the node can end them.",
+            "Static pods stay on the node: only the node's kubelet can stop them.",
         ));
     }
     let Treatment::Stay(exemption) = treatment else {
         return None;
     };
     Some(match exemption {
-        Exemption::Finished => (Check::Finished, "Finished pods stay."),
+        Exemption::Finished => (
+            Check::Finished,
+            "The drain does not evict pods that have finished.",
+        ),
         Exemption::NotSelected => (
             Check::NotSelected,
-            "Pods that the drain's pod selector does not match stay.",
+            "The drain does not evict pods that its pod selector does not match.",
         ),
-        Exemption::Skipped | Exemption::NoEntry => {
-            (Check::NotSelected, "Pods that the drain plan leaves out stay.")
-        }
+        Exemption::Skipped | Exemption::NoEntry => (
+            Check::NotSelected,
+            "The drain does not evict pods that the drain plan leaves out.",
+        ),
         Exemption::Ignored if has_agent => (Check::StaticPod, "The drain ignores static pods."),
         Exemption::Ignored => (Check::DaemonSetPod, "The drain ignores pods of DaemonSets."),
         Exemption::Tolerant => (
             Check::DaemonSetPod,
-            "Pods of DaemonSets that tolerate the drain taint stay.",
+            "The drain does not evict DaemonSet pods that tolerate the drain taint.",
         ),
     })
 }

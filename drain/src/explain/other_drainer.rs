@@ -39,7 +39,8 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Adv
     let Explanation { node, namespace, .. } = explanation;
     (explanation.blocked.is_none() && rejection(facts, explanation).is_some()).then(|| {
         does(
-            "Its PDB rejects an eviction until another pod is ready. See whether a drain starts one first:",
+            "The pod's PDB rejects an eviction until another pod is ready. See whether Drydock would start a \
+             replacement first:",
             format!("kubectl drydock check {node} -n {namespace}"),
         )
     })

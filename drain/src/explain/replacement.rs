@@ -84,7 +84,7 @@ pub(super) fn retry_now(facts: &Facts<'_>) -> Option<Advice> {
     }
     let set = shell::object("replicaset", &detachment.replica_set, pod_fields::namespace(pod));
     Some(does(
-        "After a change of a quota or policy, the ReplicaSet can take minutes to try again. Make it try now:",
+        "After you change a quota or policy, the ReplicaSet can take minutes to retry creating the pod. Make it try now:",
         format!("kubectl annotate {set} --overwrite retried-at={:.0}", facts.now),
     ))
 }
@@ -95,8 +95,9 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Adv
     let detachment = Detachment::of(&pod.metadata)?;
     if matches!(explanation.state, State::Canceled | State::NotRequested) {
         return Some(says(
-            "The pod is still detached. It is not reattached while its ReplicaSet would then delete an older, unready replica. \
-             If that lasts until the surge's timeout, this pod is evicted.",
+            "The pod is still detached from its ReplicaSet after a surge. Drydock does not reattach the pod yet, \
+             because the ReplicaSet would then delete an older replica that is not ready. If that is still so when \
+             the surge times out, Drydock evicts this pod.",
         ));
     }
     let blocked = explanation
@@ -112,9 +113,10 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Adv
     let is_last = awaited_pod(pod, blocked, neighbours).is_some() && !neighbours.iter().any(stands_in);
     is_last.then(|| {
         says(format!(
-            "This is the last ready replica. If the replacement needs a lock that this pod holds, opt the workload out with \
-             the annotation {SURGE_ANNOTATION}=false; the workload is then down during each move. If the replacement is \
-             broken, as by a bad image, a PDB with minAvailable: 1 keeps this pod after the timeout."
+            "This is the last ready replica. If the replacement needs a lock that this pod holds, opt the workload \
+             out with the annotation {SURGE_ANNOTATION}=false; the workload is then down during each eviction. If \
+             the replacement is broken, as by a bad image, a PDB with minAvailable: 1 keeps this pod running after \
+             the surge times out."
         ))
     })
 }

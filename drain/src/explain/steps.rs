@@ -78,8 +78,8 @@ pub fn patch(
     let [change, undo] = [change, &undo].map(|spec| json!({"spec": spec}).to_string());
     if let Some(owner) = owner(metadata) {
         let text = format!(
-            "{text} set {change} through {owner}, which would revert a direct change. To undo that, restore the former \
-             value there."
+            "{text} set {change} through {owner}, which manages the object and would revert a direct change. To undo \
+             the change, restore the former value there."
         );
         return vec![says(text).risky()];
     }

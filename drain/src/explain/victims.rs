@@ -21,7 +21,8 @@ pub(super) fn advice(facts: &Facts<'_>) -> Option<Vec<Advice>> {
         let name = shell::quoted(&request.spec.target.pod.as_ref()?.name);
         Some(does(
             format!(
-                "It waits on node {node} for its victim {namespace}/{name}, which is deleted by {:.0}. See what that waits for:",
+                "The pod waits on node {node} for its preemption victim {namespace}/{name}, which is deleted by \
+                 {:.0}. See what the victim is waiting for:",
                 preemption.deadline
             ),
             format!("kubectl drydock explain pod/{name} -n {namespace}"),
@@ -37,12 +38,13 @@ pub(super) fn advice(facts: &Facts<'_>) -> Option<Vec<Advice>> {
     if count == 0 {
         let object = shell::object("pod", pod_fields::name(pod), pod_fields::namespace(pod));
         steps.push(does(
-            format!("It is nominated to node {node}, and no eviction request that you may read is for a victim of it. See its events:"),
+            format!("The pod is nominated to node {node}. None of the EvictionRequests that you may read is for a pod \
+                that it preempts. See the pod's events:"),
             format!("kubectl describe {object}"),
         ));
     } else if count > MAX_VICTIMS {
         steps.truncate(MAX_VICTIMS);
-        steps.push(says(format!("It waits for {count} victims in all.")));
+        steps.push(says(format!("The pod waits for {count} victims in all.")));
     }
     Some(steps)
 }

@@ -69,9 +69,9 @@ fn a_busy_pod_shows_the_end_of_the_wait_also_without_its_blocker() {
     let mut scene = Scene::new(Some(busy), None);
     let stages = json!([{"name": "Drain", "startTimestamp": "2026-01-01T00:00:00Z"}]);
     scene.maintenances[0].status = typed(json!({"stageStatuses": stages}));
-    scene.says("does not keep it here", "BusyPod");
+    scene.says("does not block this eviction", "BusyPod");
     scene.maintenances[0].spec.busy_pod_timeout_seconds = Some(2700);
-    scene.says("waits until 2026-01-01T00:45:00Z", "does not keep it here");
+    scene.says("waits until 2026-01-01T00:45:00Z", "does not block this eviction");
     scene.says("requested in 35m", "Nothing");
     let waits =
         json!({"metadata": {"name": "ci", "namespace": "shop"}, "spec": {"podSelector": {}, "wait": {}}});
@@ -117,14 +117,14 @@ fn a_preemptor_names_its_node_and_its_victims() {
         }))
     };
     let mut scene = pending("");
-    scene.says("It is nominated to node n2", "drydock explain");
+    scene.says("The pod is nominated to node n2", "drydock explain");
     scene.surroundings.requests = vec![
         victim("low", "u-9", false),
         victim("spared", "u-9", true),
         victim("foreign", "u-8", false),
     ];
     scene.says(
-        "on node n2 for its victim batch/low, which is deleted by 2026-01-01T00:11:00Z",
+        "on node n2 for its preemption victim batch/low, which is deleted by 2026-01-01T00:11:00Z",
         "spared",
     );
     scene.says("kubectl drydock explain pod/low -n batch", "foreign");

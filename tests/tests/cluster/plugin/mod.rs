@@ -616,7 +616,7 @@ async fn failures_have_exit_codes_and_words() -> Result<()> {
             "cannot be reached",
         ),
         ("status --kubeconfig /nowhere", 10, "kubeconfig"),
-        ("explain svc/web", 2, "cannot be explained"),
+        ("explain svc/web", 2, "cannot explain"),
         ("drain -l ''", 2, "required"),
     ] {
         let (_, error) = plugin.ends(line, code).await?;

@@ -87,7 +87,7 @@ async fn a_slow_starter_outlasts_the_flag_and_the_plugin_says_so() -> Result<()>
     for (pool, warns) in [("starts-fast", false), ("starts-slowly", true)] {
         let start = format!("rollout start -l pool={pool} --until drained --drain-timeout 25m --dry-run");
         let (_, notes) = plugin.ends(&start, 0).await?;
-        ensure!(notes.contains("can hold the drain") == warns, "{pool}: {notes}");
+        ensure!(notes.contains("can delay the drain") == warns, "{pool}: {notes}");
     }
 
     drop(running);
