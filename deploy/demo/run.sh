@@ -154,7 +154,7 @@ show() {
   kubectl "$@" 2>&1 |
     sed -e '/^ *Or[ ,]/,$d' -e '/^Recorded until/d' -e '/^To see how workloads/,/ report /d' -e '/^To return the nodes/,$d' -e '/: stage Drain$/d' -e '/^$/d' |
     sed -e 's/^/    /' -e 's/^\( *\)\(Since [^.]*\.\) /\1\2\n\1/' -e 's/^\( *\)\(kubectl patch .*\) -p /\1\2 \\\n\1  -p /' |
-    sed -e '/ Only if that$/{N;s/ \(Only if that\)\(\n *\)/\2\1 /}' | fold -s -w 120 || fail "kubectl $*"
+    sed -e '/ Nothing recreates the$/{N;s/ \(Nothing recreates the\)\(\n *\)/\2\1 /}' | fold -s -w 120 || fail "kubectl $*"
 }
 # The same for a command whose output says nothing new.
 show_quietly() {

@@ -550,7 +550,7 @@ mod tests {
         ];
         assert_eq!(
             nothing_on(&node, &all),
-            "No pod has to be evicted from node n1. It is under the maintenance kernel (stage Drain)."
+            "No pod has to be evicted from node n1. The node is under the maintenance kernel (stage Drain)."
         );
         assert_eq!(nothing_on(&node, &[]), "No pod has to be evicted from node n1.");
     }

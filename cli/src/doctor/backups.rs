@@ -17,7 +17,8 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         Err(error) => {
             components::flag(&facts.workload(SERVER)?.spec.template, "--backup-interval")?;
             return Some(if error.is_forbidden() {
-                CHECK.skipped("You may not list Events in the namespace default.")
+                CHECK
+                    .skipped("You may not list Events in the namespace default, which report failed backups.")
             } else {
                 CHECK.unread("Events about backups", error)
             });
@@ -36,7 +37,8 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         CHECK.warning(
             format!("The last scheduled backup failed {age} ago: {cause}"),
             Fix::advice(
-                "If the backups are those of a store that was lost, restore one. For other causes, see DrydockBackupOverdue in docs/operations/alerts.md.",
+                "If the store was lost and the existing backups come from it, restore one of them. For other causes, \
+                 see DrydockBackupOverdue in docs/operations/alerts.md.",
             ),
         )
     })

@@ -22,7 +22,8 @@ pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
 /// The first release whose controller replies to the probe.
 const KNOWS_PROBE: (u32, u32) = (0, 2);
-const UNPROTECTED: &str = "Other programs, such as kubectl drain, evict pods without surges and hooks.";
+const UNPROTECTED: &str =
+    "Other programs, such as kubectl drain, therefore evict pods without surges and hooks.";
 
 fn webhook(facts: &Facts) -> Option<&ValidatingWebhook> {
     facts.webhook.as_ref().ok()?.as_ref()?.webhooks.as_ref()?.first()
@@ -105,9 +106,10 @@ fn reachability(facts: &Facts) -> Finding {
         // The flag can also come from a file or the environment.
         (true, false) if matches!(facts.is_bridge_reached, Ok(Some(true))) => probed(facts),
         (true, false) => CHECK.warning(
-            format!("The webhook {WEBHOOK} exists, and no controller has the argument --eviction-bridge."),
+            format!("The webhook {WEBHOOK} exists, but no controller has the argument --eviction-bridge."),
             Fix::new(
-                "Enable the bridge. Or delete the webhook, so that other programs evict without surge and hooks until you apply it again:",
+                "Enable the bridge, or delete the webhook. Until you apply the webhook again, other programs then \
+                 evict pods without surges and hooks:",
                 format!("kubectl delete validatingwebhookconfiguration {WEBHOOK}"),
             ),
         ).leaves_unprotected(true),
@@ -143,7 +145,7 @@ fn unreached(facts: &Facts) -> Finding {
             "Let the control plane reach the controller's port on every node (firewall, NetworkPolicy), or change that \
              port (Helm: controller.port): see docs/install/managed-clusters.md.",
         );
-        ("Its configuration does not explain that.".to_owned(), fix)
+        ("The webhook's configuration shows no fault.".to_owned(), fix)
     });
     let message =
         format!("Three dry runs of an eviction did not reach the webhook {WEBHOOK}. {cause} {UNPROTECTED}");
@@ -151,7 +153,8 @@ fn unreached(facts: &Facts) -> Finding {
         return CHECK.failed(message, fix);
     }
     let message = format!(
-        "{message} This is a false alarm if a controller is older than 0.2, and so does not know the test."
+        "{message} This is a false alarm if a controller is older than 0.2, because such a controller does not \
+         respond to this test."
     );
     CHECK.warning(message, fix).leaves_unprotected(true)
 }
@@ -168,11 +171,14 @@ fn knows_probe(pod: &Pod) -> bool {
 /// What in the webhook's configuration, or in its Service, keeps evictions from the controller.
 fn explanation(facts: &Facts) -> Option<(String, Fix)> {
     let Some(webhook) = webhook(facts) else {
-        return Some(("Its configuration has no webhook.".to_owned(), reapply(facts)));
+        return Some((
+            "The ValidatingWebhookConfiguration lists no webhook.".to_owned(),
+            reapply(facts),
+        ));
     };
     let remove = |field: &str| {
         Fix::new(
-            "Remove it, and also from any tool that would add it again:",
+            "Remove that setting from the webhook, and from any tool that would add it again:",
             format!(
                 "kubectl patch validatingwebhookconfiguration {WEBHOOK} --type=json -p '[{{op: remove, path: /webhooks/0/{field}}}]'"
             ),
@@ -191,16 +197,15 @@ fn explanation(facts: &Facts) -> Option<(String, Fix)> {
     let endpoints = facts.controller_endpoints.as_deref().ok();
     Some(if !webhook.rules.iter().flatten().any(covers_evictions) {
         (
-            "Its rules do not match the creation of pods/eviction.".to_owned(),
+            "The webhook's rules do not match the creation of pods/eviction.".to_owned(),
             reapply(facts),
         )
     } else if objects.is_some_and(|selector| !selector.matches(|_| None)) {
-        let cause =
-            "Its objectSelector sees the labels of the Eviction, which has none, and not those of the pod.";
+        let cause = "The webhook's objectSelector is matched against the Eviction, which has no labels, and not against the pod.";
         (cause.to_owned(), remove("objectSelector"))
     } else if service.is_none() {
         let cause = format!(
-            "It does not call the path /admit/evictions on port 443 of the Service {}/{CONTROLLER}.",
+            "The webhook does not call the path /admit/evictions on port 443 of the Service {}/{CONTROLLER}.",
             facts.namespace
         );
         (cause, reapply(facts))
@@ -210,7 +215,7 @@ fn explanation(facts: &Facts) -> Option<(String, Fix)> {
     {
         let fix = Fix::advice("Fix the finding about that caBundle above.");
         (
-            "Its caBundle does not verify the controller's certificate.".to_owned(),
+            "The webhook's caBundle does not verify the controller's certificate.".to_owned(),
             fix,
         )
     } else if endpoints.is_some_and(|slices| !scheduling::has_ready_endpoint(slices)) {
@@ -222,7 +227,7 @@ fn explanation(facts: &Facts) -> Option<(String, Fix)> {
         let (index, condition) = conditions
             .find(|(_, one)| one.name != "by-others" || !one.expression.contains(":drydock-controller'"))?;
         let cause = format!(
-            "Its match condition {} is not Drydock's, and may exclude the eviction.",
+            "The webhook's match condition {} is not Drydock's, and may exclude the eviction.",
             condition.name
         );
         (cause, remove(&format!("matchConditions/{index}")))
@@ -292,9 +297,10 @@ fn pinned_server(facts: &Facts) -> Option<Finding> {
     let cause = cause.filter(|cause| matches!(cause, Pinned::Volume(_) | Pinned::HostPath))?;
     Some(CHECK.warning(
         format!(
-            "The only server cannot move: {cause}. Once another program has drained its node, further drains get no surge \
-             or hooks until that node returns."
+            "Drydock's only server cannot move to another node: {cause}. After another program has drained the \
+             server's node, further drains get no surges or hooks until that node returns."
         ),
-        Fix::advice("Use a volume that can move, or several servers: see docs/install/high-availability.md."),
+        Fix::advice("Use a volume that can move between nodes, or run several servers: see \
+            docs/install/high-availability.md."),
     ).leaves_unprotected(true))
 }

@@ -55,7 +55,10 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             Ok(Some(spec)) if spec.insecure_skip_tls_verify == Some(true) => {
                 let command =
                     format!(r#"kubectl patch {object} -p '{{"spec":{{"insecureSkipTLSVerify":false}}}}'"#);
-                let fix = Fix::new("Turn it on. It then needs a valid caBundle:", command);
+                let fix = Fix::new(
+                    "Turn TLS verification on. The APIService then needs a valid caBundle:",
+                    command,
+                );
                 findings.push(CHECK.warning(format!("{object} skips TLS verification."), fix));
             }
             Ok(Some(spec)) => {
@@ -120,7 +123,10 @@ fn stand_in_name(facts: &Facts) -> Option<Finding> {
     let leaf = ParsedCertificate::try_from(chain.first()?).ok()?;
     verify_server_name(&leaf, &ServerName::try_from(host.as_str()).ok()?).err()?;
     Some(CHECK.warning(
-        format!("Secret {name} lacks the DNS name {host}. The stand-in is off, so an outage blocks namespace deletion."),
+        format!(
+            "Secret {name} lacks the DNS name {host}. Without that name, the installer cannot stand in for \
+            Drydock's server, so an outage of the server blocks namespace deletion."
+        ),
         Fix::advice("Add that name to the certificate: see docs/install/certificates.md."),
     ))
 }
@@ -170,7 +176,11 @@ fn trust(facts: &Facts, bundle: &Bundle<'_>) -> Finding {
     let (name, secret) = match serving.and_then(|(_, name)| facts.secrets.get_key_value(name)) {
         Some((name, Ok(Some(secret)))) => (name, &secret.data),
         Some((_, Err(error))) => return CHECK.unread(&what, error),
-        _ => return CHECK.skipped(format!("{what} has no Secret to be compared with.")),
+        _ => {
+            return CHECK.skipped(format!(
+                "{what} was not verified, because there is no Secret to compare it with."
+            ));
+        }
     };
     let host = format!("{}.{}.svc", bundle.service, facts.namespace);
     let chain = parse(&secret.chain);
@@ -227,7 +237,7 @@ fn verifies(ca: &CertificateDer<'_>, chain: &[CertificateDer<'_>], host: &str, n
 }
 
 fn reissue(facts: &Facts, secret: &str) -> Fix {
-    const BY_ISSUER: &str = "Have its issuer, such as cert-manager, renew it.";
+    const BY_ISSUER: &str = "Renew the certificate through its issuer, such as cert-manager.";
     let installer = facts
         .workload(INSTALLER)
         .map(|one| components::flag(&one.spec.template, "--certificates"));
@@ -235,12 +245,14 @@ fn reissue(facts: &Facts, secret: &str) -> Fix {
     let has_script = facts.release_url.is_none() && facts.namespace == DEFAULT_NAMESPACE;
     match (installer, secret.strip_suffix("-serving")) {
         (Some(None | Some("self-managed")), _) => Fix {
-            text: "The installer issues and renews it. See why it has not:".to_owned(),
+            text: "The installer should issue and renew this certificate. See in its log why it has not:"
+                .to_owned(),
             ..facts.logs(INSTALLER)
         },
         (_, Some(component @ (SERVER | CONTROLLER))) if has_script => Fix::new(
             &format!(
-                "{BY_ISSUER} Without one, run this (it uses kubectl's current context). A new CA also needs a new caBundle:"
+                "{BY_ISSUER} If there is no issuer, run this script (it uses kubectl's current context). A new CA \
+                 also needs a new caBundle:"
             ),
             format!("deploy/certificates/create.sh 365 {component}"),
         ),

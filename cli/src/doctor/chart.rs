@@ -12,13 +12,17 @@ pub(super) fn install(facts: &Facts, flags: Vec<String>) -> Fix {
     let mut words = vec![helm(facts, "install drydock", "--create-namespace")];
     words.extend(flags);
     let how = if facts.release_url.is_some() {
-        "install it"
+        "install Drydock"
     } else {
         words.push("--set image.registry=registry.example.com/drydock".to_owned());
-        "push the images to a registry, and with its name run this in Drydock's source directory"
+        "install Drydock: push the images to a registry, put the registry's name into this command, and run it in \
+         Drydock's source directory"
     };
     Fix::new(
-        &format!("Choose another cluster with --context or namespace with -n. Or {how}:"),
+        &format!(
+            "If Drydock runs elsewhere, choose that cluster with --context, or that namespace with -n. Otherwise \
+            {how}:"
+        ),
         words.join(" "),
     )
 }
@@ -26,12 +30,13 @@ pub(super) fn install(facts: &Facts, flags: Vec<String>) -> Fix {
 /// How to give a Helm release the recommended values.
 pub(super) fn turn_bridge_on(facts: &Facts, release: &str) -> Fix {
     let text = match facts.release_url {
-        None => "To turn it on, run this in Drydock's source directory:",
-        Some(_) if versions::tags(facts) == [PLUGIN] => "To turn it on, run:",
+        None => "To turn the bridge on, run this in Drydock's source directory:",
+        Some(_) if versions::tags(facts) == [PLUGIN] => "To turn the bridge on, run:",
         // This plugin's chart would also upgrade or downgrade Drydock.
         Some(_) => {
             return Fix::advice(
-                "To turn it on, run helm upgrade with the chart that you installed, its recommended.yaml, and your platform's file.",
+                "To turn the bridge on, run helm upgrade with the chart that you installed, its recommended.yaml, and \
+                 your platform's file.",
             );
         }
     };

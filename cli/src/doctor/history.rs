@@ -8,7 +8,9 @@ pub(super) const DATA: Check = Check("Data");
 
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     if let Err(Error::NotFound(why)) = &facts.history {
-        let fix = Fix::advice("Drains work without it. A running controller restores its content.");
+        let fix = Fix::advice(
+            "Drains work without the history. A running controller restores the history's content.",
+        );
         return Some(Check("History").warning(why.clone(), fix));
     }
     let loss = facts.history.as_ref().ok()?.inventory.loss.as_ref()?;

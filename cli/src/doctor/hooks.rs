@@ -28,12 +28,12 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         let age = hook.metadata.creation_timestamp.as_ref().map(|at| facts.now.duration_since(at.0));
         if hook.status.as_ref().is_none_or(|status| status.conditions.is_empty()) && age > Some(FIRST_STATUS) {
             let (namespace, name) = (hooks::namespace(hook), hooks::name(hook));
-            let message = format!("EvictionHook {namespace}/{name} has no status: the controller does not run it.");
+            let message = format!("EvictionHook {namespace}/{name} has no status: the controller does not run this hook.");
             let fix = Fix::advice("The controller needs the version and the permissions of this release: see docs/install/upgrade.md.");
             return Some(CHECK.warning(message, fix).leaves_unprotected(true));
         }
         let command = hooks::describe_command(hooks::namespace(hook), hooks::name(hook));
-        let fix = Fix::new("Its owner has to fix this before its pods are drained:", command);
+        let fix = Fix::new("Ask the hook's owner to fix this before you drain the pods that the hook selects:", command);
         Some(CHECK.warning(hooks::fault(hook)?, fix).leaves_unprotected(true))
     });
     let mut faulty = failing(facts).into_iter().chain(unusable);

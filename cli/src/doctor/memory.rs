@@ -38,8 +38,8 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
     // While it lists again, it holds old and new objects.
     let advised = (used + used / 2).next_multiple_of(64);
     (used > DEFAULT_MIB && requested < used / 2).then(|| Check("Controller").warning(
-format!("{CONTROLLER} requests {requested} MiB of memory, and needs about {used} MiB for {pods} pods. \
-                 A node that runs short of memory may evict it."),
+format!("{CONTROLLER} requests {requested} MiB of memory, but needs about {used} MiB for {pods} pods. A node that \
+    runs short of memory may evict the controller."),
 Fix::advice(&format!("Request {advised}Mi (Helm: controller.resources.requests.memory): see docs/reference/limits.md.")),
 ))
 }

@@ -23,14 +23,14 @@ const ADDON: &str = "minikube addons enable storage-provisioner-rancher";
 /// The finding for a class of this provisioner, and the flag of Helm that keeps the server on the first node.
 pub(super) fn before_install(facts: &Facts, provisioner: &str) -> Option<(Finding, String)> {
     (provisioner == PROVISIONER && other_nodes(facts).next().is_some()).then(|| {
-        let text = "The Helm command below keeps the server there. For etcd, or to use any node, first run:";
+        let text = "The Helm command below keeps the server on the first node. For etcd, or to use any node, first run:";
         let value = format!(
             "apiserver.nodeSelector.{}=true",
             PRIMARY_LABEL.replace('.', r"\.")
         );
         (
             CHECK.warning(
-                format!("{PROBLEM}, so the server would crash on another."),
+                format!("{PROBLEM}, so the server would crash on any other node."),
                 Fix::new(text, ADDON.to_owned()),
             ),
             format!("--set-string {}", quoted(&value)),
@@ -67,13 +67,13 @@ fn of_component(facts: &Facts, component: &str) -> Option<Finding> {
         })
         .max_by_key(is_misplaced)?;
     let fix = if component == ETCD {
-        let text =
-            "Each member needs its own node. Run this, and then install Drydock again, with new claims:";
+        let text = "Each etcd member needs its own node. Enable this addon, and then install Drydock again, with new claims:";
         Fix::new(text, ADDON.to_owned())
     } else {
         let patch = json!({"spec": {"template": {"spec": {"nodeSelector": {PRIMARY_LABEL: "true"}}}}});
         facts.kubectl(
-            "Keep the server on the first node (Helm: apiserver.nodeSelector). If its pod is not ready, delete that afterwards:",
+            "Keep the server on the first node (Helm: apiserver.nodeSelector). If the server's pod is not ready, \
+             delete the pod after this command:",
             &format!("patch {} -p {}", workload.reference(), quoted(&patch.to_string())),
         )
     };
@@ -83,7 +83,7 @@ fn of_component(facts: &Facts, component: &str) -> Option<Finding> {
         CHECK.warning(format!("{PROBLEM}, so {name} cannot start on {node}."), fix)
     } else {
         CHECK.warning(
-            format!("{PROBLEM}, so {name} will crash if it is recreated on another."),
+            format!("{PROBLEM}, so {name} will crash if it is recreated on another node."),
             fix,
         )
     })

@@ -173,7 +173,11 @@ fn blocked(facts: &Facts, network: &Network, why: &str) -> Finding {
     )];
     sentences.extend(suspect_node(facts).map(|node| format!("Check first whether the node {node} is down.")));
     if network.policies.is_empty() {
-        sentences.push("Open connections to other pods can hide this. Once a pod moves, drains may get no surges or hooks.".to_owned());
+        sentences.push(
+            "Connections that are already open can hide this fault. Once one of Drydock's pods moves, \
+            drains may get no surges or hooks."
+                .to_owned(),
+        );
         let fix = Fix::advice(
             "Let the control plane reach Drydock's ports on every node (firewall, security group): see docs/install/requirements.md#network.",
         );
@@ -192,12 +196,15 @@ fn blocked(facts: &Facts, network: &Network, why: &str) -> Finding {
         ));
     }
     if facts.api.is_ok() {
-        sentences
-            .push("Open connections hide this until a pod is replaced, so drain no node yet.".to_owned());
+        sentences.push(
+            "Do not drain a node yet: connections that are already open hide this fault only until one of \
+                Drydock's pods is replaced."
+                .to_owned(),
+        );
     }
     let fix = facts.kubectl(
-        "Admit the control plane (Helm: networkPolicy.controlPlane.cidrs, konnectivity or cilium), or undo the change with \
-         helm rollback. If the policies are right, check the firewall:",
+        "Allow traffic from the control plane (Helm: networkPolicy.controlPlane.cidrs, konnectivity or cilium), or \
+         undo the change with helm rollback. If the policies are right, check the firewall:",
         "describe networkpolicies",
     );
     CHECK.failed(sentences.join(" "), fix)
@@ -225,7 +232,7 @@ fn egress(network: &Network) -> Option<Finding> {
             format!(
                 "No NetworkPolicy lets Drydock's pods open a new connection to kube-apiserver's port {port}."
             ),
-            Fix::advice("Allow that port before a pod is replaced (Helm: networkPolicy.controlPlane.ports)."),
+            Fix::advice("Allow that port before one of Drydock's pods is replaced (Helm: networkPolicy.controlPlane.ports)."),
         ).leaves_unprotected(true)
     })
 }

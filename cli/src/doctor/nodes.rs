@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             findings.push(
                 CHECK
                     .unread(
-                        "No node has the mark of a maintenance, but maintenances cannot be listed",
+                        "No node is marked as under maintenance, but maintenances cannot be listed",
                         error,
                     )
                     .follows_outage(!error.is_forbidden()),
@@ -77,9 +77,11 @@ pub(crate) fn cordon_probe(nodes: &[Node]) -> Option<(&str, Value)> {
 pub(super) fn denied_cordon(facts: &Facts) -> Option<Finding> {
     let denial = facts.cordon_denial.as_ref()?;
     Some(CHECK.warning(
-        format!("A policy denies you the label and taint with which a maintenance cordons a node: {denial}"),
+        format!("A maintenance may be unable to cordon nodes. An admission policy rejected its label and taint in a \
+            dry run with your credentials: {denial}"),
         Fix::advice(
-            "Exempt the service account drydock-controller. Otherwise only the bridge works, as on AKS Automatic: see docs/install/managed-clusters.md.",
+            "Exempt the service account drydock-controller from that policy. Otherwise only the bridge works, as on \
+             AKS Automatic: see docs/install/managed-clusters.md.",
         ),
     ))
 }
@@ -115,9 +117,10 @@ pub(super) fn held(facts: &Facts) -> Vec<Finding> {
         let command = format!("kubectl drydock release {name}");
         findings.push(match &facts.maintenances {
             _ if is_down => CHECK.warning(
-                format!("{held}, and Drydock cannot return it now."),
+                format!("{held}, and Drydock cannot return the node to service now."),
                 Fix::new(
-                    "If you or Drydock's pods need the node, and nobody works on it (undo: kubectl cordon):",
+                    "If you or Drydock's pods need the node, and nobody works on it, release the node (undo: kubectl \
+                     cordon):",
                     format!("{command} --force"),
                 ),
             ),
@@ -126,7 +129,8 @@ pub(super) fn held(facts: &Facts) -> Vec<Finding> {
             Ok(_) => CHECK.warning(
                 format!("{held} that no longer exists."),
                 Fix::new(
-                    "Unless a restore brings that back or somebody works on the node, return it to service (undo: kubectl cordon):",
+                    "Unless you will restore that maintenance from a backup, or somebody works on the node, return \
+                     the node to service (undo: kubectl cordon):",
                     command,
                 ),
             ),
@@ -139,11 +143,13 @@ fn left_detached(pod: &Pod) -> Option<Finding> {
     (surge::is_marked(&pod.metadata) && pod.metadata.deletion_timestamp.is_none()).then(|| {
         CHECK.warning(
             format!(
-                "A surge has detached the pod {}. It outlasts every update while Drydock is down.",
+                "A surge has detached the pod {} from its ReplicaSet. While Drydock is down, no update of the \
+                 workload replaces that pod.",
                 pod_fields::full_name(pod)
             ),
             Fix::new(
-                "If Drydock does not return, give it back to its ReplicaSet. That also takes its node out of any maintenance:",
+                "If Drydock stays down, reattach the pod to its ReplicaSet. This command also takes the pod's node \
+                 out of any maintenance:",
                 format!("kubectl drydock release {} --force", pod_fields::node(pod)),
             ),
         )
@@ -155,7 +161,7 @@ fn restored(maintenance: &NodeMaintenance) -> Option<Finding> {
     let (text, command) = hint(RESTORED, name)?;
     (is_restored(maintenance) && maintenance.spec.stage != Stage::Complete).then(|| {
         CHECK.warning(
-            format!("The maintenance {name} is not confirmed."),
+            format!("The restored maintenance {name} is not confirmed."),
             Fix { text, command },
         )
     })

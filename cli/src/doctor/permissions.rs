@@ -150,7 +150,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         return vec![CHECK.skipped("Standalone mode has no RBAC.")];
     }
     let mut findings = vec![match &facts.denied_to_user {
-        Err(error) => CHECK.unread("Your own", error),
+        Err(error) => CHECK.unread("Your own permissions", error),
         Ok(denied) if denied.is_empty() => CHECK.ok("You may drain nodes."),
         Ok(denied) => CHECK.warning(format!("You may not {}.", denied.join(", ")), bind(facts)),
     }];
@@ -172,7 +172,10 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
                 let affects_drains = purposes != [TO_RUN_ROLLOUTS];
                 let (purposes, denied) = (purposes.join(" and "), denied.join(", "));
                 CHECK
-                    .warning(format!("{component} needs these {purposes}: {denied}."), fix)
+                    .warning(
+                        format!("{component} lacks these permissions, which it needs {purposes}: {denied}."),
+                        fix,
+                    )
                     .leaves_unprotected(affects_drains)
             }
             Ok(denied) => CHECK.failed(format!("{component} may not {}.", denied.join(", ")), fix),

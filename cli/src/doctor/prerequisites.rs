@@ -38,9 +38,9 @@ fn permissions(found: &Prerequisites) -> Finding {
         Ok(true) => check.ok("You are a cluster administrator."),
         Ok(false) => check.failed(
             "You are not a cluster administrator, so you cannot create Drydock's roles.",
-            Fix::advice("Ask an administrator to install it. kubectl drydock check needs no installation."),
+            Fix::advice("Ask an administrator to install Drydock. You can run kubectl drydock check without installing it."),
         ),
-        Err(error) => check.unread("Your own", error),
+        Err(error) => check.unread("Your own permissions", error),
     }
 }
 
@@ -66,7 +66,7 @@ fn nodes(facts: &Facts) -> Finding {
         // An autoscaler may add one.
         0 => check.warning(
             "No Linux node is ready, uncordoned and without a taint.",
-            Fix::advice("Add or uncordon one, or set the chart's tolerations."),
+            Fix::advice("Add or uncordon a node, or set the chart's tolerations."),
         ),
         _ if architectures.len() > 1 => check.warning(
             format!(
@@ -74,7 +74,8 @@ fn nodes(facts: &Facts) -> Finding {
                 architectures.join(", ")
             ),
             Fix::advice(
-                "Use images for all of them, such as a release's for amd64 and arm64, or choose one with the chart's image.architecture.",
+                "Use images that support all these architectures: a release's images support amd64 and arm64. Or \
+                 choose one architecture with the chart's image.architecture.",
             ),
         ),
         count => check.ok(format!("Linux nodes that can run Drydock: {count}.")),
@@ -146,7 +147,10 @@ fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {
             "No StorageClass provides a block volume for the server.{}",
             reasons.collect::<String>()
         );
-        let fix = Fix::advice("Add one, or store in an existing etcd: see docs/install/requirements.md.");
+        let fix = Fix::advice(
+            "Add such a StorageClass, or store Drydock's data in an existing etcd: see \
+            docs/install/requirements.md.",
+        );
         return (check.failed(message, fix), Vec::new());
     };
     let name = class.name_any();
@@ -157,7 +161,8 @@ fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {
         finding
     } else if is_of(class, &NODE_LOCAL) {
         check.warning(
-            format!("A volume of the StorageClass {name} may be unable to move, so the server would be down while its node is."),
+            format!("A volume of the StorageClass {name} may be unable to move to another node. The server would then \
+                be down whenever its node is down."),
             Fix::advice("Prefer network storage (Helm: storage.className), or see docs/install/high-availability.md."),
         )
     } else {

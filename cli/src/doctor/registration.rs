@@ -17,9 +17,10 @@ pub(super) fn not_installed(fix: Fix) -> Finding {
 }
 
 pub(super) fn api(facts: &Facts) -> Vec<Finding> {
-    let register = || match facts.workload(INSTALLER) {
+    let register = || {
+        match facts.workload(INSTALLER) {
         Some(_) => Fix {
-            text: "The installer registers it once a server is ready. See what it waits for:".to_owned(),
+            text: "The installer registers the API once a server is ready. See what the installer is waiting for:".to_owned(),
             ..facts.logs(INSTALLER)
         },
         // An APIService without a server would block namespace deletion.
@@ -27,6 +28,7 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
             Fix::advice("Get a server ready first. Only then register the API.")
         }
         None => facts.reapply(Some("apiserver/apiservice.yaml")),
+    }
     };
     let mut findings = Vec::new();
     for (name, read) in &facts.api_services {
@@ -105,7 +107,8 @@ fn repair(facts: &Facts) -> Fix {
             API_SERVICES.join(" ")
         );
         return Fix::new(
-            "Start the server. Only if Drydock was removed for good, unregister it. Its objects are then unreachable until you install it again:",
+            "Start the server. Only if Drydock was removed for good, unregister its API. Drydock's objects are then \
+             unreachable until you install Drydock again:",
             command,
         );
     }
@@ -119,7 +122,8 @@ fn repair(facts: &Facts) -> Fix {
         };
     }
     facts.kubectl(
-        "Fix the findings above. Only if the server and its node run, let kube-apiserver reach these endpoints (firewall, NetworkPolicy):",
+        "Fix the findings above. If the server and its node are running, let kube-apiserver reach these endpoints \
+         (firewall, NetworkPolicy):",
         &format!("get endpointslices -l kubernetes.io/service-name={SERVER}"),
     )
 }
@@ -171,19 +175,21 @@ fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
 fn standing_in(facts: &Facts, name: &str, is_available: bool, why: &str) -> Finding {
     if is_available {
         return CHECK.failed(
-            format!("{name} has no server. The stand-in answers, so namespaces can be deleted."),
+            format!("{name} has no server. The installer's stand-in responds in its place, so namespaces can be deleted."),
             repair(facts),
         );
     }
     let is_abandoned = ready(facts, SERVER).next().is_some() && !workloads::is_running(facts, INSTALLER);
     let fix = if is_abandoned {
         Fix::new(
-            "A server is ready, but no installer runs to hand back to it. Do that yourself:",
+            "A server is ready, but the APIService still points at the stand-in, and no installer runs to change \
+             that. Point the APIService at the server yourself:",
             format!(r#"kubectl patch apiservice {name} -p '{{"spec":{{"service":{{"name":"{SERVER}"}}}}}}'"#),
         )
     } else {
         facts.kubectl(
-            "Fix the findings above. Only if the installers and their nodes run, let kube-apiserver reach the stand-in (firewall, NetworkPolicy):",
+            "Fix the findings above. If the installers and their nodes are running, let kube-apiserver reach the \
+             stand-in (firewall, NetworkPolicy):",
             &format!("get endpointslices -l kubernetes.io/service-name={}", stand_in::SERVICE),
         )
     };

@@ -108,7 +108,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     };
     let mut findings = Vec::from_iter(rehearsal.attempts.iter().find_map(full_store));
     if let Some(why) = &rehearsal.skipped {
-        findings.push(CHECK.skipped(format!("No surge was rehearsed: {why}.")));
+        findings.push(CHECK.skipped(format!("No surge was tested with a dry run: {why}.")));
         return findings;
     }
     let denials = denials(&rehearsal.attempts);

@@ -75,7 +75,7 @@ pub(super) fn check(facts: &Facts, found: &Prerequisites) -> Option<Finding> {
     (!violations.is_empty()).then(|| {
         CHECK.warning(
             format!(
-                "With the chart's default resources, the namespace {} would reject a part of Drydock. {}",
+                "With the chart's default resources, the namespace {} would reject some of Drydock's objects. {}",
                 facts.namespace,
                 violations.join(" ")
             ),

@@ -45,16 +45,17 @@ fn webhook(facts: &Facts, feature: &Feature, read: &Read<Option<Configuration>>)
         (Ok(None) | Err(_), false) => return None,
         (Err(error), true) => check.unread(name, error),
         (Ok(None), true) => check.failed(
-            format!("The webhook {name} is missing: {effect}."),
+            format!("The webhook {name} is missing, so {effect}."),
             facts.reapply(None),
         ),
         (Ok(Some(_)), false) => match &facts.workloads {
             Err(error) => check.unread(name, error),
             // A warning only: the flag can also come from a file or the environment.
             Ok(_) => check.warning(
-                format!("The webhook {name} exists, and no controller has the argument {flag}."),
+                format!("The webhook {name} exists, but no controller has the argument {flag}."),
                 Fix::new(
-                    &format!("Enable it in the controller. Or delete the webhook; until you apply it again, {effect}:"),
+                    &format!("Give the controller that argument, or delete the webhook. Until you apply the webhook \
+                        again, {effect}:"),
                     format!("kubectl delete {kind} {name}"),
                 ),
             ),
@@ -90,7 +91,7 @@ fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Fi
     };
     check
         .failed(
-            format!("The Service {CONTROLLER} has no ready endpoint for the webhook {name}: {effect}."),
+            format!("The Service {CONTROLLER} has no ready endpoint for the webhook {name}, so {effect}."),
             fix,
         )
         .follows_outage(!slices.is_empty())

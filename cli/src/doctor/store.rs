@@ -8,7 +8,7 @@ use super::{Check, ETCD, ETCD_CLIENT, Facts, Finding, Fix, SERVER};
 use crate::components;
 
 pub(super) const STORE: Check = Check("Store");
-const CHOOSE: &str = "Choose one store: docs/operations/migrate-to-etcd.md#if-the-wrong-store-serves.";
+const CHOOSE: &str = "Choose one store: see docs/operations/migrate-to-etcd.md#if-the-wrong-store-serves.";
 
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     let scaled_up = facts.workloads_of(SERVER).filter(|one| one.spec.replicas > 0);
@@ -20,7 +20,8 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
     // A pod may differ from its own template, as at the start of a migration.
     if has_both_stores(&templates) || has_both_stores(&pods) {
         return Some(STORE.failed(
-            "Two stores answer behind one Service: the embedded store and etcd. Each request sees the hooks and drains of only one.",
+            "Two stores answer behind one Service: the embedded store and etcd. Each API request sees the hooks and \
+             drains of only one of the stores.",
             Fix::advice(CHOOSE),
         ));
     }
@@ -28,7 +29,7 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         [only] if is_embedded(only) => revived(facts),
         [] | [_] => None,
         _ => Some(STORE.warning(
-            "The server has more than one workload.",
+            "More than one workload runs Drydock's server.",
             Fix::advice("Repeat step 3 of docs/operations/migrate-to-etcd.md, or prune the StatefulSet."),
         )),
     }
@@ -68,7 +69,8 @@ fn revived(facts: &Facts) -> Option<Finding> {
     };
     Some(STORE.warning(
         format!(
-            "The server uses the embedded store, but {trace} exists. If Drydock has run on etcd, the hooks and drains of that time are missing."
+            "The server uses the embedded store, but {trace} exists. If Drydock used etcd before, the hooks and \
+             drains that it stored there are missing now."
         ),
         Fix::advice(CHOOSE),
     ))

@@ -334,7 +334,7 @@ fn missing_parts_are_found() {
     check(Failed, "expired", |facts| {
         facts.controller = Liveness::Down("expired".to_owned());
     });
-    check(Failed, "The installer registers it", unregister);
+    check(Failed, "The installer registers the API", unregister);
     check(Warning, "--eviction-bridge", |facts| {
         facts.webhook = Ok(typed(json!({})));
     });
@@ -459,7 +459,7 @@ fn stand_in(facts: &mut Facts, available: &str) {
 fn the_stand_in_is_not_taken_for_a_server() {
     check(
         Failed,
-        "The stand-in answers, so namespaces can be deleted",
+        "stand-in responds in its place, so namespaces can be deleted",
         |facts| stand_in(facts, "True"),
     );
     check(
@@ -598,7 +598,7 @@ fn a_restored_rollout_and_a_missing_lease_are_warnings() {
 
 #[test]
 fn a_denied_cordon_is_a_warning_with_the_words_of_the_policy() {
-    check(Warning, "cordons a node: not recommended", |facts| {
+    check(Warning, "with your credentials: not recommended", |facts| {
         facts.cordon_denial = Some("not recommended".to_owned());
     });
 }

@@ -53,7 +53,9 @@ fn summary(report: &Report) -> String {
         .count();
     let is_unprotected = report.findings.iter().any(|one| one.is_unprotected);
     let verdict = match (report.prerequisites, report.status) {
-        (Some(Status::Failed), _) => "Drydock is not installed, and cannot be yet. Fix the failures first.",
+        (Some(Status::Failed), _) => {
+            "Drydock is not installed, and cannot be installed yet. Fix the failures first."
+        }
         (Some(Status::NotChecked), _) => {
             "Drydock is not installed yet. No prerequisite failed, but not all were checked."
         }
@@ -71,14 +73,14 @@ fn summary(report: &Report) -> String {
             "Nothing was checked, because the cluster does not accept your login."
         }
         (_, Status::Warning) if has(STORE, Status::Warning) => {
-            "Drydock runs, but a change of its store is unfinished."
+            "Drydock runs, but a migration between its stores is unfinished."
         }
         (_, Status::Warning) if has(DATA, Status::Warning) => "Drydock runs, but has lost data.",
         (_, Status::NotChecked) if is_unprotected => {
-            "Drydock does not protect every drain: see the warnings. A cluster administrator can make the checks that are missing."
+            "Drydock does not protect every drain: see the warnings. A cluster administrator can run the remaining checks."
         }
         (_, Status::NotChecked) => {
-            "No check failed, but not everything was checked. A cluster administrator can check all."
+            "No check failed, but not everything was checked. A cluster administrator can run the remaining checks."
         }
         _ if is_unprotected => "Drydock runs, but does not protect every drain: see the warnings.",
         (_, Status::Warning) if report.is_bridge_off => "Drydock runs, with warnings.",

@@ -47,18 +47,18 @@ fn releases(facts: &Facts) -> Finding {
         return CHECK.unread("Drydock", error);
     }
     match tags(facts).as_slice() {
-        [tag] if major_and_minor(tag) == major_and_minor(PLUGIN) => {
-            CHECK.ok(format!("Drydock is {tag}, the plugin {PLUGIN}."))
-        }
+        [tag] if major_and_minor(tag) == major_and_minor(PLUGIN) => CHECK.ok(format!(
+            "Drydock's version is {tag}, and the plugin's version is {PLUGIN}."
+        )),
         [tag] if major_and_minor(tag).is_some() => CHECK.warning(
-            format!("Drydock is {tag}, the plugin {PLUGIN}."),
+            format!("Drydock's version is {tag}, and the plugin's version is {PLUGIN}."),
             Fix::advice(&format!("Install the plugin of release {tag}.")),
         ),
         [] | [_] => CHECK.skipped("No image tag names Drydock's version."),
         tags => CHECK.warning(
             format!("The pods run different versions: {}.", tags.join(", ")),
             facts.kubectl(
-                "Finish the upgrade, with one tag for all:",
+                "Finish the upgrade, so that all components use the same image tag:",
                 "get deployments,statefulsets -o wide",
             ),
         ),

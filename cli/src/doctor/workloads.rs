@@ -34,7 +34,8 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
             // Only its manifest has the number of members.
             ETCD => facts.reapply(None),
             CONTROLLER => facts.kubectl(
-                "Unless it was stopped on purpose, start it: drains and rollouts resume at once. Then scale it to its former size (2 by default):",
+                "Start the controller, unless it was stopped on purpose. Drains and rollouts then resume at once. \
+                 Afterwards, scale the controller to its former size (2 by default):",
                 &format!("scale {name} --replicas=1"),
             ),
             _ => facts.kubectl("Unless it was stopped for a repair or a restore, start it:", &format!("scale {name} --replicas=1")),
@@ -85,7 +86,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     }
     if ready.len() < wanted {
         let fix = facts.kubectl(
-            "See which quota or admission policy rejects them:",
+            "See which quota or admission policy rejects the missing pods:",
             "get events --field-selector reason=FailedCreate",
         );
         return vec![problem(("Pods are missing.".to_owned(), fix))];
@@ -137,7 +138,8 @@ fn silent(facts: &Facts, pod: &Pod) -> (String, Fix) {
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
     if network::reaches(facts, name) {
         let fix = Fix {
-            text: "If you have just repaired the network, wait: the stand-in hands back within 4 minutes. Otherwise read the log:".to_owned(),
+            text: "If you have just repaired the network, wait: the installer switches the API from its stand-in back \
+                to the server within 4 minutes. Otherwise read the server's log:".to_owned(),
             ..facts.logs(SERVER)
         };
         return (
@@ -146,7 +148,8 @@ fn silent(facts: &Facts, pod: &Pod) -> (String, Fix) {
         );
     }
     let fix = Fix::new(
-        "Start the node if it is off. A running kubelet updates the RenewTime of its Lease every 10 seconds:",
+        "Start the node if it is off. To find out, look at RenewTime in the node's Lease, which a running kubelet \
+         updates every 10 seconds:",
         format!("kubectl describe node {node}"),
     );
     let why = format!(
@@ -167,7 +170,7 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
     }
     if is_outdated(workload, pod) {
         let fix = facts.kubectl(
-            "A StatefulSet does not replace a pod that is not ready. Delete it; its volumes are kept:",
+            "A StatefulSet does not replace a pod that is not ready. Delete the pod. Its volumes are kept:",
             &format!("delete pod {name}"),
         );
         return (
@@ -182,7 +185,7 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
     if pod.metadata.deletion_timestamp.is_some() {
         return (
             format!("{name} is terminating."),
-            events("If that lasts, see its events:"),
+            events("If the pod stays in that state, see its events:"),
         );
     }
     let status = pod.status.clone().unwrap_or_default();
@@ -204,7 +207,7 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
     if reason.contains("Image") {
         // A StatefulSet does not replace a pod that has never been ready.
         let text = if components::image(pod) != components::image(&workload.spec.template) {
-            "Its workload has another image by now. Replace the pod:"
+            "The pod's workload already specifies another image. Replace the pod:"
         } else if components::component(pod) == Some(ETCD) {
             "Name an image of etcd that the nodes can pull (Helm: etcd.image), or correct the pull secret. Then replace the pod:"
         } else {
@@ -249,7 +252,8 @@ fn unscheduled(facts: &Facts, pod: &Pod) -> (String, Fix) {
     if let Some((claim, class)) = pending.filter(|_| why.is_empty() || why.to_lowercase().contains("volume"))
     {
         let text = match class {
-            None => "It has no storage class. Mark one as the default, or create a PersistentVolume for it:"
+            None => "The claim has no storage class. Mark a StorageClass as the default, or create a PersistentVolume \
+                for the claim:"
                 .to_owned(),
             Some(class) => format!(
                 "The storage class {class:?} must exist and provide a volume with the claim's access mode:"
@@ -263,9 +267,9 @@ fn unscheduled(facts: &Facts, pod: &Pod) -> (String, Fix) {
     }
     let mut nodes = facts.nodes.iter().flatten();
     let text = if nodes.any(|node| node_release::release(node, node_release::Mark::Keep).is_some()) {
-        "Return a drained node to service (see Nodes below), or add a node that fits:"
+        "Return a drained node to service (see Nodes below), or add a node on which the pod fits:"
     } else {
-        "Uncordon or add a node that fits its resources, tolerations and volumes:"
+        "Uncordon or add a node that matches the pod's resource requests, tolerations and volumes:"
     };
     (
         format!("{name} is unschedulable. {why}"),

@@ -49,7 +49,7 @@ hosts restart kube-controller-manager
 is_gone_within_two_minutes doomed "$cut"
 
 step "Other clients work, and doctor names the cause"
-eventually 90 mentions "FAILED +Server .*node $node of drydock-apiserver-0 is not ready.*The stand-in answers" \
+eventually 90 mentions "FAILED +Server .*node $node of drydock-apiserver-0 is not ready.*stand-in responds" \
   fails kubectl drydock doctor -o wide
 kubectl api-resources --verbs=list >/dev/null
 # A GitOps tool finds nothing to revert.

@@ -75,7 +75,11 @@ fn each_missing_prerequisite_is_named() {
             Failed,
             "--proxy-client-key-file",
         ),
-        (|_, found| found.classes = Ok(Vec::new()), Failed, "cannot be yet"),
+        (
+            |_, found| found.classes = Ok(Vec::new()),
+            Failed,
+            "cannot be installed yet",
+        ),
         (
             |_, found| found.classes = forbidden(),
             NotChecked,

@@ -22,7 +22,7 @@ fn a_server_that_may_leave_the_first_node_is_named() {
     );
     for (count, provisioner, node, selector, expected) in [
         (2, default, "b", json!({}), Some("cannot start on b.")),
-        (2, default, "a", json!({}), Some("recreated on another.")),
+        (2, default, "a", json!({}), Some("recreated on another node.")),
         (2, default, "a", pin, None),
         (1, default, "a", json!({}), None),
         (2, "rancher.io/local-path", "b", json!({}), None),

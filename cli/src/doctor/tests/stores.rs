@@ -65,7 +65,7 @@ fn an_embedded_store_is_reported_while_traces_of_etcd_exist() {
             Warning,
             "claim data-etcd exists",
         ),
-        (EMBEDDED, json!([]), Ok(true), Warning, "store is unfinished"),
+        (EMBEDDED, json!([]), Ok(true), Warning, "stores is unfinished"),
         (EMBEDDED, json!([]), timeout, NotChecked, "timeout"),
         (
             EMBEDDED,

@@ -171,7 +171,7 @@ async fn an_outage_blocks_no_namespace_deletion_and_loses_nothing() -> Result<()
         let refusal = shell.ends("kubectl get nm 2>&1", 1).await?;
         ensure!(refusal.contains(MESSAGE), "{refusal}");
         let report = shell.run("kubectl drydock doctor -o wide || echo unhealthy").await?;
-        for words in ["The stand-in answers", "The API is unavailable", "unhealthy"] {
+        for words in ["stand-in responds", "The API is unavailable", "unhealthy"] {
             ensure!(report.contains(words), "{report}");
         }
 

@@ -50,7 +50,7 @@ impl Plugin {
 /// The policy is that of AKS Automatic, for one user: it allows a plain cordon, and no change of labels.
 #[tokio::test]
 async fn doctor_finds_a_policy_that_denies_the_cordon_of_a_maintenance() -> Result<()> {
-    const DENIAL: &str = "A policy denies you";
+    const DENIAL: &str = "rejected its label and taint";
     let cluster = Cluster::shared().await?;
     let (plugin, scope) = (
         Plugin::new(&cluster).await?,
