@@ -18,8 +18,9 @@ const HEADERS: [(&str, &str); 3] = [
 ];
 pub(super) const REMEDY: &str = "Start kube-apiserver with --requestheader-client-ca-file, \
     --requestheader-username-headers=X-Remote-User, --requestheader-group-headers=X-Remote-Group, \
-    --requestheader-extra-headers-prefix=X-Remote-Extra-, --proxy-client-cert-file and --proxy-client-key-file. That CA must \
-    have signed the proxy's certificate, and --requestheader-allowed-names must be empty or list the certificate's name.";
+    --requestheader-extra-headers-prefix=X-Remote-Extra-, --proxy-client-cert-file and --proxy-client-key-file. The \
+    CA in --requestheader-client-ca-file must have signed the proxy's client certificate, and \
+    --requestheader-allowed-names must be empty or list the certificate's name.";
 
 /// The flags that lack the header which kube-apiserver sends, each with that header.
 fn missing_flags(map: &ConfigMap) -> Vec<String> {

@@ -213,7 +213,7 @@ fn explanation(facts: &Facts) -> Option<(String, Fix)> {
         .iter()
         .any(|finding| finding.status == Status::Failed)
     {
-        let fix = Fix::advice("Fix the finding about that caBundle above.");
+        let fix = Fix::advice("Follow the fix for the webhook's caBundle under Certificates, above.");
         (
             "The webhook's caBundle does not verify the controller's certificate.".to_owned(),
             fix,

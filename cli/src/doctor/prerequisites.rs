@@ -65,7 +65,7 @@ fn nodes(facts: &Facts) -> Finding {
     match linux().filter(is_open).count() {
         // An autoscaler may add one.
         0 => check.warning(
-            "No Linux node is ready, uncordoned and without a taint.",
+            "No node can run Drydock: it needs a Linux node that is ready, is not cordoned and has no taint.",
             Fix::advice("Add or uncordon a node, or set the chart's tolerations."),
         ),
         _ if architectures.len() > 1 => check.warning(

@@ -283,7 +283,7 @@ pub(super) fn leader(facts: &Facts) -> Finding {
         Liveness::Running(evidence) => check.ok(evidence),
         Liveness::Handover => check.ok(WAITS_FOR_LEADER),
         Liveness::NoLease => check.warning(
-            "There is no Lease, so it is not known whether a controller is active.",
+            "The controller has no leader election Lease, so it is not known whether a controller is active.",
             Fix::advice("With --leader-elect=false this is expected. Otherwise start the controller, or read its log."),
         ),
         Liveness::Down(why) => check.failed(why, facts.logs(CONTROLLER)).follows_outage(is_running(facts, CONTROLLER)),

@@ -95,7 +95,7 @@ fn reported(facts: &Facts<'_>) -> Option<Blocked> {
     let (_, blocker) = blocker(facts)?;
     if !blocker.pod.is_empty() && blocker.pod != pod_fields::name(facts.pod?) {
         let message = format!(
-            "The pod stays on the node as long as {}/{} does, which Drydock needs.",
+            "Drydock needs the pod {}/{}, and this pod stays on the node as long as that pod does.",
             blocker.namespace, blocker.pod
         );
         return Some(found(&blocker.reason, None, &message));

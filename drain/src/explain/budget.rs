@@ -221,8 +221,9 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         }
         Verdict::NotComputable(_) | Verdict::Never { expected: 0 } => {
             advice.push(says(
-                "Set minAvailable to a whole number. Kubernetes can evaluate maxUnavailable or a percentage only if \
-                 every selected pod has a controller with a scale subresource.",
+                "Give the PDB a whole number in minAvailable, and remove any maxUnavailable. Kubernetes can evaluate \
+                 maxUnavailable or a percentage only if every selected pod has a controller with a scale \
+                 subresource.",
             ));
             if !ready.is_empty() {
                 advice.extend(lower(ready.len()));

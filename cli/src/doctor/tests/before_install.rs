@@ -88,7 +88,7 @@ fn each_missing_prerequisite_is_named() {
         (
             |facts, _| facts.nodes = Ok(vec![node(&json!({"spec": {"unschedulable": true}}))]),
             Warning,
-            "No Linux node",
+            "needs a Linux node",
         ),
         (
             |facts, _| {

@@ -56,7 +56,10 @@ fn an_unreached_bridge_fails_with_the_cause_that_its_configuration_shows() {
             "/admit/evictions",
         ),
         (json!({"clientConfig": {"service": {"port": 8443}}}), "port 443"),
-        (json!({"clientConfig": {"caBundle": null}}), "about that caBundle"),
+        (
+            json!({"clientConfig": {"caBundle": null}}),
+            "caBundle under Certificates",
+        ),
         (
             json!({"matchConditions": exempt}),
             "path: /webhooks/0/matchConditions/0",
