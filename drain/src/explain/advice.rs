@@ -380,10 +380,11 @@ impl Case<'_> {
             }
             State::Canceled => vec![self.evict("If the pod still has to be evicted, request its eviction again:")],
             State::Intercepted => {
-                self.at_hook(hooks::look(self.facts).unwrap_or_else(|| says("Wait for the step that is marked active above.")))
+                self.at_hook(hooks::look(self.facts).unwrap_or_else(|| says("Wait for the active step of the eviction.")))
             }
             State::Evicting if self.is_postponed() => self.or_skip(says(
-                "Wait: Drydock has postponed the eviction. The last message above says what Drydock is waiting for.",
+                "Wait: Drydock has postponed the eviction. The message of the eviction step says what Drydock is \
+                 waiting for.",
             )),
             State::Pending | State::Evicting => {
                 vec![says("Wait: the controller is about to act on the request.")]
@@ -423,8 +424,7 @@ impl Case<'_> {
     }
 
     fn about_drydock(&self, reason: &str) -> Vec<Advice> {
-        let unknown =
-            || says("This version of the plugin does not know the reason above. Update the plugin.");
+        let unknown = || says("This version of the plugin does not know that reason. Update the plugin.");
         vec![hint(reason, self.maintenance()).map_or_else(unknown, Advice::from)]
     }
 
@@ -483,8 +483,8 @@ impl Case<'_> {
             return Vec::new();
         }
         let look = self.describe(
-            "The PDB will allow the eviction once an extra pod is ready (a surge). Remove the \
-            obstacle that the message above names. See the pod's events:",
+            "The PDB will allow the eviction once an extra pod is ready (a surge). Remove the obstacle that the \
+             blocker's message names. See the pod's events:",
         );
         std::iter::once(look).chain(retry_now(self.facts)).collect()
     }

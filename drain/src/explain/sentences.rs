@@ -22,15 +22,15 @@ pub(super) const REPAIR_RULE: &str = "Repair the EvictionInterceptor rule. Drydo
     applies to this pod, and so does not evict the pod. If you delete the rule, all pods that it selects can be \
     evicted without that interceptor. See the rules:";
 pub(super) const MAKE_ROOM: &str = "Make room for the replacement pod: add a node, return one to service, or raise \
-    the quota. If the message above quotes a policy, change that policy.";
+    the quota. If the blocker's message quotes a policy, change that policy.";
 pub(super) const ONLY_BY_DRAIN: &str = "Drydock evicts a DaemonSet's pod only in a drain of its node, after the other pods. A pod that tolerates the \
      drain taint is not evicted.";
 pub(super) const COMPARE_CLOCKS: &str = "Synchronize the clocks of the machines that run drydock-apiserver and \
     drydock-controller: they differ by more than 10 s.";
 pub(super) const REMOVE_OBSTRUCTION: &str = "Another EvictionRequest is in the way. Ask its owner to delete it. If \
     you remove its finalizer instead, you skip that owner's cleanup. See the requests:";
-pub(super) const REQUEST_IS_REJECTED: &str = "Drydock cannot create the EvictionRequest for this pod. Look for the admission webhook or policy that the \
-     message above names:";
+pub(super) const REQUEST_IS_REJECTED: &str = "Drydock cannot create the EvictionRequest for this pod. Look for the \
+    admission webhook or policy that the blocker's message names:";
 pub(super) const CORRECT_TEMPLATE: &str = "The workload recreates its pod on this node. Remove nodeName, or the toleration for cordoned nodes, from the \
      workload's pod template.";
 pub(super) const AWAIT_LOAD_BALANCERS: &str =
