@@ -82,6 +82,9 @@ fn nodes(facts: &Facts) -> Finding {
     }
 }
 
+const ADD_CLASS: &str =
+    "Add such a StorageClass, or store Drydock's data in an existing etcd: see docs/install/requirements.md.";
+
 /// Also returns the flags that the Helm command needs for it.
 fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {
     let (check, volumes) = (Check("Storage"), &facts.volumes);
@@ -147,10 +150,7 @@ fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {
             "No StorageClass provides a block volume for the server.{}",
             reasons.collect::<String>()
         );
-        let fix = Fix::advice(
-            "Add such a StorageClass, or store Drydock's data in an existing etcd: see \
-            docs/install/requirements.md.",
-        );
+        let fix = Fix::advice(ADD_CLASS);
         return (check.failed(message, fix), Vec::new());
     };
     let name = class.name_any();
