@@ -31,7 +31,7 @@ const WITHOUT_CIRCLES: &[(&str, &[&str])] = &[
     ("storage", &["rocks"]),
 ];
 
-/// The most lines a file may have before its tests.
+/// The most lines of code that a file may have before its tests. Comments do not count, so that a clearer one never forces a split.
 const LONGEST_FILE: usize = 600;
 
 #[test]
@@ -68,7 +68,7 @@ fn files_do_not_import_each_other_in_circles() {
 }
 
 #[test]
-fn files_are_no_longer_than_600_lines_before_their_tests() {
+fn files_are_no_longer_than_600_lines_of_code_before_their_tests() {
     let mut too_long = Vec::new();
     let folders = fs::read_dir(root()).expect("the workspace can be read");
     for folder in folders.map(|entry| entry.expect("an entry can be read").path().join("src")) {
@@ -83,7 +83,10 @@ fn files_are_no_longer_than_600_lines_before_their_tests() {
                 continue;
             }
             let source = fs::read_to_string(&file).expect("a source can be read");
-            let lines = source.lines().take_while(|line| *line != "mod tests {").count();
+            let before_tests = source.lines().take_while(|line| *line != "mod tests {");
+            let lines = before_tests
+                .filter(|line| !line.trim_start().starts_with("//"))
+                .count();
             if lines > LONGEST_FILE {
                 too_long.push(format!("{} has {lines} lines", in_folder.display()));
             }
