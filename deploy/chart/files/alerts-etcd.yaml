@@ -10,7 +10,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydocketcdunreachable
       summary: No etcd member is available to {{ $labels.instance }}
-      description: It is not ready, and writes fail with 503. Its log has the reason for each member, and so has /readyz/etcd.
+      description: The server is not ready, and writes fail with 503. The server's log and /readyz/etcd say why each member is unavailable.
   - alert: DrydockEtcdMemberGone
     expr: max by (endpoint) (drydock_storage_etcd_member_up{job="drydock-apiserver"}) == 0
     for: 5m
@@ -18,7 +18,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydocketcdmembergone
       summary: The etcd member {{ $labels.endpoint }} is unavailable to every drydock-apiserver
-      description: The other members continue. The loss of one more member of three stops reads and writes.
+      description: The other members still serve requests. If a cluster of three loses one more member, reads and writes stop.
   - alert: DrydockEtcdFull
     expr: max by (endpoint) (drydock_storage_etcd_no_space{job="drydock-apiserver"}) > 0
     labels: {severity: critical}
@@ -42,4 +42,4 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydocketcdunknownoutcomes
       summary: '{{ $labels.instance }} does not know the outcome of {{ $value }} writes in 10 minutes'
-      description: Their clients got 504. etcd is losing its leader, or does not respond within 10 s.
+      description: The clients of these writes got 504, and the writes may or may not have been stored. etcd is losing its leader, or does not respond within 10 s.

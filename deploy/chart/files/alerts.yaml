@@ -9,8 +9,8 @@ groups:
     labels: {severity: critical}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockserverdown
-      summary: No drydock-apiserver can be scraped
-      description: Requests for its kinds fail with 503, and drains pause. `kubectl drydock doctor` names the cause.
+      summary: Prometheus cannot reach any drydock-apiserver
+      description: Requests to Drydock's API fail with 503, and drains pause. `kubectl drydock doctor` names the cause.
   - alert: DrydockStandInActive
     # The range bridges the attempts to hand back to a server that cannot be reached.
     expr: max(max_over_time(drydock_installer_stand_in_active{job="drydock-stand-in"}[2m])) == 1
@@ -18,8 +18,8 @@ groups:
     labels: {severity: critical}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockstandinactive
-      summary: The stand-in answers for Drydock's API
-      description: No server is ready, or kube-apiserver reaches none. Requests for Drydock's kinds fail with 503.
+      summary: Drydock's API is unavailable, and a stand-in responds in place of the server
+      description: No drydock-apiserver is ready, or kube-apiserver cannot reach one. Requests to Drydock's API fail with 503. `kubectl drydock doctor` names the cause.
   - alert: DrydockStorageUnhealthy
     expr: max by (instance) (drydock_storage_health{job="drydock-apiserver"}) > 0
     for: 1m
@@ -27,7 +27,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockstorageunhealthy
       summary: The store of {{ $labels.instance }} is read-only or has failed
-      description: Health is {{ $value }} (1 read-only, 2 failed). The server's log names the cause.
+      description: The metric drydock_storage_health is {{ $value }} (1 means read-only, 2 means failed). The server's log names the cause.
   - alert: DrydockStorageDamaged
     expr: >-
       increase(drydock_storage_checksum_failures_total{job="drydock-apiserver"}[1h]) > 0
@@ -37,7 +37,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockstoragedamaged
       summary: '{{ $labels.instance }} cannot read some of its data'
-      description: The log names the keys. Restore a backup, write the objects again, or replace the disk.
+      description: The server's log names the affected keys. Restore a backup, write the objects again, or replace the disk.
   - alert: DrydockDiskNearlyFull
     # Three times the free space at which the server rejects writes: 3 GiB, or a third of a small volume.
     expr: >-
@@ -48,8 +48,8 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockdisknearlyfull
-      summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left'
-      description: Below 1 GiB, or a ninth of a volume of under 9 GiB, it rejects writes that grow objects.
+      summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space left'
+      description: The server rejects writes that create or grow objects when less than 1 GiB is free. On a volume smaller than 9 GiB, that limit is a ninth of the volume.
   - alert: DrydockObjectsNearLimit
     # A limit of 0 means none.
     expr: >-
@@ -59,8 +59,8 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockobjectsnearlimit
-      summary: 'The objects of {{ $labels.instance }} use {{ $value | humanize1024 }}B, over 80 % of their limit'
-      description: At the limit, creates fail with 503. Look for users or controllers that leave requests behind.
+      summary: 'The objects stored by {{ $labels.instance }} use {{ $value | humanize1024 }}B, over 80 % of the size limit'
+      description: At the limit, creating an object fails with 503. Look for users or controllers that create eviction requests and never delete them.
   - alert: DrydockHistoryTooShort
     # Short of room, the server trims history to 75 s once a minute, so the value swings up to about 140 s. The default window is 300 s.
     expr: min by (instance) (drydock_storage_window_seconds{job="drydock-apiserver"}) < 180
@@ -68,7 +68,7 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockhistorytooshort
-      summary: 'Watches at {{ $labels.instance }} can resume over {{ $value | humanizeDuration }} only'
+      summary: '{{ $labels.instance }} keeps only {{ $value | humanizeDuration }} of history for watches'
       description: Clients that are disconnected for longer must relist. The disk is nearly full, or the write rate is too high.
   - alert: DrydockServerErrors
     expr: >-
@@ -79,7 +79,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockservererrors
       summary: '{{ $labels.instance }} responds to more than 5 % of its requests with 5xx'
-      description: Failed SubjectAccessReviews at kube-apiserver are the usual cause; apiserver_delegated_authz_request_total has their codes.
+      description: Usually the server's authorization checks (SubjectAccessReviews) fail at kube-apiserver. The metric apiserver_delegated_authz_request_total has their status codes.
   - alert: DrydockServingCertificateExpires
     expr: >-
       min by (instance) (apiserver_serving_certificate_expiration_timestamp_seconds{job="drydock-apiserver"}) - time()
@@ -88,7 +88,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockservingcertificateexpires
       summary: The serving certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-      description: With an expired certificate kube-apiserver cannot reach the server.
+      description: Renew the certificate. Once it has expired, kube-apiserver cannot reach drydock-apiserver.
 - name: drydock-controller
   rules:
   - alert: DrydockControllerHasNoLeader
@@ -98,7 +98,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockcontrollerhasnoleader
       summary: No drydock-controller is the leader
-      description: Drains and eviction requests make no progress. Check the pods and the Lease.
+      description: Drains and eviction requests make no progress. Check the controller's pods and its leader election Lease.
   - alert: DrydockControllerLags
     expr: >-
       histogram_quantile(0.99, sum by (name, le)
@@ -116,22 +116,22 @@ groups:
       runbook_url: docs/operations/alerts.md#drydockcontrollerwatchfails
       summary: The controller has not been able to watch {{ $labels.resource }} for {{ $value | humanizeDuration }}
       description: >-
-        Its log has the error; most often an RBAC permission is missing. If the watch of PDBs fails, evictions continue, and those that
+        The controller's log has the error; most often an RBAC permission is missing. If the watch of PDBs fails, evictions continue, and those that
         a PDB blocks are retried with backoff. If another watch fails, the controller releases its Lease.
   - alert: DrydockControllerStuck
     expr: max by (instance, name) (workqueue_longest_running_processor_seconds{job="drydock-controller"}) > 300
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockcontrollerstuck
-      summary: A worker of {{ $labels.name }} has been busy for {{ $value | humanizeDuration }}
-      description: Every call has a deadline of seconds; restart the controller and report it.
+      summary: A worker of the controller's queue {{ $labels.name }} has been busy with one item for {{ $value | humanizeDuration }}
+      description: The worker is probably stuck, since each of its calls times out within seconds. Restart the controller, and report this as a bug.
   - alert: DrydockNodesHeldByVanishedMaintenance
     expr: max(nodemaintenance_controller_held_nodes{job="drydock-controller", cause="vanished"}) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydocknodesheldbyvanishedmaintenance
-      summary: '{{ $value }} nodes stay cordoned for maintenances that vanished'
+      summary: '{{ $value }} nodes are still cordoned, although their NodeMaintenances no longer exist'
       description: Create the maintenance again, or release the node with `kubectl drydock release NODE`.
   - alert: DrydockDrainStuck
     # It is pending in every drain, so a gate on alerts must leave it out. The second term keeps the hour running while
@@ -144,7 +144,7 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockdrainstuck
-      summary: Pods have been waiting to leave node {{ $labels.node }} for over an hour
+      summary: Pods on node {{ $labels.node }} have been waiting for their eviction for over an hour
       description: '`kubectl drydock explain node/{{ $labels.node }}` names the pods, what they wait for, and the remedy.'
   - alert: DrydockMaintenanceBlocked
     expr: time() - (max by (maintenance) (nodemaintenance_controller_blocked_since_seconds{job="drydock-controller"}) > 0) > 3600
@@ -165,7 +165,7 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockbridgefails
-      summary: The eviction bridge has failed, so evictions passed without surge and hooks
+      summary: The eviction bridge has failed, so pods were evicted without surge and hooks
       description: '`kubectl drydock doctor` and the log of the controller name the cause.'
   - alert: DrydockBridgeUnreachable
     # The leader has waited for three failures in a row.
@@ -180,14 +180,14 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydocksurgestimeout
-      summary: Pods were evicted through the bridge because their replacements did not become ready in time
+      summary: The eviction bridge let pods be evicted before their replacements were ready, because the surge timed out
       description: The Events with the reason SurgeTimedOut name the pods.
   - alert: DrydockLastReplicaNotReplaced
     expr: sum(increase(drydock_controller_unreplaced_last_replicas_total{job="drydock-controller"}[1h])) > 0
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydocklastreplicanotreplaced
-      summary: A workload went down, because the surge of its last replica ended without a replacement
+      summary: A workload went down, because its last ready replica was removed before a replacement was ready
       description: '`kubectl drydock report` names the workload and the cause, and says whether it is still down.'
   - alert: DrydockRolloutFailed
     expr: max by (rollout) (noderollout_controller_rollout_state{job="drydock-controller", state="Failed"})
@@ -203,15 +203,15 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockrolloutblocked
-      summary: Rollout {{ $labels.rollout }} has been blocked for 30 minutes by {{ $labels.reason }}
+      summary: Rollout {{ $labels.rollout }} has been blocked for 30 minutes, with the reason {{ $labels.reason }}
       description: '`kubectl drydock rollout status {{ $labels.rollout }}` says what it waits for.'
   - alert: DrydockRolloutBreakerTripped
     expr: max by (rollout) (noderollout_controller_rollout_state{job="drydock-controller", reason="Breaker"})
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockrolloutbreakertripped
-      summary: The breaker of rollout {{ $labels.rollout }} has tripped
-      description: Too many nodes are triggered. None starts before `kubectl drydock rollout resume {{ $labels.rollout }}`.
+      summary: The circuit breaker of rollout {{ $labels.rollout }} has tripped
+      description: The rollout's trigger has fired on too many nodes. The rollout starts no more nodes until you run `kubectl drydock rollout resume {{ $labels.rollout }}`.
   - alert: DrydockEvictionsFail
     expr: >-
       sum by (result) (increase(evictionrequest_controller_imperative_evictions{job="drydock-controller",
@@ -220,8 +220,8 @@ groups:
     labels: {severity: warning}
     annotations:
       runbook_url: docs/operations/alerts.md#drydockevictionsfail
-      summary: '{{ $value }} evictions ended with {{ $labels.result }} in 30 minutes'
-      description: '`kubectl drydock status` and the conditions `Blocked` of the requests say why.'
+      summary: '{{ $value }} eviction attempts had the result "{{ $labels.result }}" in the last 30 minutes'
+      description: '`kubectl drydock status` and the `Blocked` condition of each EvictionRequest say why.'
   - alert: DrydockClockSkew
     expr: max by (instance) (abs(drydock_controller_clock_skew_seconds{job="drydock-controller"})) > 10
     for: 5m
@@ -229,7 +229,7 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockclockskew
       summary: The clocks of {{ $labels.instance }} and of drydock-apiserver differ by {{ $value | humanizeDuration }}
-      description: Deadlines follow the server's clock. Set the clocks by NTP.
+      description: Deadlines follow the server's clock. Synchronize the clocks with NTP.
 # These announce progress. Route the severity info to a chat, not to a pager.
 - name: drydock-notifications
   rules:
@@ -257,4 +257,4 @@ groups:
     annotations:
       runbook_url: docs/operations/alerts.md#drydockrolloutcomplete
       summary: Rollout {{ $labels.rollout }} is complete
-      description: Every node is done, skipped or gone.
+      description: Every node is done, was skipped, or no longer exists.

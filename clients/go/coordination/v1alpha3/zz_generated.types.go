@@ -20,7 +20,7 @@ type Action struct {
 }
 
 type Blocker struct {
-	// A human readable message with names. At most 1024 bytes.
+	// A human readable message that names the objects involved. At most 1024 bytes.
 	Message string `json:"message,omitempty"`
 	// The namespace of the pod.
 	Namespace string `json:"namespace,omitempty"`
@@ -32,51 +32,49 @@ type Blocker struct {
 	Reason string `json:"reason"`
 	// The name of the EvictionRequest.
 	Request string `json:"request,omitempty"`
-	// Since when the drain is blocked.
+	// When this blocker first appeared.
 	Since metav1.Time `json:"since"`
 }
 
 type Breaker struct {
-	// How many different nodes may start within perSeconds. At most 500.
+	// The breaker trips when more than this many different nodes would start within perSeconds. At most 500.
 	MaxStarts *int32 `json:"maxStarts,omitempty"`
-	// How many nodes may be triggered at a time: a number, or a percentage of the pool that is rounded down and is at
-	// least 1.
+	// The breaker trips when more nodes than this are triggered at once: a number, or a percentage of the pool that is rounded down and is at least 1.
 	MaxTriggered *intstr.IntOrString `json:"maxTriggered,omitempty"`
-	// The period of maxStarts. Defaults to 3600.
+	// The period in which maxStarts counts nodes, in seconds. Defaults to 3600.
 	PerSeconds *int32 `json:"perSeconds,omitempty"`
-	// Triggers and starts up to this time no longer count. A time that is not before status.breaker.tripTime resumes
-	// the rollout, once it has passed.
+	// Resets the breaker: triggers and starts up to this time no longer count. To resume a stopped rollout, set a time at or after status.breaker.tripTime. The rollout resumes once that time has passed.
 	ResetTime *metav1.Time `json:"resetTime,omitempty"`
 }
 
 type BreakerStatus struct {
-	// Why it tripped.
+	// Why the breaker tripped.
 	Message string `json:"message,omitempty"`
 	// The latest spec.breaker.resetTime that took effect.
 	ResetTime *metav1.Time `json:"resetTime,omitempty"`
-	// The last start of each node that counts against maxStarts.
+	// The nodes that count against maxStarts, each with the time of its last start.
 	// +listType=atomic
 	Starts []NodeStart `json:"starts,omitempty"`
-	// When the breaker tripped. While it is set, no node starts.
+	// When the breaker tripped. While this field is set, the rollout starts no further node.
 	TripTime *metav1.Time `json:"tripTime,omitempty"`
 }
 
 type Counts struct {
-	// Members that are draining, acting or verifying.
+	// Nodes that are in progress: in the phase Draining, Acting or Verifying.
 	Active int32 `json:"active"`
-	// Members that are finished. A node that a continuous rollout has taken several times counts once.
+	// Nodes that are done. A node counts once, even if a continuous rollout has processed it several times.
 	Done int32 `json:"done"`
-	// Members that have failed.
+	// Nodes that have failed.
 	Failed int32 `json:"failed"`
-	// Members whose Node was deleted.
+	// Nodes whose Node object was deleted.
 	Gone int32 `json:"gone"`
-	// Members that have not started.
+	// Nodes that have not started.
 	Pending int32 `json:"pending"`
-	// Members that are skipped.
+	// Nodes that are skipped.
 	Skipped int32 `json:"skipped"`
-	// How many of those that are done were not cured: their trigger has stayed true through their action.
+	// Nodes that are done, but whose trigger stayed true throughout the action, so the action did not help.
 	StillTriggered *int32 `json:"stillTriggered,omitempty"`
-	// All members: the sum of the phases.
+	// All nodes of the rollout: the sum of the phases.
 	Total int32 `json:"total"`
 }
 
@@ -85,29 +83,28 @@ type DrainPlanEntry struct {
 	PodPriority int32 `json:"podPriority"`
 	// Restricts the entry to pods that match this label selector.
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
-	// Default, DaemonSet or Static.
+	// The type of pods that this entry selects: DaemonSet, Static, or Default for all other pods.
 	PodType string `json:"podType"`
 }
 
 type DrainStatus struct {
-	// The number of active EvictionRequests of targeted pods.
+	// The number of active EvictionRequests for pods that the drain is to evict.
 	ActiveEvictionRequests int32 `json:"activeEvictionRequests"`
 	// A human readable message: what the drain does or waits for.
 	DrainMessage string `json:"drainMessage,omitempty"`
-	// The number of targeted pods without an EvictionRequest.
+	// The number of pods that the drain is to evict, and that have no EvictionRequest yet.
 	PodsPendingEvictionRequest int32 `json:"podsPendingEvictionRequest"`
-	// The drain targets that all selected nodes have reached.
+	// The entries of the drain plan that the drain has reached on all selected nodes.
 	// +listType=atomic
 	ReachedDrainTargets []DrainPlanEntry `json:"reachedDrainTargets,omitempty"`
 }
 
 type Escalation struct {
-	// This many seconds after the stage Drain started, pods are deleted instead of evicted, which bypasses
-	// PodDisruptionBudgets.
+	// This many seconds after the stage Drain started, pods are deleted instead of evicted, including pods that are marked do-not-disrupt. This bypasses PodDisruptionBudgets.
 	IgnoreBudgetsAfterSeconds *int32 `json:"ignoreBudgetsAfterSeconds,omitempty"`
-	// This many seconds after a pod's deletionTimestamp, the drain no longer waits for it. It is never force-deleted.
+	// The drain stops waiting for a terminating pod this many seconds after the pod's deletionTimestamp. The pod is never force-deleted, and its processes may still run.
 	IgnoreTerminatingAfterSeconds *int32 `json:"ignoreTerminatingAfterSeconds,omitempty"`
-	// This many seconds after the stage Drain started, interceptors are skipped and pods are evicted.
+	// This many seconds after the stage Drain started, pods are evicted without waiting for surges, hooks or other interceptors. This also evicts pods that are marked do-not-disrupt. PodDisruptionBudgets still apply.
 	SkipInterceptorsAfterSeconds *int32 `json:"skipInterceptorsAfterSeconds,omitempty"`
 }
 
@@ -130,33 +127,28 @@ type EvictionHookList struct {
 }
 
 type EvictionHookSpec struct {
-	// Limits and orders the evictions of the selected pods. If unset, http and job take one pod at a time, and wait has
-	// no limit.
+	// Limits how many of the selected pods are evicted at a time, and sets their order. If unset, a hook with http or job handles one pod at a time, and a wait hook has no limit.
 	Group *HookGroup `json:"group,omitempty"`
-	// Sends POST to the pod until it answers 200. Requires permission to create and delete pods/proxy.
+	// Sends POST requests to the pod until it responds with 200. Requires permission to create and delete pods/proxy.
 	HTTP *HookHTTP `json:"http,omitempty"`
-	// Runs a Job. Requires permission to create Jobs.
+	// Runs a Job before the pod is evicted. Requires permission to create Jobs.
 	Job *HookJob `json:"job,omitempty"`
-	// What follows a failure or the timeout: Block keeps the pod and retries, Continue evicts it. If unset, Continue for
-	// wait, and Block otherwise.
+	// What happens when the action fails or times out. Block keeps the pod and retries the action. Continue lets the eviction proceed. The default is Continue for a wait hook, and Block for other hooks.
 	OnFailure string `json:"onFailure,omitempty"`
 	// Selects pods in the hook's namespace. An empty selector selects all of them.
 	PodSelector metav1.LabelSelector `json:"podSelector"`
-	// From 0 to 100000, except 10000. The interceptor with the highest priority becomes active first; at equal priority,
-	// hooks with http or job come last. A surge precedes such a hook unless its priority is above 20000. Immutable.
+	// Orders the interceptors of a pod: the highest priority runs first. Any value from 0 to 100000 except 10000 is allowed. At equal priority, hooks with http or job run last. A surge runs before such a hook, unless the hook's priority is above 20000. Immutable.
 	Priority *int32 `json:"priority,omitempty"`
-	// How many seconds one attempt of the action may take. The wait for a slot of the group does not count.
+	// How many seconds one attempt of the action may take. Time that the pod waits because of the group's limit does not count.
 	TimeoutSeconds int32 `json:"timeoutSeconds"`
-	// Waits for the pod. At most one of wait, http and job may be set.
+	// Delays the eviction until the pod ends, or until an expression is true. At most one of wait, http and job may be set.
 	Wait *HookWait `json:"wait,omitempty"`
-	// A CEL expression over `pod`, evaluated when the pod's turn comes. If it is false, the action is skipped. An error
-	// counts as a failure.
+	// A CEL expression over the variable `pod`, evaluated when the hook is about to act on the pod. If the expression is false, the hook skips its action. An evaluation error counts as a failure of the hook.
 	When string `json:"when,omitempty"`
 }
 
 type EvictionHookStatus struct {
-	// Accepted is False while the hook cannot work. Protected is False while no PodDisruptionBudget selects the pods of
-	// its group. Ordered is False while another hook wants other pods last.
+	// Accepted is False while the hook cannot work. Protected is False while no PodDisruptionBudget selects the pods of the hook's group. Ordered is False while another hook's group.last selects other pods of the group.
 	// +listType=map
 	// +listMapKey=type
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
@@ -164,10 +156,10 @@ type EvictionHookStatus struct {
 	MatchedPods *int32 `json:"matchedPods,omitempty"`
 	// The generation most recently processed by the controller.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
-	// The pods that hold a slot of the group. At most 500.
+	// The pods that the hook is working on. Each occupies one of the group's maxUnavailable slots. At most 500.
 	// +listType=atomic
 	Slots []HookSlot `json:"slots,omitempty"`
-	// The number of pods that wait for a slot.
+	// The number of pods that wait because of the group's limit or order.
 	WaitingPods *int32 `json:"waitingPods,omitempty"`
 }
 
@@ -191,11 +183,11 @@ type EvictionInterceptorList struct {
 }
 
 type EvictionInterceptorSpec struct {
-	// An upper bound for the heartbeat deadline while this interceptor is active, in seconds.
+	// How many seconds this interceptor may go without a heartbeat before it is skipped. If the EvictionRequest has a shorter heartbeatDeadlineSeconds, the shorter time applies.
 	HeartbeatDeadlineSeconds *int32 `json:"heartbeatDeadlineSeconds,omitempty"`
-	// The interceptor: a fully qualified domain name, or a path prefixed by one.
+	// The name of the interceptor: a fully qualified domain name, optionally followed by a path.
 	InterceptorName string `json:"interceptorName"`
-	// CEL expressions over `pod` and `namespace` that must all be true.
+	// CEL expressions over the variables `pod` and `namespace`. A pod gets the interceptor only if all expressions are true.
 	// +listType=map
 	// +listMapKey=name
 	MatchConditions []MatchCondition `json:"matchConditions,omitempty"`
@@ -203,15 +195,14 @@ type EvictionInterceptorSpec struct {
 	NamespaceSelector *metav1.LabelSelector `json:"namespaceSelector,omitempty"`
 	// Selects the pods. If unset, all pods are selected.
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
-	// From 0 to 100000; the interceptor with the highest priority becomes active first. 10000 is reserved for the role
-	// controller.
+	// Orders the interceptors of a pod: the highest priority runs first. From 0 to 100000. The priority 10000 is reserved for the role controller.
 	Priority *int32 `json:"priority,omitempty"`
-	// The role of the interceptor for its pods: controller, or unset.
+	// Set this to controller if the interceptor is the controller that owns the pods. Otherwise leave it unset.
 	Role string `json:"role,omitempty"`
 }
 
 type EvictionInterceptorStatus struct {
-	// Accepted, and other conditions.
+	// The conditions of the rule. Accepted is True while the rule is valid and in effect.
 	// +listType=map
 	// +listMapKey=type
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
@@ -219,7 +210,7 @@ type EvictionInterceptorStatus struct {
 	MatchedPods *int32 `json:"matchedPods,omitempty"`
 }
 
-// EvictionRequest asks that one pod leaves its node gracefully. Requesters say that they want it, interceptors act one at a time in order, and the pod's eviction API is the last resort.
+// EvictionRequest requests the graceful eviction of one pod. The pod's interceptors, such as a surge or a hook, run one at a time. If the pod is still there after them, Drydock calls the eviction API.
 //
 // +genclient
 // +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
@@ -238,11 +229,9 @@ type EvictionRequestList struct {
 }
 
 type EvictionRequestSpec struct {
-	// How long the active interceptor may go without a heartbeat before the next one becomes active, in seconds from
-	// 600 to 86400. Immutable.
+	// How many seconds the active interceptor may go without a heartbeat. After that, the next interceptor becomes active. From 600 to 86400. Immutable.
 	HeartbeatDeadlineSeconds *int32 `json:"heartbeatDeadlineSeconds,omitempty"`
-	// The requesters that want the eviction. At least one when the request is created, at most 100; an empty list
-	// cancels the request. Each requester manages its own entry, preferably with server-side apply.
+	// Who wants the pod evicted. A new request needs at least one requester, and may have 100. Removing the last requester cancels the request. Each requester manages its own entry, preferably with server-side apply.
 	// +listType=map
 	// +listMapKey=name
 	Requesters []Requester `json:"requesters,omitempty"`
@@ -255,11 +244,10 @@ type EvictionRequestSpec struct {
 }
 
 type EvictionRequestStatus struct {
-	// The interceptor that currently acts. At most one.
+	// The interceptor that is running now. The list has at most one entry.
 	// +listType=set
 	ActiveInterceptors []string `json:"activeInterceptors,omitempty"`
-	// The controller sets Evicted and Canceled, which never change once True, and Blocked, which is True while the pod
-	// cannot be evicted. Interceptors may set other types.
+	// The controller sets the conditions Evicted, Canceled and Blocked. Evicted and Canceled never change once they are True. Blocked is True while the pod cannot be evicted. Interceptors may set conditions of other types.
 	// +listType=map
 	// +listMapKey=type
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
@@ -276,8 +264,7 @@ type EvictionRequestStatus struct {
 	// The interceptors that are no longer active. Entries are never removed.
 	// +listType=set
 	ProcessedInterceptors []string `json:"processedInterceptors,omitempty"`
-	// The interceptors in the order in which they become active; imperative-eviction.k8s.io is the last. Set once by
-	// the controller.
+	// The interceptors in the order in which they become active; imperative-eviction.k8s.io is the last. Set once by the controller.
 	// +listType=map
 	// +listMapKey=name
 	TargetInterceptors []TargetInterceptor `json:"targetInterceptors,omitempty"`
@@ -289,36 +276,33 @@ type EvictionTarget struct {
 }
 
 type ExternalAction struct {
-	// What ends the action: the node's maintenance is Completed, the node has Rebooted, the Node is Deleted, it is
-	// Drained and stays out of service, or it has Recovered, which means that the trigger is false again.
+	// What the rollout waits for after it has drained a node. Completed: somebody completes the node's maintenance. Rebooted: the node has rebooted. Deleted: the Node object is deleted. Drained: nothing, and the node stays out of service. Recovered: the trigger is false again.
 	Until string `json:"until,omitempty"`
 }
 
 type Gate struct {
-	// A CEL expression that yields a boolean: over the variable node, or with objects over the variable object. An error
-	// counts as false. Required, except with prometheus.
+	// A CEL expression that must be true for the gate to pass. It reads the variable node or, if the field objects is set, the variable object. An evaluation error counts as false. Required, unless the field prometheus is set.
 	Expression string `json:"expression,omitempty"`
-	// A name for messages.
+	// The name of the gate, which messages show.
 	Name string `json:"name"`
-	// The objects for each of which the expression must be true. If there is none, the gate fails. Requires permission
-	// to list them.
+	// Selects objects to check instead of the node. The gate passes if the expression is true for every selected object, and fails if no object is selected. Requires permission to list the objects.
 	Objects *GateObjects `json:"objects,omitempty"`
-	// A query that must return nothing.
+	// A Prometheus query. The gate passes while the query returns no series.
 	Prometheus *GatePrometheus `json:"prometheus,omitempty"`
-	// Before: a node starts only if the gate holds. After: a returned node is done only if it holds.
+	// When the gate is checked. Before: a node's drain starts only if the gate passes. After: a node that has returned to service counts as done only if the gate passes.
 	When string `json:"when,omitempty"`
 }
 
 type GateObjects struct {
-	// Their group and version, such as v1 or ceph.rook.io/v1.
+	// The API group and version of the objects, such as v1 or ceph.rook.io/v1.
 	APIVersion string `json:"apiVersion"`
-	// Only objects with these labels.
+	// Selects only objects with these labels.
 	LabelSelector *metav1.LabelSelector `json:"labelSelector,omitempty"`
-	// Only objects with this name.
+	// Selects only objects with this name.
 	Name string `json:"name,omitempty"`
-	// Their namespace. If empty, all namespaces, or the resource is cluster-scoped.
+	// The namespace of the objects. Leave it empty for all namespaces, or for a cluster-scoped resource.
 	Namespace string `json:"namespace,omitempty"`
-	// Their resource in the plural, such as configmaps. Secrets are not allowed.
+	// The plural resource name of the objects, such as configmaps. Secrets are not allowed.
 	Resource string `json:"resource"`
 }
 
@@ -330,12 +314,11 @@ type GatePrometheus struct {
 }
 
 type HookGroup struct {
-	// Among the pods whose eviction is requested, those that match go last, also in a surge and in their other hooks.
+	// Selects pods, such as a leader, that are evicted after the other pods whose eviction is requested. This order also applies to surges, and to the other hooks of those pods.
 	Last *metav1.LabelSelector `json:"last,omitempty"`
-	// How many selected pods may be unavailable, for whatever reason: a number, or a percentage that is rounded down
-	// and is at least 1. Defaults to 1.
+	// How many selected pods may be unavailable, for whatever reason: a number, or a percentage that is rounded down and is at least 1. Defaults to 1.
 	MaxUnavailable *intstr.IntOrString `json:"maxUnavailable,omitempty"`
-	// A node label. Pods are evicted in one value of it at a time, and maxUnavailable applies within that value.
+	// Groups the pods by this label of their nodes, such as topology.kubernetes.io/zone. Pods are evicted in one zone (one value of the label) at a time, and maxUnavailable applies within that zone.
 	TopologyKey string `json:"topologyKey,omitempty"`
 }
 
@@ -358,9 +341,9 @@ type HookSlot struct {
 	Cause string `json:"cause,omitempty"`
 	// When the attempt, or the wait for a replacement, times out.
 	Deadline *metav1.Time `json:"deadline,omitempty"`
-	// When a Job or call first began for the pod while it was ready. From then on the hook may be why the pod is not ready.
+	// When the hook first started a Job or an HTTP call for the pod while the pod was ready. If the pod becomes unready after this time, the hook may be the cause.
 	HandOverTime *metav1.Time `json:"handOverTime,omitempty"`
-	// What was called. DELETE goes there after a cancellation, even if the hook has changed.
+	// The HTTP endpoint that the hook called. After a cancellation, the hook sends DELETE to this endpoint, even if its spec has changed since.
 	HTTP *HookHTTP `json:"http,omitempty"`
 	// The name of that attempt's Job.
 	Job string `json:"job,omitempty"`
@@ -370,7 +353,7 @@ type HookSlot struct {
 	NextAttemptTime *metav1.Time `json:"nextAttemptTime,omitempty"`
 	// The node of the pod.
 	Node string `json:"node,omitempty"`
-	// How many pods that controller had when the slot was taken.
+	// The number of pods of the owning workload at the time when this pod got its slot.
 	OwnerPods *int32 `json:"ownerPods,omitempty"`
 	// The UID of the pod's controller, which is to replace it.
 	OwnerUID string `json:"ownerUID,omitempty"`
@@ -380,7 +363,7 @@ type HookSlot struct {
 	Pod string `json:"pod"`
 	// The UID of the EvictionRequest.
 	RequestUID string `json:"requestUID,omitempty"`
-	// When the phase began. Replacing keeps the time of Evicting.
+	// When the phase began. The phase Replacing keeps the time at which Evicting began.
 	Since *metav1.Time `json:"since,omitempty"`
 	// When the slot was taken.
 	StartTime *metav1.Time `json:"startTime,omitempty"`
@@ -391,19 +374,18 @@ type HookSlot struct {
 }
 
 type HookWait struct {
-	// A CEL expression over `pod` that ends the wait when it is true. If empty, the wait ends with the pod.
+	// A CEL expression over the variable `pod`. The wait ends when the expression is true. If empty, the hook waits until the pod ends.
 	Until string `json:"until,omitempty"`
 }
 
 type InterceptorStatus struct {
-	// When the controller made the interceptor active. The first deadline counts from here. Kept if a write omits it.
+	// When the controller made the interceptor active. The deadline for the first heartbeat counts from this time. If an update omits this field, the server keeps its value.
 	ActivationTime *metav1.Time `json:"activationTime,omitempty"`
 	// When the interceptor finished, whether or not the pod is gone. Immutable.
 	CompletionTime *metav1.Time `json:"completionTime,omitempty"`
 	// When the interceptor expects to finish.
 	ExpectedFinishTime *metav1.Time `json:"expectedFinishTime,omitempty"`
-	// The last heartbeat of the interceptor. May only be advanced, by at least 60 seconds at a time unless the same
-	// write sets completionTime.
+	// The last heartbeat of the interceptor. An update must move this time forward by at least 60 seconds, or by any amount if the update also sets completionTime.
 	HeartbeatTime *metav1.Time `json:"heartbeatTime,omitempty"`
 	// A human readable message. At most 32768 bytes.
 	Message string `json:"message,omitempty"`
@@ -414,47 +396,46 @@ type InterceptorStatus struct {
 }
 
 type JobAction struct {
-	// The Job reboots the node: the action ends when the node has a new boot ID and is ready.
+	// Set this if the Job reboots the node. The action then ends when the node has a new boot ID and is ready.
 	ExpectReboot *bool `json:"expectReboot,omitempty"`
-	// The name of a suspended CronJob whose job template is copied. No node starts after the template changes.
+	// The name of a suspended CronJob, from whose job template each Job is created. If that template changes during the rollout, the rollout starts no further node.
 	FromCronJob string `json:"fromCronJob"`
 	// The namespace of the CronJob and of the Jobs.
 	Namespace string `json:"namespace"`
 }
 
 type LoadBalancers struct {
-	// How many seconds after that label the node counts as drained. Defaults to 30.
+	// How many seconds the drain waits after it excludes a node from load balancers, before the node counts as drained. Defaults to 30.
 	DelaySeconds *int32 `json:"delaySeconds,omitempty"`
-	// Once its pods are gone and until it returns, the node has the label
-	// node.kubernetes.io/exclude-from-external-load-balancers. The last eligible node is never labeled.
+	// If true, a node gets the label node.kubernetes.io/exclude-from-external-load-balancers once its pods are gone, and keeps the label until it returns to service. The last node that load balancers can use is never labeled.
 	Exclude *bool `json:"exclude,omitempty"`
 }
 
 type MaintenanceTemplate struct {
-	// As in a NodeMaintenance. The wait does not count against timeouts.drainSeconds.
+	// The longest wait, in seconds, for a job that is marked do-not-disrupt, as in a NodeMaintenance. This wait does not count against timeouts.drainSeconds.
 	BusyPodTimeoutSeconds *int32 `json:"busyPodTimeoutSeconds,omitempty"`
-	// As in a NodeMaintenance. Only with the action external, until Completed.
+	// If true, uncordoning a node completes its maintenance. Allowed only if action.external.until is Completed.
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
-	// As in a NodeMaintenance, but defaults to Ignore: Jobs and a booting node need DaemonSet pods.
+	// Whether each drain includes DaemonSet pods and static pods: Drain or Ignore. Unlike in a NodeMaintenance, the default is Ignore, because Jobs and a booting node need the DaemonSet pods.
 	DaemonSetPods string `json:"daemonSetPods,omitempty"`
-	// As in a NodeMaintenance.
+	// The order in which pods are evicted, as in a NodeMaintenance.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
-	// As in a NodeMaintenance.
+	// Whether pods with an emptyDir volume are evicted (Evict, the default) or block the drain (Block), as in a NodeMaintenance.
 	EmptyDirPods string `json:"emptyDirPods,omitempty"`
-	// As in a NodeMaintenance, but defaults to 30.
+	// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry starts early, as in a NodeMaintenance. Defaults to 30.
 	EntryTimeoutSeconds *int32 `json:"entryTimeoutSeconds,omitempty"`
-	// As in a NodeMaintenance.
+	// Timeouts after which a node's drain skips interceptors, bypasses PodDisruptionBudgets, or stops waiting for terminating pods, as in a NodeMaintenance.
 	Escalation *Escalation `json:"escalation,omitempty"`
-	// As in a NodeMaintenance.
+	// Overrides the termination grace period of the pods, in seconds, as in a NodeMaintenance.
 	GracePeriodSeconds *int64 `json:"gracePeriodSeconds,omitempty"`
-	// As in a NodeMaintenance.
+	// Limits each drain to pods that match this selector. Other pods stay on the node.
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
-	// As in a NodeMaintenance.
+	// A human readable reason. Shown in events and messages.
 	Reason string `json:"reason,omitempty"`
-	// As in a NodeMaintenance.
+	// Whether pods without a controller are evicted (Evict, the default) or block the drain (Block), as in a NodeMaintenance.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
-	// As in a NodeMaintenance, but defaults to 300.
+	// The longest wait, in seconds, for the volumes of evicted pods to detach. Defaults to 300.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
 }
 
@@ -485,45 +466,38 @@ type NodeMaintenanceList struct {
 }
 
 type NodeMaintenanceSpec struct {
-	// How many seconds at most the drain waits for a pod that can finish and is marked as not to be disrupted. If
-	// unset, it does not wait.
+	// The longest wait, in seconds, for a busy pod to finish before it is evicted. A busy pod is one that can finish, such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. If unset, the drain does not wait for busy pods.
 	BusyPodTimeoutSeconds *int32 `json:"busyPodTimeoutSeconds,omitempty"`
-	// For a maintenance of one node: uncordoning the node completes the maintenance instead of being reverted.
+	// If true, uncordoning the node completes the maintenance. Otherwise Drydock cordons the node again. Only for a maintenance of one node.
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
-	// Drain (if unset) or Ignore. Ignore leaves DaemonSet pods and static pods alone, and sets no taint. May change
-	// only before the stage Drain.
+	// Whether the drain includes DaemonSet pods and static pods: Drain (the default) or Ignore. With Ignore, those pods keep running, and the node gets no drain taint. May change only before the stage Drain.
 	DaemonSetPods string `json:"daemonSetPods,omitempty"`
-	// The order in which pods are drained. On creation the server adds default entries and sorts the plan. Immutable.
+	// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server adds default entries and sorts the plan. Immutable.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
-	// Evict (if unset) or Block. With Block, a running pod with an emptyDir volume and without an interceptor of its
-	// own stays and blocks the drain.
+	// What happens to running pods that have an emptyDir volume: Evict (the default) or Block. With Block, such a pod stays on the node and blocks the drain, unless the pod has an interceptor of its own.
 	EmptyDirPods string `json:"emptyDirPods,omitempty"`
-	// When only PodDisruptionBudgets have blocked a Default entry of the plan for this many seconds, the next Default
-	// entry starts too.
+	// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry starts early. Applies only to entries with the podType Default.
 	EntryTimeoutSeconds *int32 `json:"entryTimeoutSeconds,omitempty"`
-	// When the drain stops waiting. Requires permission to delete pods in all namespaces.
+	// Timeouts after which the drain skips interceptors, bypasses PodDisruptionBudgets, or stops waiting for terminating pods. Each applies to every pod on every selected node. Requires permission to delete pods in all namespaces.
 	Escalation *Escalation `json:"escalation,omitempty"`
-	// Overrides the termination grace period of the pods, in seconds. Requires permission to delete pods in all
-	// namespaces.
+	// Overrides the termination grace period of the pods, in seconds. Requires permission to delete pods in all namespaces.
 	GracePeriodSeconds *int64 `json:"gracePeriodSeconds,omitempty"`
 	// Takes drained nodes out of external load balancers. May change only before the stage Drain.
 	LoadBalancers *LoadBalancers `json:"loadBalancers,omitempty"`
 	// The nodes to take out of service. May change only while the stage is Idle.
 	NodeSelector *corev1.NodeSelector `json:"nodeSelector,omitempty"`
-	// Only pods that match are drained; the others stay. May change only before the stage Drain.
+	// Limits the drain to pods that match this selector. Other pods stay on the node. May change only before the stage Drain.
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
 	// A human readable reason. Shown in events and messages.
 	Reason string `json:"reason,omitempty"`
-	// Idle, Cordon, Drain or Complete. May only move forward; stages may be skipped.
+	// The stage that the maintenance is to reach. Idle changes nothing, Cordon cordons the nodes, Drain also evicts their pods, and Complete returns the nodes to service. The stage may only move forward, and may skip stages.
 	Stage string `json:"stage,omitempty"`
-	// How many seconds the completed maintenance is kept. If unset, it is not deleted.
+	// Deletes the maintenance this many seconds after it is completed. If unset, the maintenance is kept.
 	TTLSecondsAfterComplete *int32 `json:"ttlSecondsAfterComplete,omitempty"`
-	// Evict (if unset) or Block. With Block, a running pod without a controller and without an interceptor of its own
-	// stays and blocks the drain.
+	// What happens to running pods that have no controller: Evict (the default) or Block. With Block, such a pod stays on the node and blocks the drain, unless the pod has an interceptor of its own.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
-	// How many seconds at most the condition Drained waits for the volumes of evicted pods to detach. If unset, it
-	// does not wait.
+	// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True. If unset, the drain does not wait for volumes.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
 }
 
@@ -531,19 +505,18 @@ type NodeMaintenanceStatus struct {
 	// What blocks the drain now, the oldest first. At most 20.
 	// +listType=atomic
 	Blockers []Blocker `json:"blockers,omitempty"`
-	// Drained, and other conditions.
+	// The conditions of the maintenance. Drained is True when the selected nodes are drained.
 	// +listType=map
 	// +listMapKey=type
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
-	// The selected nodes that were unschedulable before this maintenance, or any other one, touched them. They stay
-	// unschedulable when it completes. At most 5000.
+	// The selected nodes that were already cordoned before any maintenance changed them. These nodes stay cordoned when the maintenance completes. At most 5000.
 	// +listType=set
 	CordonedBefore []string `json:"cordonedBefore,omitempty"`
-	// The drain of all selected nodes together.
+	// The progress of the drain, summed over all selected nodes.
 	DrainStatus *DrainStatus `json:"drainStatus,omitempty"`
 	// The number of selected nodes that are drained.
 	DrainedNodes *int32 `json:"drainedNodes,omitempty"`
-	// The drain of each node. Nodes that are not drained come first; with very many nodes, only those are listed.
+	// The progress of the drain on each node. Nodes that are not yet drained come first. If there are very many nodes, drained nodes are left out.
 	// +listType=atomic
 	NodeStatuses []NodeStatus `json:"nodeStatuses,omitempty"`
 	// The number of selected nodes.
@@ -559,7 +532,7 @@ type NodeReference struct {
 	Name string `json:"name"`
 }
 
-// NodeRollout takes a pool of nodes through maintenance, a few at a time.
+// NodeRollout drains a pool a few nodes at a time, and runs an action such as a reboot on each node.
 //
 // +genclient
 // +genclient:nonNamespaced
@@ -579,68 +552,66 @@ type NodeRolloutList struct {
 }
 
 type NodeRolloutSpec struct {
-	// What happens to a drained node. Defaults to external, until Completed. Immutable.
+	// What happens to each drained node. By default, the action is external: the rollout waits until somebody completes the node's maintenance. Immutable.
 	Action *Action `json:"action,omitempty"`
-	// Stops the rollout when too many nodes are triggered. Requires a trigger.
+	// A circuit breaker, which stops the rollout when too many nodes are triggered. Requires a trigger.
 	Breaker *Breaker `json:"breaker,omitempty"`
-	// The rollout never completes, and takes a node each time it comes to match the selector. Immutable.
+	// Keeps the rollout running indefinitely. Each time a node begins to match the selector, the rollout drains that node and runs the action. Immutable.
 	Continuous *bool `json:"continuous,omitempty"`
-	// Conditions that must be met before a node starts, or before it is done.
+	// Checks that must pass before a node's drain starts, or before a node counts as done.
 	// +listType=map
 	// +listMapKey=name
 	Gates []Gate `json:"gates,omitempty"`
-	// As in a NodeMaintenance. A change applies to the nodes that start later.
+	// Takes drained nodes out of external load balancers. A change applies only to nodes that start afterwards.
 	LoadBalancers *LoadBalancers `json:"loadBalancers,omitempty"`
-	// While more nodes than this have failed, no node starts. Defaults to 0.
+	// The rollout starts no further node while more nodes than this have failed. Defaults to 0.
 	MaxFailed *int32 `json:"maxFailed,omitempty"`
-	// How many selected nodes may be unavailable, for whatever reason: a number, or a percentage that is rounded down
-	// and is at least 1. Defaults to 1.
+	// How many selected nodes may be unavailable, for whatever reason: a number, or a percentage that is rounded down and is at least 1. Defaults to 1.
 	MaxUnavailable *intstr.IntOrString `json:"maxUnavailable,omitempty"`
-	// How many seconds a returned node, its DaemonSet pods and its After gates must be good before it is done.
+	// After a node returns to service, the node and its DaemonSet pods must be ready, and its After gates must pass, for this many seconds before the node counts as done.
 	MinReadySeconds *int32 `json:"minReadySeconds,omitempty"`
-	// The pool. Its members are the matching nodes that are older than the rollout. Immutable.
+	// Selects the pool of nodes. The rollout's members are the matching nodes that are older than the rollout; a continuous rollout also includes newer nodes. Immutable.
 	NodeSelector *corev1.NodeSelector `json:"nodeSelector,omitempty"`
-	// No node starts. Nodes that have started finish.
+	// Pauses the rollout. Nodes that are in progress still finish.
 	Paused *bool `json:"paused,omitempty"`
-	// Failed nodes that start again.
+	// Failed nodes to retry. The rollout drains each of these nodes again, and repeats the action.
 	// +listType=map
 	// +listMapKey=name
 	Retries []Retry `json:"retries,omitempty"`
-	// Pending or failed nodes that the rollout leaves as they are. They count neither as failed nor as unavailable.
+	// The names of pending or failed nodes that the rollout is to leave as they are. A skipped node counts neither as failed nor as unavailable.
 	// +listType=set
 	SkippedNodes []string `json:"skippedNodes,omitempty"`
 	// The options of each node's NodeMaintenance. Immutable.
 	Template *MaintenanceTemplate `json:"template,omitempty"`
-	// When a node has failed.
+	// How long each phase may take before the rollout marks the node as failed.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
-	// A node label. The rollout works on one value of it at a time, and finishes that value first unless the rollout has both a trigger and windows.
+	// Groups the nodes by this label, such as topology.kubernetes.io/zone. The rollout works on one group at a time. It finishes each group before it starts the next, unless the rollout has both a trigger and windows.
 	TopologyKey string `json:"topologyKey,omitempty"`
-	// Which nodes of the pool need the action. The others still count against maxUnavailable. Requires continuous.
-	// Cannot be removed.
+	// Runs the action only on the nodes for which an expression becomes true. Unavailable nodes of the pool count against maxUnavailable even if they are not triggered. Requires continuous to be true. A trigger cannot be removed.
 	Trigger *Trigger `json:"trigger,omitempty"`
-	// When a node may start. If empty, at any time. A node that has started finishes outside the windows too.
+	// The maintenance windows in which a node's drain may start. If empty, a drain may start at any time. A node that is in progress still finishes after its window has closed.
 	// +listType=atomic
 	Windows []Window `json:"windows,omitempty"`
 }
 
 type NodeRolloutStatus struct {
-	// Which case applies while the reason of Blocked is `OwnStore` or `JobTemplate`.
+	// The specific cause, while the condition Blocked has the reason `OwnStore` or `JobTemplate`.
 	BlockedCause string `json:"blockedCause,omitempty"`
-	// The name of the closed gate while the reason of Blocked is Gate.
+	// The name of the gate that does not pass, while the condition Blocked has the reason Gate.
 	BlockedGate string `json:"blockedGate,omitempty"`
 	// The state of the breaker.
 	Breaker *BreakerStatus `json:"breaker,omitempty"`
-	// Complete, Failed and Blocked.
+	// The conditions of the rollout: Complete, Failed and Blocked.
 	// +listType=map
 	// +listMapKey=type
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
-	// The number of members in each phase.
+	// The number of the rollout's nodes in each phase.
 	Counts *Counts `json:"counts,omitempty"`
 	// A digest of the CronJob's job template when the rollout first read it.
 	JobTemplateHash string `json:"jobTemplateHash,omitempty"`
-	// When the next window opens. Set while none is open.
+	// When the next maintenance window opens. Set only while no window is open.
 	NextWindow *metav1.Time `json:"nextWindow,omitempty"`
-	// The nodes that are draining, acting, verifying or failed. At most 500: no further node starts.
+	// The nodes in the phases Draining, Acting, Verifying and Failed. While the list has its maximum of 500 entries, the rollout starts no further node.
 	// +listType=atomic
 	Nodes []RolloutNode `json:"nodes,omitempty"`
 	// The generation of the spec that this status describes.
@@ -653,12 +624,12 @@ type NodeRolloutStatus struct {
 type NodeStart struct {
 	// The name of the node.
 	Name string `json:"name"`
-	// When it started.
+	// When the node started.
 	Time *metav1.Time `json:"time,omitempty"`
 }
 
 type NodeStatus struct {
-	// The number of active EvictionRequests of targeted pods.
+	// The number of active EvictionRequests for pods that the drain is to evict.
 	ActiveEvictionRequests int32 `json:"activeEvictionRequests"`
 	// A human readable message: what the drain does or waits for.
 	DrainMessage string `json:"drainMessage,omitempty"`
@@ -667,15 +638,14 @@ type NodeStatus struct {
 	DrainTargets []DrainPlanEntry `json:"drainTargets,omitempty"`
 	// The node.
 	NodeRef *NodeReference `json:"nodeRef,omitempty"`
-	// The number of targeted pods without an EvictionRequest.
+	// The number of pods that the drain is to evict, and that have no EvictionRequest yet.
 	PodsPendingEvictionRequest int32 `json:"podsPendingEvictionRequest"`
 }
 
 type PodEvictionStatus struct {
-	// The number of rejected calls. Never decreases.
+	// How many calls the eviction API has rejected. Never decreases.
 	FailedAPIEvictionCounter int32 `json:"failedAPIEvictionCounter"`
-	// When the eviction API was last called. The controller writes it before the call, so that a request that changed
-	// meanwhile is not carried out. May only be advanced.
+	// When the eviction API was last called. The controller writes this time before the call, so that it does not evict the pod if the request has changed in the meantime. May only move forward.
 	LastAttemptTime *metav1.Time `json:"lastAttemptTime,omitempty"`
 	// When the eviction API may be called again. Set only after a call that did not delete the pod.
 	NextAttemptTime *metav1.Time `json:"nextAttemptTime,omitempty"`
@@ -706,40 +676,39 @@ type RebootAction struct {
 
 // +structType=atomic
 type Requester struct {
-	// When the remaining interceptors are skipped and the pod is evicted. The earliest among the requesters applies.
+	// At this time, the remaining interceptors are skipped and the pod is evicted. If several requesters set this field, the earliest time applies.
 	Deadline *metav1.Time `json:"deadline,omitempty"`
-	// Overrides the pod's termination grace period, in seconds. The shortest among the requesters applies.
+	// Overrides the pod's termination grace period, in seconds. If several requesters set this field, the shortest period applies.
 	GracePeriodSeconds *int64 `json:"gracePeriodSeconds,omitempty"`
-	// From when the pod is deleted instead of evicted, which bypasses PodDisruptionBudgets. The earliest among the
-	// requesters applies.
+	// From this time on, the pod is deleted instead of evicted, which bypasses PodDisruptionBudgets. If several requesters set this field, the earliest time applies.
 	IgnoreBudgetsAfter *metav1.Time `json:"ignoreBudgetsAfter,omitempty"`
-	// A fully qualified domain name, or a path prefixed by one. Unique in the list.
+	// The name of the requester: a fully qualified domain name, optionally followed by a path. Unique in the list.
 	Name string `json:"name"`
 }
 
 type Retry struct {
 	// The name of the node.
 	Name string `json:"name"`
-	// The startTime of the failed attempt in status.nodes, so that each failure is retried once.
+	// The startTime of the failed attempt, copied from status.nodes. It identifies the attempt, so that each failure is retried only once.
 	StartTime metav1.Time `json:"startTime"`
 }
 
 type RolloutNode struct {
 	// The boot ID of the node when the action started.
 	BootID string `json:"bootID,omitempty"`
-	// Which case applies while the reason is `OwnStore` or `JobTemplate`.
+	// The specific cause, while the node's reason is `OwnStore` or `JobTemplate`.
 	Cause string `json:"cause,omitempty"`
-	// The name of the closed gate while the reason is Gate.
+	// The name of the gate that does not pass, while the node's reason is Gate.
 	Gate string `json:"gate,omitempty"`
 	// The name of the node's Job.
 	Job string `json:"job,omitempty"`
-	// The UID of the Job, once it exists. One that is deleted is not created again.
+	// The UID of the Job, once it exists. If the Job is deleted, the rollout does not create it again.
 	JobUID string `json:"jobUID,omitempty"`
 	// The name of the node's NodeMaintenance.
 	Maintenance string `json:"maintenance,omitempty"`
-	// The UID of the NodeMaintenance, once it exists. One that is deleted is not created again.
+	// The UID of the NodeMaintenance, once it exists. If the NodeMaintenance is deleted, the rollout does not create it again.
 	MaintenanceUID string `json:"maintenanceUID,omitempty"`
-	// A human readable message with names. At most 512 bytes.
+	// A human readable message that names the objects involved. At most 512 bytes.
 	Message string `json:"message,omitempty"`
 	// The name of the node.
 	Name string `json:"name"`
@@ -747,23 +716,21 @@ type RolloutNode struct {
 	Phase string `json:"phase"`
 	// When the phase started.
 	PhaseTime *metav1.Time `json:"phaseTime,omitempty"`
-	// The DaemonSets and static pods that had a ready pod on the node when it started. Only these must be ready before
-	// it is done.
+	// The DaemonSets and static pods that had a ready pod on the node when its drain started. The node counts as done only when these are ready again; others are not waited for.
 	ReadyAtStart *ReadyAtStart `json:"readyAtStart,omitempty"`
-	// Since when the returned node has been good, for spec.minReadySeconds.
+	// When the node became healthy after its return to service. spec.minReadySeconds counts from this time.
 	ReadyTime *metav1.Time `json:"readyTime,omitempty"`
 	// Why the node failed, or what it waits for, in one word.
 	Reason string `json:"reason,omitempty"`
 	// The name of the node that replaces this one, after its Node was deleted.
 	Replacement string `json:"replacement,omitempty"`
-	// Whether the Node was deleted before an action could have replaced it. A continuous rollout then verifies the
-	// replacement, and takes it like any node that joins.
+	// True if the Node was deleted before the action could have replaced it. A continuous rollout then verifies the replacement, and afterwards treats the replacement like any new node of the pool.
 	ReplacementNeedsAction *bool `json:"replacementNeedsAction,omitempty"`
 	// When this attempt started.
 	StartTime *metav1.Time `json:"startTime,omitempty"`
 	// The UID of the node.
 	UID types.UID `json:"uid"`
-	// The workloads that had a ready pod on the node when it started. They must recover before it is done.
+	// The workloads that had a ready pod on the node when its drain started. These workloads must recover before the node counts as done.
 	// +listType=atomic
 	Workloads []Workload `json:"workloads,omitempty"`
 }
@@ -782,20 +749,18 @@ type TargetInterceptor struct {
 }
 
 type Timeouts struct {
-	// For the action. A node that misses it stays cordoned. Defaults to 1800.
+	// How many seconds the action on a node may take. After that, the node is marked as failed and stays cordoned. Defaults to 1800.
 	ActionSeconds *int32 `json:"actionSeconds,omitempty"`
-	// For the drain. A node that misses it returns to service. Defaults to 3600.
+	// How many seconds a node's drain may take. After that, the node is marked as failed and returns to service. Defaults to 3600.
 	DrainSeconds *int32 `json:"drainSeconds,omitempty"`
-	// For the node, or its replacement, and the evicted workloads to be ready. A node that misses it is cordoned again.
-	// Defaults to 900.
+	// How many seconds the node (or its replacement) and the evicted workloads have to become ready after the action. After that, the node is marked as failed and is cordoned again. Defaults to 900.
 	ReturnSeconds *int32 `json:"returnSeconds,omitempty"`
 }
 
 type Trigger struct {
-	// A CEL expression over the variable node that yields a boolean. A node is taken when it is true, and again only
-	// after it has been false. A node on which it cannot be evaluated does not start.
+	// A boolean CEL expression over the variable node. When it is true for a node, the rollout drains that node and runs the action. The node is triggered again only after the expression has been false. If the expression cannot be evaluated for a node, that node does not start.
 	Expression string `json:"expression"`
-	// How many seconds the expression must be true before the node starts. Defaults to 0.
+	// How many seconds the expression must stay true before the node's drain starts. Defaults to 0.
 	ForSeconds *int32 `json:"forSeconds,omitempty"`
 }
 
@@ -803,21 +768,21 @@ type Window struct {
 	// The days on which the window opens: Mon, Tue, Wed, Thu, Fri, Sat or Sun. If empty, every day.
 	// +listType=atomic
 	Days []string `json:"days,omitempty"`
-	// When it closes, as HH:MM. A time that is not after the start is on the next day.
+	// When the window closes, as HH:MM. If this time is not later than start, the window closes on the next day.
 	End string `json:"end"`
-	// When it opens, as HH:MM.
+	// When the window opens, as HH:MM.
 	Start string `json:"start"`
 	// An IANA time zone, such as Europe/Berlin. If empty, UTC.
 	TimeZone string `json:"timeZone,omitempty"`
 }
 
 type Workload struct {
-	// Its kind, such as Deployment.
+	// The kind of the workload, such as Deployment.
 	Kind string `json:"kind,omitempty"`
-	// Its name.
+	// The name of the workload.
 	Name string `json:"name,omitempty"`
-	// Its namespace.
+	// The namespace of the workload.
 	Namespace string `json:"namespace,omitempty"`
-	// How many of its pods were ready when the node started.
+	// How many pods of the workload were ready when the node's drain started.
 	Ready int32 `json:"ready"`
 }
