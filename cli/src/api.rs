@@ -140,7 +140,7 @@ impl Session {
     fn api<K: Kind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::erase::<K>(&());
         match namespace {
-            Some(namespace) => Api::namespaced_with(self.client(), &escaped(namespace), &resource),
+            Some(namespace) => Api::namespaced_with(self.client(), namespace, &resource),
             None => Api::all_with(self.client(), &resource),
         }
     }
@@ -149,7 +149,7 @@ impl Session {
     pub(crate) async fn patch_status<K: Kind>(&self, name: &str, changes: &Value) -> Result<(), Error> {
         let (api, patch) = (self.api::<K>(None), Patch::Strategic(changes));
         let params = PatchParams::apply(FIELD_MANAGER);
-        checked::<K, _>(api.patch_status(&escaped(name), &params, &patch).await).map(drop)
+        checked::<K, _>(api.patch_status(name, &params, &patch).await).map(drop)
     }
 
     /// Sends a strategic merge patch for this object.
@@ -196,13 +196,11 @@ impl Session {
         if name.is_empty() {
             return Err(Error::Usage("a name is empty".to_owned()));
         }
-        // A server takes the rest for a subresource, and responds as if it did not serve the kind.
-        if name.contains('/') {
+        // No object has such a name. kube would reject it as a fault of the request.
+        if name.contains(['/', '%']) {
             return Err(Error::NotFound(format!("{} {name:?} not found", K::plural(&()))));
         }
-        typed(checked::<K, _>(
-            self.api::<K>(namespace).get(&escaped(name)).await,
-        )?)
+        typed(checked::<K, _>(self.api::<K>(namespace).get(name).await)?)
     }
 
     /// Reads an object; `None` when it does not exist.
@@ -264,7 +262,7 @@ impl Session {
 
     /// Not through [`Api`], whose objects would be converted twice more: that is most of the time of a large list.
     async fn page<K: Kind>(&self, namespace: Option<&str>, params: &ListParams) -> Result<String, Error> {
-        let requests = kube::core::Request::new(K::url_path(&(), namespace.map(escaped).as_deref()));
+        let requests = kube::core::Request::new(K::url_path(&(), namespace));
         let request = requests
             .list(params)
             .map_err(|error| Error::Usage(error.to_string()))?;
@@ -358,7 +356,7 @@ impl Session {
         };
         typed(checked::<K, _>(
             self.api::<K>(None)
-                .patch(&escaped(name), &params, &Patch::Merge(changes))
+                .patch(name, &params, &Patch::Merge(changes))
                 .await,
         )?)
     }
@@ -379,13 +377,6 @@ impl Session {
         let api = self.api::<K>(object.namespace().as_deref());
         checked::<K, _>(api.delete(&object.name_any(), &params).await).map(drop)
     }
-}
-
-/// Names come from people, and kube puts them into the path as they are.
-fn escaped(name: &str) -> String {
-    let encoded: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
-    // In a path, a space is not a plus.
-    encoded.replace('+', "%20")
 }
 
 fn checked<K: Kind, T>(response: Result<T, kube::Error>) -> Result<T, Error> {
