@@ -1,4 +1,5 @@
-//! What the bridge and the [last checks](crate::last_checks) tell each other.
+//! Connects the bridge to the [last checks](crate::last_checks): gathers their facts for a review, and tells them which
+//! interceptors a pod has.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ use crate::last_checks::{CurrentDrain, EvictionOrder, Facts, InterceptorLookup, 
 use crate::registry::Registry;
 
 impl Bridge {
-    /// Why the pod stays for others. Notes that in the terms, from which the controller learns that this drain can wait.
+    /// Why the pod must wait until other pods have left its node, if it must. Also records the result in `drain.terms`, which is
+    /// stored on the request. From there the controller learns that this drain can wait.
     pub(super) async fn leaves_last(
         &self,
         eviction: &Eviction<'_>,
@@ -29,8 +31,9 @@ impl Bridge {
         let can_wait = drain.of_node.notice.is_none() && drain.unprotected_by.is_none();
         let first_attempt = drain.first_attempt.filter(|_| can_wait)?;
         let stored = eviction.request.and_then(Terms::of).unwrap_or_default();
-        // In an outage the others are rejected without a request, so their time to get one counts from its end. Another replica
-        // may have seen that. The limits of an outage end the waits of all pods at once.
+        // During an outage of drydock-apiserver, the other pods' evictions are rejected without creating a request. So their time
+        // to get a request counts from the end of the outage, which another replica may have seen and stored. The fail-open
+        // timeout of an outage ends the waits of all pods at once.
         let later = self.server.last_outage().max(stored.leaves_last_since);
         let since = later.map_or(first_attempt, |later| later.max(first_attempt));
         let current = CurrentDrain {
@@ -58,7 +61,7 @@ impl Bridge {
         stay
     }
 
-    /// All facts for the last checks. They are gathered once in a review.
+    /// Gathers all facts for the last checks, once per review. If reading the pod times out, records a failed read in `reads`.
     pub(super) async fn last_facts(
         &self,
         eviction: &Eviction<'_>,
@@ -86,7 +89,7 @@ impl Bridge {
     }
 }
 
-/// `None` if they are not known.
+/// The interceptors that the verdict waits for; `None` if they are not known.
 fn pending(verdict: Verdict) -> Option<Vec<String>> {
     match verdict {
         Verdict::Pass(_) => Some(Vec::new()),
@@ -109,7 +112,7 @@ impl InterceptorLookup for Bridge {
     }
 }
 
-/// The same for the controller's own evictions, which need it also while the bridge is off.
+/// Looks up a pod's interceptors as the bridge does. The controller's own evictions need that even while the bridge is off.
 struct Declarations {
     context: Arc<Context>,
     lookup: Lookup,
@@ -145,7 +148,7 @@ pub(super) fn register(registry: &mut Registry) {
     registry
         .shared::<LastChecks>()
         .connect(registry.watch().store(), &lookup);
-    // The checks do not keep it alive.
+    // `LastChecks` holds only a weak reference, so this task keeps the lookup alive until shutdown.
     registry.in_background(|cancel| async move {
         cancel.cancelled().await;
         drop(lookup);

@@ -16,21 +16,21 @@ use crate::last_checks::hand_over::JOB_DELETION;
 use crate::last_checks::held::tier;
 use crate::runtime::conditions::whole_seconds;
 
-/// What a PDB's turn takes apart from the start of a replacement: the drainer's retry, and the update of the PDB's status. It is
-/// reserved under a notice, where a late pod is not merely late.
+/// How long each round of evictions under a PDB takes, apart from the start of a replacement: the drainer has to retry, and the
+/// PDB's status has to be updated. This time is reserved only under a shutdown notice, where a pod that is late gets killed.
 pub(super) const TURN_OVERHEAD: SignedDuration = SignedDuration::from_secs(10);
 
 /// What has to fit between the eviction of a pod and the end of its drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Needs {
     pub(super) grace: SignedDuration,
-    /// See [`turns`].
+    /// The time for evicting the other pods of the same PDB, batch by batch. See [`turns`].
     pub(super) turns: SignedDuration,
-    /// See [`later_tiers`].
+    /// The grace periods of the pods that Karpenter evicts afterwards. See [`later_tiers`].
     pub(super) later_tiers: SignedDuration,
-    /// Whether it waits for no hook and no other interceptor of its application.
+    /// Whether the pod waits only for its workload's built-in interceptor, and not for a hook or an application's interceptor.
     pub(super) is_only_surged: bool,
-    /// Whether its workload is down without it.
+    /// Whether the pod's workload is down without this pod.
     pub(super) is_last_replica: bool,
 }
 
@@ -42,19 +42,20 @@ fn after_start(window: Window, wait: SignedDuration) -> Timestamp {
     whole_seconds(window.since.checked_add(wait).unwrap_or(Timestamp::MAX)).0
 }
 
-/// When a pod has to go for its drain to end within a limit.
+/// When a pod must be evicted so that the drain ends within the drainer's time limit. `reserve` is the time needed afterwards.
 pub(super) fn before_limit(limit: Window, reserve: SignedDuration) -> Timestamp {
     after_start(limit, time_limit::longest_wait(limit.length, reserve))
 }
 
-/// Until when an eviction may wait past its deadline for the deletion of a Job. It leaves the drainer time for one more attempt.
+/// Until when an eviction may wait past its deadline for a hook's unstarted Job to be deleted. The result leaves the drainer time
+/// for one more attempt.
 pub(super) fn for_job_deletion(limit: Window, deadline: Timestamp) -> Option<Timestamp> {
     deadline
         .checked_add((margin(limit) - MIN_MARGIN).min(JOB_DELETION))
         .ok()
 }
 
-/// When a pod has to go to end before its machine does.
+/// When a pod must be evicted so that it terminates before its machine is shut down.
 pub(super) fn before_shutdown(notice: Window, reserve: SignedDuration) -> Timestamp {
     let wait = notice
         .length
@@ -62,7 +63,7 @@ pub(super) fn before_shutdown(notice: Window, reserve: SignedDuration) -> Timest
     after_start(notice, wait.max(SignedDuration::ZERO))
 }
 
-/// The terms of a drain for a pod. Without `needs`, the pod waits for nothing, and gets no times.
+/// Computes a pod's deadlines from its node's drain. `needs` is `None` for a pod that waits for nothing, which gets no deadlines.
 pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> Terms {
     let mut terms = Terms {
         drainer: Some(drain.drainer.name.to_owned()),
@@ -81,7 +82,7 @@ pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> Terms {
         .map(|window| before_limit(window, SignedDuration::ZERO));
     if let Some(Notice::Announced(window) | Notice::Guessed(window)) = drain.notice {
         let last_moment = before_shutdown(window, reserve.saturating_add(needs.later_tiers));
-        // A replacement that may come too late is not worth the risk where other replicas serve.
+        // While other replicas serve, the surge gets no time: its replacement may come too late, which is not worth the risk.
         let surge = if needs.is_last_replica {
             last_moment
         } else {
@@ -90,7 +91,7 @@ pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> Terms {
         let pod = match terms.notice {
             _ if needs.is_only_surged => Some(surge),
             Some(_) => Some(last_moment),
-            // A guess never cuts a hook short.
+            // A shutdown that is only guessed, and not announced, never shortens a hook's time.
             None => None,
         };
         deadline = deadline.into_iter().chain(pod).min();
@@ -99,7 +100,8 @@ pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> Terms {
     Terms { deadline, ..terms }
 }
 
-/// Ends the surge when a pod that leaves last stops waiting for it. From then on it would lengthen that pod's outage.
+/// Ends the pod's surge by `until`, when a last replica on the same node stops waiting for this pod. A longer surge would
+/// lengthen that replica's outage.
 pub(super) fn awaited(mut terms: Terms, needs: &Needs, until: Option<Timestamp>) -> Terms {
     terms.awaited_until = until.filter(|until| Some(*until) < terms.deadline);
     let end = if needs.is_only_surged {
@@ -111,7 +113,8 @@ pub(super) fn awaited(mut terms: Terms, needs: &Needs, until: Option<Timestamp>)
     terms
 }
 
-/// [`time_limit::budget_turns`] for the `peers` that are being drained.
+/// The time that the PDB needs to let all `peers` go in batches. The peers are its pods that are being drained. See
+/// [`time_limit::budget_turns`].
 pub(super) fn turns(
     pod: &Pod,
     grace: SignedDuration,
@@ -130,9 +133,11 @@ pub(super) fn turns(
     time_limit::budget_turns(&pod.metadata, grace, overhead, budget, &starts)
 }
 
-/// The grace periods of the pods on the same node that Karpenter evicts only after this one is gone: the longest of each tier.
+/// The time for the pods on the same node that Karpenter evicts only after `pod` is gone: the sum of the longest grace period of
+/// each later tier.
 pub(super) fn later_tiers(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDuration {
-    // The cache has no toleration of Karpenter's taint alone, so such a pod has time reserved in vain.
+    // Karpenter does not evict a pod that tolerates its taint. The cache drops a toleration that names only that taint, so time
+    // is reserved needlessly for such a pod.
     let tolerates_all = |toleration: &Toleration| {
         toleration.key.as_deref().is_none_or(str::is_empty)
             && toleration.effect.as_deref() != Some("NoExecute")
@@ -228,7 +233,7 @@ mod tests {
     #[test]
     fn a_notice_leaves_the_grace_period_and_a_guess_shortens_only_surges() {
         let (announced, guessed) = (Notice::Announced(window(120)), Notice::Guessed(window(120)));
-        // Whether it is only surged, whether it is the last replica; its deadline, and that of its surge.
+        // Columns: notice, grace period, only surged, last replica, and the expected deadlines of the pod and of its surge.
         for (notice, grace, is_only_surged, is_last_replica, expected) in [
             (announced, 30, true, true, (Some(78), None)),
             (announced, 30, true, false, (Some(0), None)),

@@ -7,7 +7,8 @@ use super::drains::Drain;
 use super::server::Outage;
 use super::verdict::{Pass, Verdict, Wait};
 
-/// How long the pods of `kube-system` wait for a server that may need them. A restart of its pod takes less.
+/// How long evictions in `kube-system` wait for an unreachable drydock-apiserver, which may need those pods to move before it can
+/// start. An ordinary restart of the server's pod takes less time.
 const SYSTEM_PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
 /// What is known about an eviction.
@@ -16,9 +17,10 @@ pub(super) struct Facts<'a> {
     pub(super) mode: Mode,
     /// What the pod's interceptors say.
     pub(super) verdict: Verdict,
-    /// `None` on a node in service.
+    /// The drain of the pod's node; `None` if the node is not being drained.
     pub(super) drain: Option<&'a Drain>,
-    /// For a DaemonSet's pod that its drainer evicts too early: a pod on its node that still waits.
+    /// Set if the pod belongs to a DaemonSet, and its drainer evicts it too early: the name of another pod on the node that still
+    /// waits for its eviction.
     pub(super) dependent: Option<String>,
     pub(super) now: Timestamp,
 }
@@ -26,9 +28,9 @@ pub(super) struct Facts<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decision {
     Pass(Pass),
-    /// A 429 without a request: its outcome in metrics, and the words that follow the pod's name.
+    /// Reject with 429, and write no EvictionRequest. Holds the outcome for metrics, and the message that follows the pod's name.
     Reject(&'static str, String),
-    /// A 429 with a request.
+    /// Reject with 429, and write an EvictionRequest so that the interceptors run.
     Wait(Wait),
 }
 
@@ -53,12 +55,12 @@ pub(super) fn decide(facts: Facts<'_>) -> Decision {
     }
 }
 
-/// What becomes of an eviction that would wait, while drydock-apiserver is away.
+/// What happens to an eviction that would have to wait, while drydock-apiserver is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InOutage {
     Pass(Pass),
     Wait,
-    /// The webhook's failure policy applies, so that nothing is held up for ever.
+    /// The review fails and the webhook's failure policy applies, so that no eviction is blocked for ever.
     Fail,
 }
 

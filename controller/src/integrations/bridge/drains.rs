@@ -1,4 +1,4 @@
-//! Gathers the evidence for the model of a node's drain, and finds the terms for one of its pods.
+//! Finds out who drains a pod's node and until when, and computes the pod's deadlines in that drain.
 
 use std::sync::Arc;
 
@@ -27,18 +27,20 @@ use crate::runtime::events::{EventContent, node_reference};
 pub(super) struct Drain {
     pub(super) node: String,
     pub(super) of_node: NodeDrain,
-    /// See [`may_be_unlabeled_spot`].
+    /// Whether aws-node-termination-handler drains the node, and no label says whether it is a spot instance. See
+    /// [`may_be_unlabeled_spot`].
     pub(super) may_be_spot: bool,
-    /// When the caller began; `None` if too many others drain the node for that to be recorded.
+    /// When the caller first tried to evict a pod of this node; `None` if the node already records too many other users.
     pub(super) first_attempt: Option<Timestamp>,
-    /// The field manager of the cordon, if it is that of a program that does not retry.
+    /// The field manager that cordoned the node, if it is listed as a drainer that does not retry a rejected eviction.
     pub(super) unprotected_by: Option<String>,
-    /// They have times only for a pod that does not pass anyway.
+    /// What the pod's request stores about the drain. Deadlines are added only for a pod whose eviction may have to wait.
     pub(super) terms: Terms,
 }
 
 impl Bridge {
-    /// Records the attempt, and returns the drain; `None` if the node is in service. Without `reads` it calls nobody.
+    /// Records the eviction attempt on the node, and returns the node's drain; `None` if the node is not being drained. Without
+    /// `reads`, Karpenter's `NodeClaim` is not read.
     pub(super) async fn drain(
         &self,
         eviction: &Eviction<'_>,
@@ -47,7 +49,7 @@ impl Bridge {
     ) -> Option<Drain> {
         let drainer = drainer_of(node)?;
         let mut evidence = Evidence {
-            // The setting is the limit of an upgrade.
+            // The configured deadline is the time limit of an upgrade, so it does not apply to the descheduler.
             deadline: self
                 .options
                 .deadline
@@ -84,7 +86,7 @@ impl Bridge {
         })
     }
 
-    /// Adds the times of a pod that does not pass anyway.
+    /// Adds the pod's deadlines to the drain, unless the verdict already lets the eviction pass.
     pub(super) fn with_times(&self, mut drain: Drain, eviction: &Eviction<'_>, verdict: &Verdict) -> Drain {
         let is_only_surged = match verdict {
             Verdict::Pass(_) => return drain,
@@ -103,8 +105,9 @@ impl Bridge {
         drain
     }
 
-    /// When the first pinned pod on the node has to go, or to begin its hand-over. One without a pin will probably start
-    /// elsewhere, so its deadline is not worth a surge.
+    /// The earliest time at which a pinned pod on this node stops waiting for the others, to be evicted or to start its hook. A
+    /// pinned pod is a last replica that can run on no other node. A last replica that is not pinned will probably start
+    /// elsewhere, so its deadline does not justify cutting a surge short.
     fn awaited_until(&self, eviction: &Eviction<'_>, drain: &Drain) -> Option<Timestamp> {
         let stores = &self.context.stores;
         let limit = drain
@@ -125,7 +128,7 @@ impl Bridge {
         ends.chain(earlier).filter(|end| *end > limit.since).min()
     }
 
-    /// What the pod needs of its drain's time.
+    /// How much of the drain's time must be left after the pod's eviction.
     fn needs(
         &self,
         eviction: &Eviction<'_>,
@@ -134,7 +137,8 @@ impl Bridge {
         asks_once: bool,
     ) -> Needs {
         let (pod, stores) = (eviction.pod, &self.context.stores);
-        // A forged grace period must not bring forward a deadline at which the controller evicts.
+        // Without client certificates a review may be forged. A long grace period in it must not bring forward a deadline at
+        // which the controller itself evicts the pod.
         let controller_evicts = asks_once || HandOver::of(stores, pod).has_ended_readiness();
         let is_trusted = !controller_evicts || self.options.clients.is_some();
         let grace = grace_period(pod, eviction.review.grace_period_seconds.filter(|_| is_trusted));
@@ -170,8 +174,9 @@ impl Bridge {
         needs
     }
 
-    /// If the pod is a DaemonSet's, and its drainer evicts those together with all others: a pod that still runs beside it.
-    /// Under a notice it does not stay for one, which would cost it its grace period.
+    /// For a DaemonSet pod whose drainer evicts all pods at once: another pod on the node that still waits for its eviction, and
+    /// may need the DaemonSet. Under a shutdown notice the result is `None`, since waiting would cost the DaemonSet pod its grace
+    /// period.
     pub(super) async fn served_by_agent(
         &self,
         pod: &Pod,

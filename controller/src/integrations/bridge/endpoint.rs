@@ -17,11 +17,12 @@ use crate::runtime::listener::Peer;
 
 /// How long a client may take to send a review.
 const BODY_TIME: Duration = Duration::from_millis(1800);
-/// The largest review, in bytes. That of an eviction has some thousand, and more for a user of very many groups.
+/// The size limit of a review, in bytes. An eviction's review has a few thousand bytes, and more if its user is in many groups.
 const MAX_BODY_BYTES: usize = 128 * 1024;
-/// How many bodies are received at a time. Others wait for their turn until their deadline.
+/// How many request bodies are received at a time. Further clients wait for a permit until `BODY_TIME` is over.
 pub(super) const MAX_BODIES: usize = 512;
-/// How many reviews may call kube-apiserver at a time. One that finds no turn in time is answered from the caches.
+/// How many reviews may call kube-apiserver at a time. A review that gets no permit in time has only the caches: its reads count
+/// as timed out.
 pub(super) const MAX_READERS: usize = 512;
 
 /// What a client has done wrong.

@@ -1,5 +1,5 @@
-//! Since when something fails for a pod. Each pod has its own time, so that a rule which denies the requests of one namespace
-//! costs no other pod its protection.
+//! Tracks since when a read or a write has been failing for each pod. Each pod has its own timer, so that a policy which denies
+//! the requests of one namespace does not make the bridge fail open for other pods.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::PATIENCE;
 use crate::runtime::sync::lock;
 
-/// How many pods are known at most. Further ones share the time of the pod that has waited longest.
+/// How many pods are tracked at most. Further pods share the timer of the pod that has been failing longest.
 const MOST: usize = 4096;
 /// How long a failure is remembered after the last attempt. Some programs ask again after many minutes.
 const MEMORY: SignedDuration = SignedDuration::from_hours(1);
@@ -25,7 +25,7 @@ pub(super) struct Failing {
 pub(super) struct Failures(Mutex<HashMap<String, Failing>>);
 
 impl Failures {
-    /// It has worked for the pod.
+    /// Forgets the pod's failure, after the operation has succeeded.
     pub(super) fn clear(&self, key: &str) {
         lock(&self.0).remove(key);
     }
@@ -42,7 +42,8 @@ impl Failures {
         failing.cloned()
     }
 
-    /// Records a failure, and returns the time of the first. If too many pods are known, those that nobody asks about make room.
+    /// Records a failure, and returns the time of the pod's first failure. If the map is full, pods without a recent attempt are
+    /// dropped.
     pub(super) fn record(&self, key: &str, cause: &str, now: Timestamp) -> Timestamp {
         let since = self.get(key, now).map_or(now, |failing| failing.since);
         let mut pods = lock(&self.0);

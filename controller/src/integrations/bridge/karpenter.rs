@@ -1,5 +1,5 @@
-//! Reads what Karpenter knows about a node that it drains: its `NodeClaim`, and the Event of a spot notice. All reviews of a node
-//! share one read, which outlives them, and all nodes share one list of Events.
+//! Reads what Karpenter knows about a node that it drains: the node's `NodeClaim`, and the Event of a spot interruption. All
+//! reviews for a node share one read, which runs in the background and may outlast them. All nodes share one list of Events.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -18,12 +18,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::runtime::api::{Error, call};
 use crate::runtime::sync::lock;
 
-/// How long a read is used.
+/// How long the result of a read is reused.
 const FRESH: SignedDuration = SignedDuration::from_secs(2);
-/// How long all nodes share one list of Events. kube-apiserver scans all Events of the namespace for it.
+/// How long all nodes share one list of Events. To produce the list, kube-apiserver scans all Events of the namespace.
 const EVENTS_FRESH: SignedDuration = SignedDuration::from_secs(5);
 
-/// A list of the Events of spot notices, finished or not. It is empty if they cannot be read.
+/// The spot interruption Events, listed once by the first task that needs them. The list is empty if the Events cannot be read.
 type Notices = Arc<OnceCell<Vec<Event>>>;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,12 +44,13 @@ struct State {
 pub(super) struct Claims {
     /// By the name of the node.
     nodes: Mutex<HashMap<String, watch::Sender<State>>>,
-    /// With the time at which it began.
+    /// The shared list of Events, and when its period of reuse began.
     notices: Mutex<(Timestamp, Notices)>,
 }
 
 impl Claims {
-    /// What is known by `until`; `None` if the first read takes longer.
+    /// Starts a read if the last result is stale, and waits for it until `until`. Returns the latest result; `None` if the node's
+    /// first read has not ended by then.
     pub(super) async fn of(
         &self,
         host: &Client,
@@ -81,13 +82,13 @@ impl Claims {
         Arc::clone(&shared.1)
     }
 
-    /// The node is back in service, or gone.
+    /// Drops the state of a node that is back in service, or deleted.
     pub(super) fn forget(&self, node: &str) {
         lock(&self.nodes).remove(node);
     }
 }
 
-/// A read that fails leaves what was known.
+/// Reads the node's `NodeClaim` and spot interruption into `state`. A read that fails keeps the earlier value.
 async fn read(host: Client, node: Node, notices: Notices, state: watch::Sender<State>) {
     let (claim, interrupted) = tokio::join!(
         Box::pin(claim(&host, &node)),
@@ -113,7 +114,7 @@ async fn claim(host: &Client, node: &Node) -> Result<Option<NodeClaim>, Error> {
     Ok(claim.map(|claim| NodeClaim::of(&json!(claim))))
 }
 
-/// Events about a cluster's own objects are in the namespace `default`.
+/// Lists the spot interruption Events. Events about cluster-scoped objects, such as nodes, are in the namespace `default`.
 async fn list_notices(host: &Client) -> Vec<Event> {
     let fields = format!("involvedObject.kind=Node,reason={SPOT_INTERRUPTED}");
     let events: Api<Event> = Api::namespaced(host.clone(), "default");
@@ -132,7 +133,7 @@ async fn interruption(host: &Client, node: &Node, notices: &Notices) -> Option<T
     if capacity.is_some_and(|capacity| capacity != "spot") {
         return None;
     }
-    // A node may have the name of an earlier one.
+    // Compare the UID too, since the node may have the name of an earlier node.
     let is_own = |event: &&Event| {
         let (about, name) = (&event.involved_object, &node.metadata.name);
         about.name == *name && (about.uid.is_none() || about.uid == node.metadata.uid || about.uid == *name)

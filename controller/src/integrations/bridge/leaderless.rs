@@ -1,4 +1,5 @@
-//! Without a leader no request makes progress, so evictions do not wait for one for ever.
+//! Tracks how long the controller has had no leader. Without a leader no EvictionRequest makes progress, so the bridge fails open
+//! after a timeout.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,7 +10,8 @@ use super::LONG_PATIENCE;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
-/// A shorter time without a renewal is no failure. Otherwise the last review before an outage would start the patience.
+/// A shorter gap between renewals of the Lease is normal. Without this threshold, the last review before an outage would start
+/// the fail-open timer.
 const RENEWAL_GAP: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -26,7 +28,7 @@ impl Leaderless {
         }
     }
 
-    /// Notes a review, and returns whether reviews have found no leader for too long.
+    /// Starts the fail-open timer at the first review without a leader, and returns whether the timer has expired.
     pub(super) fn review(&self) -> bool {
         let lasting = self.fence.leaderless_for();
         if lasting < RENEWAL_GAP {

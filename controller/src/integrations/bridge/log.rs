@@ -1,4 +1,4 @@
-//! The log lines about the evictions of other programs. Their requester is the user who evicts.
+//! Logs the bridge's answers to other programs' evictions. Each line names the evicting user as the requester.
 
 use drydock_drain::node_drain::marked_at;
 
@@ -30,7 +30,8 @@ impl Bridge {
             node: pod.spec.node_name.as_deref().unwrap_or_default(),
             requester: recorded_name(&review.user),
         };
-        // The key has nothing that a caller chooses, so that no caller can fill the log. A new cordon begins a new drain.
+        // Each key is logged once. It contains nothing that a caller chooses, so that no caller can flood the log. It contains
+        // the time of the cordon, so that a new drain is logged again.
         let drain = self.context.stores.node_of(pod).and_then(|node| marked_at(&node));
         let key = (pod.uid(), drain, reply.ok().map(|reply| reply.0));
         self.context.log.write_once(key, subject, &content);

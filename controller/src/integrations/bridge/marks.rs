@@ -1,6 +1,8 @@
-//! Karpenter does not ask for a pod that a surge has marked, and relies on the controller to evict it. While drydock-apiserver is
-//! away the controller cannot, so every replica removes the mark when the bridge would let an eviction pass that had
-//! waited from the start.
+//! Removes a surge's `do-not-disrupt` annotation from pods while drydock-apiserver is unavailable.
+//!
+//! Karpenter does not try to evict a pod with that annotation, and relies on Drydock's controller to evict it. During an outage
+//! the controller cannot. So every replica removes the annotation as soon as the bridge would admit an eviction of the pod that
+//! had been waiting since the outage began.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ use crate::runtime::api::merge_patch;
 const CONCURRENT_PATCHES: usize = 8;
 
 impl Bridge {
-    /// A patch that fails is repeated with the next call.
+    /// Removes the annotation from each pod that the outage no longer blocks. A patch that fails is retried by the next call.
     pub(super) async fn remove_idle_marks(&self) {
         let Some(outage) = self.server.outage_without_reviews() else {
             return;

@@ -103,7 +103,7 @@ impl BridgeMetrics {
             .inc();
     }
 
-    /// Prometheus sees the first increase of a series only if it was 0 before.
+    /// Creates every series with the value 0. Prometheus sees the first increase of a series only if it has scraped a 0 before.
     pub fn expose_series(&self, evictions: &[(&'static str, &'static str)]) {
         for &(outcome, cause) in evictions {
             self.evictions

@@ -2,9 +2,9 @@
 //! interceptors of a pod act before it is evicted. Start at [`Bridge::answer`].
 //!
 //! ```text
-//! drainer ──eviction──▶ kube-apiserver ──review──▶ observe ──▶ decide ──▶ passes, unless a hand-over needs its PDB
+//! drainer ──eviction──▶ kube-apiserver ──review──▶ observe ──▶ decide ──▶ passes, unless a hook has reserved its PDB
 //!    ▲                                                           │
-//!    └───────────────────────── 429 ◀─── write the request ◀─────┘ waits, unless the server is away for long
+//!    └───────────────────────── 429 ◀─── write the request ◀─────┘ waits, unless drydock-apiserver is down for long
 //! ```
 //!
 //! | step | modules |
@@ -12,12 +12,12 @@
 //! | receive a review | [`endpoint`], [`review`] |
 //! | observe | [`observe`] the pod and its node, their [`drains`], the facts for the last [`checks`], the [`server`], whether the controller is [`leaderless`] |
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
-//! | write, beyond the end of the review | [`requests`], the [`record`] on the node, the [`log`] |
-//! | while the server is away | remove the [`marks`] that hold Karpenter |
+//! | write, in the background | [`requests`], the [`record`] of attempts on the node, the [`log`] |
+//! | while drydock-apiserver is down | remove the annotations ([`marks`]) that keep Karpenter from evicting |
 //! | in the leader | [`upkeep`] of requests while their drain lasts, [`outcomes`], the [`self_test`] |
 //!
-//! It is a validating webhook, served by every replica. What it cannot decide it answers with an error, and the
-//! `failurePolicy` of the webhook says what then happens: as shipped, evictions go on as without the bridge.
+//! The bridge is a validating webhook, served by every replica. If it cannot decide a review, it responds with an error, and the
+//! webhook's `failurePolicy` applies: as shipped, evictions then proceed as they would without the bridge.
 
 mod checks;
 mod deadline;
@@ -84,7 +84,7 @@ use crate::last_checks::{self, Cause, LastChecks, Stay, WayOut};
 use crate::runtime::api::Clients;
 use crate::runtime::lease_fence::LeaseFence;
 
-/// Under which names the bridge requests evictions.
+/// The requester name, field manager and annotation with which the bridge writes EvictionRequests.
 pub const PARTY: Party = Party {
     requester: EVICTION_BRIDGE_REQUESTER,
     manager: BRIDGE_MANAGER,
@@ -94,10 +94,10 @@ pub const PARTY: Party = Party {
 pub const PATH: &str = "/admit/evictions";
 /// The path of the webhook for the evictions of Drydock's own pods.
 pub const OWN_PODS_PATH: &str = "/admit/own-evictions";
-/// How long watches may fail before a process with the bridge counts as not ready, so that the Service leaves it out. It is
-/// longer than evictions wait for the server.
+/// How long watches may fail before a replica that serves the bridge reports itself unready, and so leaves the Service. This is
+/// longer than evictions wait for an unavailable drydock-apiserver.
 pub const READY_GRACE: Duration = Duration::from_mins(2);
-/// How long a review waits for its writes, from its arrival. They go on afterwards.
+/// How long a review waits for its writes, counted from its arrival. Unfinished writes continue in the background.
 const ANSWER_TIME: Duration = Duration::from_millis(900);
 
 /// For which evictions the bridge acts.
@@ -119,15 +119,15 @@ struct Options {
     /// The common names of client certificates that may post reviews; empty allows all that the client authority signed.
     /// `None` allows clients without a certificate.
     clients: Option<Vec<String>>,
-    /// How long a request lives after somebody asked last.
+    /// How long a request lives after the last eviction attempt.
     lifetime: Duration,
-    /// How long a request lives after the descheduler asked, which does not ask again while the eviction is in progress.
+    /// The same for the descheduler's requests. The descheduler does not retry while an eviction is in progress.
     descheduler_lifetime: Duration,
 }
 
 struct Bridge {
     context: Arc<Context>,
-    /// Clients that need no Lease.
+    /// Clients that also work in a replica that is not the leader.
     clients: Clients,
     options: Options,
     lookup: Lookup,
@@ -138,7 +138,7 @@ struct Bridge {
     records: Records,
     claims: Claims,
     retries: Retries,
-    /// The pods, by namespace and name, whose state could not be read.
+    /// The pods for which a review's reads from kube-apiserver are failing, by namespace and name.
     doubts: Failures,
     /// The pods, by UID, whose owners could not be read.
     unread_owners: Failures,
@@ -151,7 +151,7 @@ struct Bridge {
 /// The outcome of a review, for metrics, and its answer.
 type Reply = (&'static str, Answer);
 
-/// Why a review is not answered, so that the failure policy applies.
+/// Why a review gets an HTTP error instead of an answer, so that the webhook's failure policy applies.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("the initial lists are not complete")]
@@ -169,9 +169,10 @@ struct Eviction<'a> {
     review: &'a Review,
     pod: &'a Arc<Pod>,
     request: Option<&'a EvictionRequest>,
-    /// In place of `request`: one that has let the pod go for a reason that no longer holds, and is to be replaced.
+    /// Set instead of `request` if the pod's request approved the eviction for a reason that no longer holds, and must be
+    /// replaced.
     outdated: Option<&'a EvictionRequest>,
-    /// When it has to be answered.
+    /// When the review must be answered.
     until: Instant,
 }
 
@@ -207,7 +208,8 @@ impl Bridge {
         }
         let is_probe = review.is_dry_run && review.pod == BRIDGE_PROBE_POD;
         if self.server.is_own_user(&review.user) {
-            // The leader's probe is allowed, since kube-apiserver counts each rejection in a metric that users alert on.
+            // The leader's self-test gets a warning instead of a rejection, since kube-apiserver counts each rejection in a
+            // metric that users alert on.
             let warning = is_probe.then(|| BRIDGE_PROBE_REPLY.to_owned());
             return Ok((Pass::Own.outcome(), Answer::Allow { warning }));
         }
@@ -217,7 +219,8 @@ impl Bridge {
         if !review.has_valid_names() {
             return Ok(allow(Pass::Absent));
         }
-        // The leader also asks while kube-apiserver is away, which would use up the patience before any drainer can.
+        // Only a drainer's review starts the fail-open timer. The leader's own reviews continue while kube-apiserver is down, and
+        // would expire the timer before any drainer has waited.
         if !review.is_by_upkeep() {
             self.server.note_review();
         }
@@ -262,7 +265,7 @@ impl Bridge {
         reply
     }
 
-    /// The answer for a pod whose eviction can be requested.
+    /// Answers the eviction of an existing pod that is not terminating, finished or static.
     async fn answer_eviction(&self, eviction: &Eviction<'_>, mut reads: Reads) -> Result<Reply, Failure> {
         let Eviction { review, pod, .. } = *eviction;
         let verdict = self.verdict(pod, eviction.request, &reads).await;
@@ -323,7 +326,8 @@ impl Bridge {
         }
     }
 
-    /// Lets an eviction go on to its PDB, unless a hand-over needs the disruption.
+    /// Admits the eviction, which kube-apiserver then checks against the PDB. The eviction still waits if another pod's hook has
+    /// reserved the PDB's disruption, or if an unstarted Job of this pod's hook has yet to be deleted.
     fn pass_unless_claimed(
         &self,
         eviction: &Eviction<'_>,
@@ -334,7 +338,8 @@ impl Bridge {
         let Eviction { review, pod, .. } = *eviction;
         let overdue = drain.filter(|_| pass == Pass::Deadline);
         let unstarted_job_until = overdue.and_then(|drain| self.awaited_job_deletion(eviction, drain));
-        // A PDB can reject a pod for ever that its hook has made unready. Only the controller gets past that.
+        // Once a hook has made the pod unready, a PDB can reject the caller's eviction for ever. Only the controller can get past
+        // that PDB, so the request is marked overdue.
         let is_overdue = unstarted_job_until.is_some()
             || (overdue.is_some() && HandOver::of(&self.context.stores, pod).has_ended_readiness());
         let attempt = if is_overdue {
@@ -342,7 +347,8 @@ impl Bridge {
         } else {
             Attempt::Passed
         };
-        // A PDB may reject the caller for long. If the request expired meanwhile, the interceptors' work would be undone.
+        // Renew the request, since a PDB may keep rejecting the caller for a long time. If the request expired meanwhile, the
+        // interceptors' work would be undone.
         if eviction.is_requested() && !review.is_dry_run && pass != Pass::NotDraining {
             let asked = requests::asked(eviction, &self.options, drain, attempt, self.context.clock.now());
             self.writer.start(eviction, asked, false);
@@ -368,8 +374,8 @@ impl Bridge {
         allow(pass)
     }
 
-    /// At the deadline: until when the eviction waits for the pod's hook to delete a Job that has not started. The hook does that once
-    /// the controller has skipped it.
+    /// For an eviction that has reached its deadline: until when it waits for the pod's hook to delete a Job that has not
+    /// started. The hook deletes the Job once the controller has skipped the hook.
     fn awaited_job_deletion(&self, eviction: &Eviction<'_>, drain: &Drain) -> Option<Timestamp> {
         let Eviction { review, pod, .. } = *eviction;
         // Without a client certificate, a long grace period may be forged to bring the deadline forward.
@@ -379,7 +385,8 @@ impl Bridge {
         deadline::for_job_deletion(drain.of_node.limit.filter(|_| waits)?, drain.terms.deadline?)
     }
 
-    /// Rejects an eviction, and has its request written. If the server is away, it may pass after all.
+    /// Rejects the eviction, and writes the pod's EvictionRequest. During an outage of drydock-apiserver, the eviction may be
+    /// admitted instead, or the review may fail.
     async fn request_unless_outage(
         &self,
         eviction: &Eviction<'_>,
@@ -390,7 +397,7 @@ impl Bridge {
         let Eviction { review, pod, .. } = *eviction;
         let (name, now) = (name_of(pod), self.context.clock.now());
         if let Some(deleted) = eviction.request.and_then(EvictionRequest::aborted_at) {
-            // Nobody can create the next one before it is gone, and a finalizer may hold it for ever.
+            // No new request can be created until the deleted request is gone, and a finalizer may block that for ever.
             if now.duration_since(deleted) >= PATIENCE {
                 return Err(Failure::Held);
             }
@@ -401,11 +408,12 @@ impl Bridge {
         let is_paced = siblings::is_paced(review, pod, drain.is_some());
         let written = self.writer.start(eviction, asked, is_paced);
         let written = written.by(eviction.until).await;
-        // A request that cannot be canceled goes on without the write.
+        // A request whose cancellation is forbidden proceeds even if this write fails.
         let needs_no_write = eviction
             .request
             .is_some_and(|request| !request.is_finished() && request.is_cancellation_forbidden());
-        // The descheduler counts only evictions in progress against its limits, and would go on to request every pod.
+        // Tell the descheduler that the eviction is in progress, even before the write has ended. It counts only such evictions
+        // against its limits, and would otherwise go on to request every pod.
         let is_presumed_stored = review.is_by_descheduler && written == Written::Pending;
         let Some(outage) = self.server.outage_for(pod, needs_no_write) else {
             return Ok(match written {
@@ -421,7 +429,7 @@ impl Bridge {
         match in_outage(&outage, pod.namespace(), is_replaced) {
             InOutage::Pass(pass) => Ok(self.pass_unless_claimed(eviction, drain, pass, facts)),
             InOutage::Wait if is_presumed_stored => Ok(("waiting", wait.answer())),
-            // Each upgrade restarts the server, and the error of the last call would only alarm.
+            // Every upgrade restarts the server, so showing the last call's error would alarm users needlessly.
             InOutage::Wait if outage.is_recovering => {
                 Ok(("refused", later("waiting for Drydock's server to be ready")))
             }
@@ -430,7 +438,8 @@ impl Bridge {
         }
     }
 
-    /// Remembers why the pod may be evicted now, unless the end of its request will be counted.
+    /// Remembers why the eviction was admitted, so that the outcome can be counted when the pod leaves. If the bridge has
+    /// requested the pod, the outcome comes from the request instead.
     fn note_pass(&self, eviction: &Eviction<'_>, outcome: Outcome) {
         if !eviction.is_requested() && !eviction.review.is_dry_run {
             self.context
@@ -442,13 +451,13 @@ impl Bridge {
 }
 
 impl Eviction<'_> {
-    /// Whether the bridge has requested it, and the request is still processed.
+    /// Whether the pod has an unfinished request with the bridge among its requesters.
     fn is_requested(&self) -> bool {
         self.request.is_some_and(is_bridged)
     }
 }
 
-/// Whether the request is still processed, and has the bridge among its requesters.
+/// Whether the request is unfinished, and has the bridge among its requesters.
 fn is_bridged(request: &EvictionRequest) -> bool {
     !request.is_finished() && PARTY.is_requester(request)
 }

@@ -1,5 +1,7 @@
-//! Reads what a review is about. A drainer cordons and evicts within milliseconds, so kube-apiserver is asked where a cache may
-//! lag. If it is slow, the eviction is rejected until the caches have had time to catch up, and then they decide.
+//! Reads the pod, the node and the interceptors that a review concerns.
+//!
+//! A drainer cordons and evicts within milliseconds, so the bridge reads from kube-apiserver wherever a cache may lag. If such a
+//! read fails or is slow, the bridge rejects the eviction until the caches have had time to catch up, and then decides from them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -25,18 +27,18 @@ use crate::last_checks::last_replica::has_become_last;
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::Watch as _;
 
-/// How many reads of owners may outlive their reviews.
+/// How many reads of a pod's owners may continue in the background after their reviews have been answered.
 pub(super) const MAX_OWNER_READS: usize = 64;
 /// How long a review may read, from its arrival.
 pub(super) const READ_TIME: Duration = Duration::from_millis(700);
-/// How far a watch that works may lag.
+/// How far a healthy watch is assumed to lag at most.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
 /// The reads of one review.
 #[derive(Debug)]
 pub(super) struct Reads {
     pub(super) until: Instant,
-    /// What could not be read.
+    /// The error message of the last read that failed.
     pub(super) doubt: Option<String>,
 }
 
@@ -48,7 +50,7 @@ impl Reads {
         }
     }
 
-    /// `None` if the read fails or takes too long.
+    /// Runs a read until the review's deadline. If the read fails or times out, records the error and returns `None`.
     async fn of<T>(&mut self, what: impl Display, read: impl Future<Output = Result<T, Error>>) -> Option<T> {
         let late = Err(Error::Timeout(READ_TIME));
         let result = if Instant::now() < self.until {
@@ -63,14 +65,15 @@ impl Reads {
 
 /// The node as kube-apiserver has it now.
 pub(super) async fn read_node(host: &Client, name: &str) -> Result<Option<Node>, Error> {
-    // A list, since older roles do not allow a get.
+    // Uses a list, since the RBAC roles of older releases do not allow getting a node.
     let nodes: Api<Node> = Api::all(host.clone());
     let named = ListParams::default().fields(&format!("metadata.name={name}"));
     Ok(Box::pin(call(nodes.list(&named))).await?.items.pop())
 }
 
 impl Bridge {
-    /// The rejection of a review whose reads have failed, unless the caches can be trusted by now.
+    /// Rejects the eviction if a read from kube-apiserver has failed. After a timeout this returns `None`, and the bridge decides
+    /// from its caches instead.
     pub(super) fn doubt(&self, review: &Review, reads: &Reads) -> Option<Reply> {
         let key = format!("{}/{}", review.namespace, review.pod);
         let Some(doubt) = &reads.doubt else {
@@ -84,11 +87,12 @@ impl Bridge {
         (now.duration_since(since) < patience).then(|| ("refused", later(doubt)))
     }
 
-    /// The pod of a review.
+    /// The pod that the review names. It is read from kube-apiserver where a stale cache could wrongly admit the eviction.
     pub(super) async fn pod(&self, review: &Review, reads: &mut Reads) -> Option<Arc<Pod>> {
         let stores = &self.context.stores;
         let cached = stores.pods.get(&review.namespace, &review.pod);
-        // The controller may have evicted such a pod a moment ago, and its successor must not pass in its place.
+        // The controller may just have evicted a pod whose interceptors are done. A new pod of the same name must not be admitted
+        // in its place.
         let is_done = |pod: &Pod| {
             let request = stores.request_of(pod);
             matches!(request.as_deref().and_then(by_request), Some(Verdict::Pass(_)))
@@ -108,7 +112,8 @@ impl Bridge {
         read.map_or(cached, |found| found.map(Arc::new))
     }
 
-    /// The pod's node. The cache is believed if it shows a drain: one that has just ended only causes a request that is withdrawn.
+    /// The pod's node, read from kube-apiserver unless the cache shows a drain. A stale drain is harmless: it only causes a
+    /// request that is withdrawn again.
     pub(super) async fn node(&self, pod: &Pod, reads: &mut Reads) -> Option<Arc<Node>> {
         let (name, cached) = (pod.spec.node_name.as_ref()?, self.context.stores.node_of(pod));
         if cached.as_deref().is_some_and(is_being_drained) {
@@ -121,16 +126,17 @@ impl Bridge {
         read.map_or_else(|| self.context.stores.node_of(pod), |found| found.map(Arc::new))
     }
 
-    /// Whether the request has let the pod go in reliance on other replicas, which are gone, or the pod has returned after its eviction.
+    /// Whether the pod's request must be replaced. Either it approved the eviction in reliance on other replicas that are now
+    /// gone, or it ended as `Evicted` long ago and the pod is alive after all.
     pub(super) fn is_outdated(&self, request: &EvictionRequest, pod: &Arc<Pod>, reads: &Reads) -> bool {
         let (stores, now) = (&self.context.stores, self.context.clock.now());
-        // `Self::pod` does not take an evicted pod from the cache, unless the read fails.
+        // The pod is known to be alive only if no read has failed: `Self::pod` then has read an evicted pod from kube-apiserver.
         let has_returned = reads.doubt.is_none() && was_evicted_long_ago(request, now);
         request.aborted_at().is_none()
             && (has_returned || has_become_last(stores, request, pod, || self.workloads.protected(pod), now))
     }
 
-    /// What the pod's interceptors say, whatever happens to its node.
+    /// Whether the eviction has to wait for the pod's interceptors, regardless of the drain of its node.
     pub(super) async fn verdict(
         &self,
         pod: &Arc<Pod>,
@@ -156,7 +162,7 @@ impl Bridge {
         verdict
     }
 
-    /// Reads the owners that the caches lack. A slow read goes on, for the next attempt.
+    /// Reads the pod's owners that the caches lack. A slow read continues in the background, so that the next attempt can use it.
     async fn fetch_owners(&self, pod: &Arc<Pod>, reads: &Reads) -> Result<(), String> {
         let (context, host, pod) = (
             Arc::clone(&self.context),
@@ -182,7 +188,7 @@ impl Bridge {
         let declared = timeout_at(reads.until, declared).await;
         let declared = declared.ok().and_then(Result::ok).unwrap_or(Declared::Unknown);
         let verdict = by_declaration(declared, |name| self.workloads.skip(name, pod));
-        // A kind whose CRD has just been installed may own the pod's ReplicaSet.
+        // The pod's ReplicaSet may belong to a kind whose CRD was just installed, and whose objects are still being listed.
         let may_be_surged = pod
             .controller_owner()
             .is_some_and(|(kind, _)| kind == "ReplicaSet");
@@ -194,7 +200,7 @@ impl Bridge {
         }
     }
 
-    /// The first of these pods whose eviction would wait for its interceptors, or that leaves last and has not been let go yet.
+    /// The first of these pods whose eviction would have to wait, for its interceptors or for other pods to leave its node first.
     pub(super) async fn first_waiting(&self, pods: Vec<Arc<Pod>>, reads: &Reads) -> Option<Arc<Pod>> {
         for pod in pods {
             let request = self.context.stores.request_of(&pod);
@@ -215,7 +221,7 @@ impl Bridge {
         None
     }
 
-    /// The answer to a caller that retries the eviction of an earlier pod of this name.
+    /// Answers 404 if the caller is retrying the eviction of an earlier pod of this name. Otherwise returns `None`.
     pub(super) async fn answer_retry(
         &self,
         review: &Review,
@@ -226,8 +232,8 @@ impl Bridge {
         if !self.retries.is_for_predecessor(review, pod.map(Pod::uid), now) {
             return None;
         }
-        // The caller may have gone on to drain the successor's node. A pod that is younger than the cordon ignores it, though, and
-        // would come back for ever.
+        // If the new pod's node was cordoned after the pod's creation, the caller may now be draining that node, so the eviction
+        // is real. A pod that is younger than the cordon tolerates the cordon, and would come back after every eviction.
         if let Some(pod) = pod
             && let Some(node) = self.node(pod, reads).await
             && is_marked_after(&node, timestamp(pod.metadata.creation_timestamp.as_ref()))

@@ -1,7 +1,8 @@
-//! What became of the evictions that the bridge has seen. It fails open, so these are counted by their [`Outcome`].
+//! Counts the evictions that the bridge has seen by their [`Outcome`]. The bridge fails open, so the counts show whether pods
+//! were really protected.
 //!
-//! An eviction is counted when the pod's deletion begins, since a PDB may reject many attempts before that: by the leader if the
-//! bridge has requested it, and otherwise by the replica that let it pass.
+//! An eviction is counted when the pod's deletion begins, since a PDB may reject many attempts before that. If the bridge has
+//! requested the pod, the leader counts it. Otherwise the replica that admitted the eviction does.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::metrics::BridgeMetrics;
 use super::verdict::Pass;
 use crate::registry::Registry;
 
-/// `None` for a pass that evicts nothing, or ends the request of somebody else.
+/// The outcome to count for an admitted eviction. `None` if there is nothing to count, or if the outcome belongs to a request.
 pub(super) fn of_pass(pass: Pass) -> Option<Outcome> {
     match pass {
         Pass::NoInterceptors => Some(Outcome::NoInterceptors),
@@ -20,7 +21,7 @@ pub(super) fn of_pass(pass: Pass) -> Option<Outcome> {
         Pass::NotSurged(end) => Some(end.into()),
         Pass::Unprotected => Some(Outcome::Unprotected),
         Pass::Deadline => Some(Outcome::Deadline),
-        // The history finds out whether the server was to blame, or kube-apiserver.
+        // The drain history later finds out whether drydock-apiserver or kube-apiserver caused the outage.
         Pass::NeededByServer => Some(Outcome::BridgeFailed),
         Pass::Own | Pass::Absent | Pass::NotApplicable | Pass::Done => None,
     }
@@ -28,7 +29,7 @@ pub(super) fn of_pass(pass: Pass) -> Option<Outcome> {
 
 pub(super) fn register(registry: &mut Registry) {
     let metrics = registry.context.metrics.of::<BridgeMetrics>();
-    // An upgrade restarts the controllers, so most increases are the first of their series.
+    // Start all series at 0. An upgrade restarts the controllers, so most increases are the first of their series.
     let series: Vec<_> = Outcome::ALL.iter().map(|outcome| outcome.labels()).collect();
     metrics.expose_series(&series);
     registry.context.stores.outcomes.note_bridge();

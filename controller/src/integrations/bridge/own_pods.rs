@@ -1,5 +1,5 @@
-//! Keeps Drydock working while another program drains its node: a single server leaves last. A webhook of its own sends the
-//! evictions of that pod.
+//! Keeps Drydock working while another program drains its node: if drydock-apiserver has a single pod, that pod is evicted last.
+//! A separate webhook sends the bridge the evictions of that pod.
 
 use std::iter::repeat;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::cache::server_pods::{SERVER, component};
 use crate::last_checks::held::{LONGEST_STAY, STAY_UNASKED, can_start, has_returned, is_stuck};
 
 impl Bridge {
-    /// The answer for a pod of Drydock. It never requests anything.
+    /// Answers the eviction of one of Drydock's own pods. It never writes an EvictionRequest.
     pub(super) async fn answer_own(&self, eviction: &Eviction<'_>, mut reads: Reads) -> Reply {
         let Eviction { review, pod, .. } = *eviction;
         let passed = ("own_pod", Answer::Allow { warning: None });
@@ -63,13 +63,13 @@ impl Bridge {
         passed
     }
 
-    /// The pods on nodes that are being drained that may need the server to leave safely: those that a drainer is waiting for, and
-    /// the others.
+    /// The pods on draining nodes that may need drydock-apiserver in order to leave safely. The first list has the pods that a
+    /// drainer is already waiting for, and the second has the rest.
     fn dependents(&self, server: &Pod) -> (Vec<Arc<Pod>>, Vec<Arc<Pod>>) {
         let stores = &self.context.stores;
         let is_controller =
             |pod: &Pod| pod.namespace() == server.namespace() && component(pod) == Some(CONTROLLER);
-        // The PDB of the controllers waits for a replacement, which becomes ready only with the server.
+        // The controllers' PDB waits for a replacement pod, which can become ready only while drydock-apiserver runs.
         let mut replacements = stores.pods.in_namespace(server.namespace());
         replacements.retain(|pod| is_controller(pod) && !pod.is_terminal() && !pod.is_ready());
         let is_controller_moving = replacements
@@ -87,7 +87,8 @@ impl Bridge {
             let is_beside = is_beside(&node);
             let request = stores.open_request_of(&pod);
             let is_asked = if pod.namespace() == server.namespace() {
-                // A drainer may cordon many nodes, and begin with the next only when this one is empty.
+                // A controller pod on another node counts only while that node's drainer is active. A drainer may cordon many
+                // nodes, and begin with the next only when the server's node is empty.
                 let is_evicted = is_beside || self.has_recent_attempt(&node);
                 let may_move = is_evicted && !is_controller_stuck && !has_returned(&pod, &node);
                 if !is_controller(&pod) || !pod.is_ready() || !may_move {
@@ -98,7 +99,8 @@ impl Bridge {
                 if is_stuck(stores, &request, &pod, self.context.clock.now()) {
                     continue;
                 }
-                // A maintenance of another node only pauses while the server moves, and a drainer that has stopped needs nothing.
+                // A pod on another node counts only while its drainer is active. A maintenance there merely pauses while the
+                // server moves, and a drainer that has stopped needs nothing.
                 let is_under_way = |terms: Terms| terms.asks_once || self.has_recent_attempt(&node);
                 is_beside || Terms::of(&request).is_some_and(is_under_way)
             } else if self.writer.is_writing(pod.uid()) {
@@ -114,12 +116,12 @@ impl Bridge {
     }
 }
 
-/// Since when the server's drainer waits, and when the server goes at the latest. `None` lets it go at once: its drainer does not
-/// retry, or nothing would end the wait.
+/// Returns when the drain of the server's node began, and when the server's eviction is admitted at the latest. `None` admits it
+/// at once: either the drainer does not retry, or the start of the drain is not recorded, so that nothing would end the wait.
 fn stay(drain: &Drain, grace: SignedDuration) -> Option<(Timestamp, Timestamp)> {
     let since = drain.first_attempt.filter(|_| drain.unprotected_by.is_none())?;
     let latest = match drain.of_node.limit {
-        // One margin later than the last of the other pods.
+        // The server's deadline is one safety margin later than the last deadline of the other pods.
         Some(limit) => before_limit(limit, grace.saturating_sub(margin(limit))),
         None => since.checked_add(LONGEST_STAY).ok()?,
     };

@@ -1,4 +1,5 @@
-//! Keeps the [`Attempts`] on a node. Every replica writes them; the leader removes them when the drain is over.
+//! Records each user's eviction [`Attempts`] in an annotation of the node. Every replica writes the annotation, and the leader
+//! removes it when the drain is over.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -30,12 +31,12 @@ const RECHECK: SignedDuration = SignedDuration::from_secs(10);
 /// A drain whose first eviction follows the cordon within this time is the work of the program that cordoned.
 const SAME_PROGRAM: SignedDuration = SignedDuration::from_secs(10);
 
-/// What this replica has recorded last, by node and user. The cache shows it later, and a write may fail.
+/// The attempts that this replica last wrote, by node and user. They are kept because the cache lags, and a write may fail.
 #[derive(Debug, Default)]
 pub(super) struct Records(Mutex<HashMap<String, BTreeMap<String, Attempts>>>);
 
 impl Records {
-    /// The node is back in service, or gone.
+    /// Drops the attempts of a node that is back in service, or deleted.
     pub(super) fn forget(&self, node: &str) {
         lock(&self.0).remove(node);
     }
@@ -45,7 +46,8 @@ pub(super) fn is_recorded(node: &Node) -> bool {
     node.annotations().contains_key(BRIDGED_DRAIN_ANNOTATION)
 }
 
-/// Whether nothing is left that the user could be waiting for. A drainer that evicts one pod at a time pauses while that ends.
+/// Whether the user has paused, and no pod is left that the user could be waiting for. A drainer that evicts one pod at a time
+/// also pauses while that pod terminates.
 fn is_finished(stores: &Stores, node: &Node, attempts: &Attempts, now: Timestamp) -> bool {
     attempts.has_paused(now)
         && !stores.pods_on(&node.name_any()).iter().any(|pod| {
@@ -93,8 +95,8 @@ impl Bridge {
             .any(|attempts| !attempts.has_paused(self.context.clock.now()))
     }
 
-    /// Records an attempt, and returns when the user's drain began; `None` if too many others drain the node. Tells `evidence`
-    /// when it was resumed.
+    /// Records an eviction attempt, and returns when the user's drain began; `None` if the node already records too many other
+    /// users. Sets `evidence.resumed` if the drain was resumed after a pause.
     pub(super) fn record_attempt(
         &self,
         eviction: &Eviction<'_>,
@@ -144,7 +146,8 @@ impl Bridge {
     }
 }
 
-/// Cleans the nodes. A bridge that is off needs this too: it may have been on before.
+/// Starts the workers that remove the annotation after a drain. They run even while the bridge is off, since it may have been on
+/// before.
 pub(super) fn register(registry: &mut Registry) {
     let context = Arc::clone(&registry.context);
     let nodes = context.stores.nodes.clone();
@@ -170,7 +173,7 @@ pub(super) fn register(registry: &mut Registry) {
     });
 }
 
-/// Returns when to look at the node again.
+/// Removes the node's annotation if its drain is over. Returns when to check the node again.
 pub(super) async fn clean(context: &Context, name: &str) -> Result<Option<Timestamp>, Error> {
     let (stores, now) = (&context.stores, context.clock.now());
     let Some(node) = stores.nodes.get("", name) else {

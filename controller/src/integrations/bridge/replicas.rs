@@ -1,4 +1,5 @@
-//! Whether a surge is done, judged by the pods alone. While the server is unavailable, no request can say so.
+//! Decides from the pods alone whether a surge is done. While drydock-apiserver is unavailable, no EvictionRequest can report
+//! that.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use jiff::Timestamp;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// Whether the pod is detached, and its workload has its replicas without it. Of several detached pods, each counts only on those
-/// that go after it.
+/// Whether a surge has detached the pod from its ReplicaSet, and the workload has enough available replicas without the pod.
+/// Other detached pods count as replicas only if they were detached later, so that no two pods rely on each other.
 pub(super) fn is_replaced(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     let Some(own) = Detachment::of(&pod.metadata) else {
         return false;

@@ -1,4 +1,5 @@
-//! Writes the request for an eviction that has to wait. A write outlives its review, so a slow server loses none.
+//! Writes the EvictionRequest for an eviction that has to wait. A write continues after its review has been answered, so a slow
+//! drydock-apiserver causes no lost writes.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -29,13 +30,14 @@ use crate::runtime::api::Error;
 use crate::runtime::sync::lock;
 use crate::runtime::token_bucket::TokenBucket;
 
-/// Writes a second, and at once. Beyond that callers are told to try again.
+/// The rate limit of writes, and its burst. Beyond the limit, callers are told to retry.
 const WRITES_PER_SECOND: f64 = 100.0;
 const WRITES_AT_ONCE: f64 = 1000.0;
 /// How many writes are sent at a time, and how many may be unfinished.
 const MAX_SENT: usize = 64;
 const MAX_UNFINISHED: usize = 4096;
-/// Kubernetes' own evictor pauses for up to ten minutes, and an attempt may leave only two thirds of a lifetime.
+/// The shortest lifetime of a request for Kubernetes' own evictor. That evictor backs off for up to ten minutes, and an attempt
+/// renews the request only once a third of its lifetime has passed.
 const NATIVE_LIFETIME: Duration = Duration::from_mins(30);
 
 impl Options {
@@ -50,17 +52,19 @@ impl Options {
     }
 }
 
-/// What becomes of the attempt that is recorded.
+/// How the bridge answers the eviction attempt that it records on the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// It waits for interceptors.
+    /// The eviction is rejected, and has to wait.
     Rejected,
     Passed,
-    /// It has come after the deadline, and the caller alone cannot finish: the controller is to skip the remaining interceptors.
+    /// The attempt came after the deadline, and the caller alone cannot finish the eviction. The controller is to skip the
+    /// remaining interceptors.
     Overdue,
 }
 
-/// What to record on the request, if it must be created, replaced, joined, renewed or told about this caller.
+/// What to write to the pod's request for this attempt; `None` if the request is already up to date. A write may create, replace,
+/// join or renew the request, or add this caller to it.
 pub(super) fn asked(
     eviction: &Eviction<'_>,
     options: &Options,
@@ -80,7 +84,8 @@ pub(super) fn asked(
     if review.retries_by_name() && !is_recorded(&asked.by_name, &review.user) {
         asked.by_name.push(asked.user.clone());
     }
-    // Without a client certificate the review may be forged. A caller that wants less gets it by its next attempt.
+    // Without a client certificate the review may be forged, so a shorter grace period is not stored. A caller that wants a
+    // shorter period gets it when its own next attempt evicts the pod.
     let own_grace = grace_period(eviction.pod, None).as_secs();
     let is_trusted = |seconds: &i64| options.clients.is_some() || *seconds >= own_grace;
     asked.grace_period_seconds = review.grace_period_seconds.filter(is_trusted);
@@ -90,11 +95,13 @@ pub(super) fn asked(
         .map(|stored| stored.terms.clone())
         .unwrap_or_default();
     let terms = drain.map(|drain| drain.terms.clone()).unwrap_or_default();
-    // A pod that passes with its interceptors done has no times, and the descheduler does not know those of the drain.
+    // Keep the stored deadlines if this attempt has nothing better. No deadlines are computed for a pod whose interceptors are
+    // done, and the descheduler's attempt does not know the deadlines of the drain.
     let has_news =
         (is_rejected || terms.deadline.is_some()) && !(review.is_by_descheduler && before.drainer.is_some());
     let terms = if has_news { terms } else { before.clone() };
-    // The controller acts on a requester's deadline, also when the caller has left.
+    // The controller enforces a requester's deadline even after the caller has stopped, so set one only where the controller must
+    // act.
     let was_overdue = stored
         .as_ref()
         .is_some_and(|stored| stored.deadline == terms.deadline);
@@ -103,7 +110,8 @@ pub(super) fn asked(
         .filter(|_| terms.asks_once || attempt == Attempt::Overdue || was_overdue);
     asked.terms = Terms {
         asks_once: terms.asks_once || before.asks_once || review.is_by_descheduler,
-        // An eviction that passes does not confirm a failure: the controller would go on when the caller has left.
+        // Only a rejected attempt confirms that the caller still wants the eviction after an interceptor's failure. If an
+        // admitted attempt did, the controller would proceed after the caller has stopped.
         asked_after: match request.filter(|_| is_rejected) {
             Some(request) => gave_up(request).map(str::to_owned),
             None => before.asked_after,
@@ -122,17 +130,17 @@ pub(super) fn asked(
     (!is_current).then_some(asked)
 }
 
-/// The state of a request when its review is answered.
+/// How far the write of a request has got when the review is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Written {
     Stored,
     Pending,
-    /// It is not written, for this reason.
+    /// The request is not written, for this reason.
     Throttled(String),
     Failed(String),
 }
 
-/// A write, which goes on if this is dropped.
+/// A write of a request. Dropping this value does not cancel the write.
 #[derive(Debug)]
 pub(super) enum Write {
     Ended(Written),
@@ -181,7 +189,8 @@ impl Writer {
         lock(&self.unfinished).contains_key(uid)
     }
 
-    /// Begins to write what was [`asked`]. `is_paced` allows one request for a workload at a time.
+    /// Starts writing the result of [`asked`] in the background. With `is_paced`, only one pod of a workload may have a request
+    /// at a time.
     pub(super) fn start(
         self: &Arc<Self>,
         eviction: &Eviction<'_>,

@@ -1,8 +1,8 @@
 //! Recognizes the retry of an eviction whose pod is gone already.
 //!
-//! `kubectl drain` and the cluster autoscaler evict by name until they get success or 404. When the controller evicts between
-//! two attempts and a `StatefulSet` recreates the pod, the next attempt would request that pod too, and so on for ever. Who
-//! evicts by name is stored on the request, so that every replica knows it.
+//! `kubectl drain` and Cluster Autoscaler evict by name until they get success or 404. If the controller evicts the pod between
+//! two attempts and a `StatefulSet` recreates it, the next attempt would request the new pod too, and so on for ever. The users
+//! who evict by name are stored on the request, so that every replica knows them.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -18,7 +18,7 @@ use crate::runtime::sync::lock;
 
 /// How long after the end of a pod a retry is expected. Callers pause for 5 to 10 s.
 const WINDOW: SignedDuration = SignedDuration::from_secs(60);
-/// How many users a request records. A full list stands for everybody.
+/// How many users a request records. A full list matches every user.
 const MAX_USERS: usize = 8;
 
 /// Whether the user is among those that a request records.
@@ -26,7 +26,7 @@ pub(super) fn is_recorded(users: &[String], user: &str) -> bool {
     users.len() >= MAX_USERS || users.iter().any(|known| known == recorded_name(user))
 }
 
-/// Whose retries are expected until when, by the name and then the UID of the pod. Entries go with their requests.
+/// Which users are expected to retry, and until when, by the pod's name and then its UID. An entry is removed with its request.
 #[derive(Debug, Default)]
 pub(super) struct Retries(Mutex<HashMap<ObjectKey, HashMap<String, Asked>>>);
 
@@ -49,7 +49,8 @@ impl Retries {
         }
     }
 
-    /// Whether this caller was waiting for an earlier pod of the name. `current` is the UID of the pod that has it now.
+    /// Whether this caller was waiting for an earlier pod of the same name. `current` is the UID of the pod that has the name
+    /// now.
     pub(super) fn is_for_predecessor(&self, review: &Review, current: Option<&str>, now: Timestamp) -> bool {
         let names = lock(&self.0);
         let pods = names.get(&(review.namespace.clone(), review.pod.clone()));

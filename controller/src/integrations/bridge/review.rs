@@ -10,19 +10,19 @@ use serde_json::json;
 
 use crate::integrations::admission::{self, InvalidReview};
 
-/// The annotation of an eviction by which the descheduler says that it asks.
+/// The annotation by which the descheduler identifies its evictions.
 const REQUESTED_BY: &str = "requested-by";
-/// Its value.
+/// The value of that annotation.
 const DESCHEDULER: &str = "sigs.k8s.io/descheduler";
 /// After how many bytes the message of an answer is cut.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// An eviction that the host asks about.
+/// An eviction that kube-apiserver asks the bridge to admit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Review {
     /// The identifier of the review, which the answer repeats.
     pub(super) uid: String,
-    /// Who evicts. The host has authenticated and authorized this user.
+    /// The user who evicts. kube-apiserver has authenticated and authorized this user.
     pub(super) user: String,
     /// The namespace of the pod.
     pub(super) namespace: String,
@@ -30,23 +30,23 @@ pub(super) struct Review {
     pub(super) pod: String,
     /// The UID that the pod must have, if the eviction names one.
     pub(super) precondition: Option<String>,
-    /// Whether nothing is to be changed.
+    /// Whether the eviction is a dry run.
     pub(super) is_dry_run: bool,
-    /// Whether the descheduler asks, which does not ask again about a pod whose eviction is in progress.
+    /// Whether the descheduler sent the eviction. It does not retry while a pod's eviction is in progress.
     pub(super) is_by_descheduler: bool,
-    /// Whether it came from the webhook for Drydock's own pods.
+    /// Whether the review came from the webhook for Drydock's own pods.
     pub(super) is_own_pod: bool,
     /// The grace period that overrides the pod's own.
     pub(super) grace_period_seconds: Option<i64>,
 }
 
 impl Review {
-    /// Whether a pod can have this namespace and name. They become part of a URL, and the review may be forged.
+    /// Whether the namespace and the name are valid for a pod. They become part of a URL, and the review may be forged.
     pub(super) fn has_valid_names(&self) -> bool {
         dns_label_errors(&self.namespace).is_empty() && dns_subdomain_errors(&self.pod).is_empty()
     }
 
-    /// Whether the leader asks in Karpenter's place. kube-apiserver gives each of its reviews a UID.
+    /// Whether the leader made up this review on Karpenter's behalf. Real reviews always have a UID from kube-apiserver.
     pub(super) const fn is_by_upkeep(&self) -> bool {
         self.uid.is_empty()
     }
@@ -130,7 +130,7 @@ pub(super) fn decode(body: &[u8]) -> Result<Review, InvalidReview> {
         namespace: request.namespace,
         pod: name,
         precondition: options.preconditions.and_then(|preconditions| preconditions.uid),
-        // Zero would be a force deletion, for a client of the webhook that may not be authenticated.
+        // Zero would force-delete the pod, on the word of a webhook client that may not be authenticated.
         grace_period_seconds: options.grace_period_seconds.map(|seconds| seconds.max(1)),
         // kubectl asks for a dry run in the body of the eviction.
         is_dry_run: request.dry_run || options.dry_run.is_some_and(|stages| !stages.is_empty()),

@@ -1,5 +1,5 @@
-//! The leader's test of whether kube-apiserver reaches the bridge. The webhook fails open, so otherwise only a harmed drain would
-//! show that it does not.
+//! The leader's test of whether kube-apiserver reaches the bridge. The webhook fails open, so without this test an unreachable
+//! bridge would be noticed only after a drain had disrupted a workload.
 //!
 //! The probe is a dry run of the eviction of a pod that does not exist. The result is only reported: no drain and no readiness
 //! probe depends on it.
@@ -29,20 +29,20 @@ use crate::runtime::lease_fence::LeaseFence;
 
 /// After how many failures in a row the bridge counts as unreachable.
 const MAX_FAILURES: u8 = 3;
-/// How many probes an interval has after a failure: one in 30 s.
+/// After a failure, the leader probes this many times per interval: by default every 30 s.
 const RETRIES_PER_INTERVAL: u32 = 10;
-/// How often in an interval the leader looks at its own readiness: every 2 s.
+/// How many times per interval the leader checks its own readiness: by default every 2 s.
 const POLLS_PER_INTERVAL: u32 = 150;
-/// No pod has this UID, so the probe could evict none even if it were no dry run.
+/// No pod has this UID, so the probe could not evict a pod even if it were not a dry run.
 const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// What the response to a probe shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Probed {
     Reached,
-    /// kube-apiserver went on to look for the pod without a reply of the bridge.
+    /// kube-apiserver went on to look up the pod without an answer from the bridge.
     Bypassed,
-    /// Nothing, for this reason.
+    /// The response proves nothing, for this reason.
     Unknown(String),
 }
 
@@ -54,7 +54,7 @@ impl Probed {
             .get_all(WARNING)
             .iter()
             .filter_map(|one| one.to_str().ok());
-        // A replica of an older release rejects the probe, as it does that of `doctor`.
+        // A replica of an older release rejects this probe, as it rejects the probe of `kubectl drydock doctor`.
         let mut causes = details.into_iter().flat_map(|details| &details.causes);
         if warnings.any(|warning| warning.contains(BRIDGE_PROBE_REPLY))
             || causes.any(|cause| cause.reason == BRIDGE_PROBE_CAUSE)
@@ -78,7 +78,7 @@ struct Schedule {
     interval: Duration,
     /// `None` while this replica is not ready.
     next: Option<Instant>,
-    /// The failures since the last success. An unknown result neither counts nor ends the row.
+    /// The failures since the last success. An unknown result neither adds to the count nor resets it.
     failures: u8,
 }
 
@@ -127,7 +127,8 @@ struct SelfTest {
     annotations: LeaseAnnotations,
 }
 
-/// Runs the test in the leader, if it has a namespace. Either way, a new leader removes the note of its predecessor.
+/// Runs the self-test in the leader, if a namespace is configured. In any case, a new leader clears the failure that its
+/// predecessor has recorded on the Lease.
 pub(super) fn register(registry: &mut Registry, namespace: Option<String>, interval: Duration) {
     registry.lease_annotation(FAILURE_ANNOTATION, "");
     let Some(namespace) = namespace else { return };
@@ -141,7 +142,7 @@ pub(super) fn register(registry: &mut Registry, namespace: Option<String>, inter
     };
     registry.while_leading(move |cancel| async move {
         cancel.run_until_cancelled(Box::pin(test.run(interval))).await;
-        // A former leader may serve its metrics for minutes.
+        // Reset the gauge, since a former leader may keep serving its metrics for minutes.
         test.context.metrics.of::<BridgeMetrics>().set_unreachable(false);
     });
 }
@@ -191,7 +192,7 @@ impl SelfTest {
             if is_new {
                 tracing::error!(cause, "the self-test of the eviction bridge has failed");
             }
-            // The recorder repeats it once an hour, which is when Kubernetes deletes an Event.
+            // The event recorder repeats this Event once an hour, which is how long Kubernetes keeps an Event.
             let warning = EventContent::warning("BridgeUnreachable", "SelfTest", cause);
             self.context.events.publish(&self.pod.reference(), warning);
         } else if noted.take().is_some() {

@@ -1,7 +1,8 @@
-//! Whether drydock-apiserver is away, and since when. A slow server is no outage: only a call that fails shows one.
+//! Tracks whether drydock-apiserver is unavailable, and since when. A slow server is not an outage: only a failed call shows one.
 //!
-//! A pod whose request is written needs no call, so the server is probed while evictions wait or a watch fails.
-//! Their patience starts at the first review during a failure: while kube-apiserver is away too, nobody waits.
+//! Once a pod's request is written, its reviews make no calls that could fail. So the bridge probes the server while evictions
+//! wait or a watch fails. The fail-open timer starts at the first review during an outage, because no drainer is waiting for the
+//! bridge while kube-apiserver is down too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -23,17 +24,17 @@ use crate::runtime::api::{Clients, Error, call};
 use crate::runtime::sync::lock;
 
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the process stays ready while the server is on its way back.
+/// How long this replica stays ready with failing watches while drydock-apiserver is recovering.
 const READY_GRACE_WITH_START: Duration = Duration::from_mins(6);
 
-/// A time in which requests cannot be written, or the cached ones cannot be trusted.
+/// A period in which EvictionRequests cannot be written, or the cached requests cannot be trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Outage {
     /// For how long evictions have waited.
     pub(super) lasting: SignedDuration,
-    /// Whether it is likely to end by itself: the server is starting or only throttles, or the lists make progress.
+    /// Whether the outage is likely to end by itself: the server is starting or only throttling, or a relist is making progress.
     pub(super) is_recovering: bool,
-    /// Whether the server runs, and so needs no pod of `kube-system` to move.
+    /// Whether the server is running, and so cannot be waiting for a pod of `kube-system` to move.
     pub(super) is_answering: bool,
     pub(super) cause: String,
 }
@@ -50,7 +51,7 @@ pub(super) struct Server {
     clients: Clients,
     /// Since when the probes fail, and why.
     away: Mutex<Option<(Timestamp, String)>>,
-    /// The first review during this failure.
+    /// The time of the first review during this outage, which starts the fail-open timer.
     first_review: Mutex<Option<Timestamp>>,
     /// When a probe last began during an outage.
     last_outage: Mutex<Option<Timestamp>>,
@@ -58,9 +59,9 @@ pub(super) struct Server {
     is_awaited: AtomicBool,
     /// The pods whose requests could not be written, by UID.
     failures: Failures,
-    /// Those whose writes got a 429.
+    /// The pods whose writes got a 429, by UID.
     throttled: Failures,
-    /// The user that this process is for kube-apiserver.
+    /// The user name under which kube-apiserver knows this process.
     own_user: OnceLock<String>,
 }
 
@@ -79,7 +80,8 @@ impl Server {
         }
     }
 
-    /// Whether this process is that user. While that is unknown, its evictions are judged like those of others.
+    /// Whether `user` is this process's own user. Until that name is known, the controller's evictions are reviewed like any
+    /// others.
     pub(super) fn is_own_user(&self, user: &str) -> bool {
         self.own_user.get().is_some_and(|own| own == user)
     }
@@ -92,14 +94,14 @@ impl Server {
             || stores.servers.drydock.catching_up().is_some()
     }
 
-    /// Starts the patience, if this is the first review during a failure.
+    /// Starts the fail-open timer at the first review during an outage of drydock-apiserver.
     pub(super) fn note_review(&self) {
         if self.is_failing() {
             lock(&self.first_review).get_or_insert_with(|| self.context.clock.now());
         }
     }
 
-    /// The outage of the server.
+    /// The current outage, if any. Its duration counts from the first review during the outage.
     pub(super) fn outage(&self) -> Option<Outage> {
         let mut outage = self.absence().or_else(|| self.relist())?;
         let waited = lock(&self.first_review).map(|at| self.context.clock.now().duration_since(at));
@@ -107,13 +109,14 @@ impl Server {
         Some(outage)
     }
 
-    /// The last time of an outage, which is now while one lasts.
+    /// The last time at which an outage was seen; the current time during an outage.
     pub(super) fn last_outage(&self) -> Option<Timestamp> {
         let current = self.outage().map(|_| self.context.clock.now());
         current.or_else(|| *lock(&self.last_outage))
     }
 
-    /// The absence of the server, for a drainer that waits without asking whenever kube-apiserver runs.
+    /// The current outage, for a drainer that waits without sending evictions, as Karpenter does for a surged pod. No review
+    /// starts the timer then, so the duration counts only the time since kube-apiserver has been up.
     pub(super) fn outage_without_reviews(&self) -> Option<Outage> {
         let mut outage = self.absence()?;
         let uptime = self.context.stores.host_uptime().try_into();
@@ -145,7 +148,8 @@ impl Server {
         })
     }
 
-    /// The outage of the server, or else the time in which the request of this waiting pod could not be written.
+    /// The current outage of the server. Without one, failing writes of this pod's request count as an outage for this pod alone.
+    /// Also notes that an eviction is waiting, so that the next probe calls the server.
     pub(super) fn outage_for(&self, pod: &Pod, needs_no_write: bool) -> Option<Outage> {
         self.is_awaited.store(true, Ordering::Relaxed);
         self.outage().or_else(|| {
@@ -164,7 +168,7 @@ impl Server {
         })
     }
 
-    /// Takes note of how the write of a pod's request has ended, or that it needs none.
+    /// Records the result of writing a pod's request. `Ok` also stands for a request that needed no write.
     pub(super) fn record_write(&self, uid: &str, result: Result<(), &Error>) {
         match result {
             Err(error) if error.is_conflict() => {}
@@ -183,7 +187,8 @@ impl Server {
         }
     }
 
-    /// Where the server's pods are. Only the namespace of the controller's service account is closed to tenants.
+    /// The namespace in which to look for the server's pods: that of the controller's service account. In any other namespace, a
+    /// tenant could create pods that look like the server's.
     fn namespace(&self) -> Option<&str> {
         let account = self.own_user.get()?.strip_prefix("system:serviceaccount:")?;
         Some(account.split_once(':')?.0)
@@ -214,7 +219,8 @@ impl Server {
         }
     }
 
-    /// Calls the server if its state is of interest.
+    /// Checks whether the server responds. Skips the call unless an eviction is waiting, a watch is failing, or the last probe
+    /// failed.
     pub(super) async fn probe(&self) {
         if self.own_user.get().is_none() {
             Box::pin(self.ask_own_user()).await;
@@ -236,7 +242,8 @@ impl Server {
         let listed = Box::pin(call(maintenances.list_metadata(&ListParams::default().limit(1)))).await;
         let error = listed.err().filter(|error| !is_throttled(error));
         let mut away = lock(&self.away);
-        // If the watch has failed for longer, as in a relist, the probes have found the server meanwhile.
+        // Date a new outage back to the watch's failure, but by one probe interval at most. If the watch has been failing for
+        // longer, as in a relist, earlier probes have reached the server meanwhile.
         let since = away
             .as_ref()
             .map(|(since, _)| *since)
@@ -246,7 +253,7 @@ impl Server {
             error.map(|error| (since.unwrap_or(began), error.to_string())),
         );
         if was_away.is_some() && away.is_none() {
-            // The writes that failed meanwhile say nothing about their pods.
+            // The server is back. The writes that failed during the outage do not show a problem with their pods.
             self.failures.clear_all();
             self.throttled.clear_all();
             *lock(&self.first_review) = None;

@@ -22,8 +22,9 @@ use crate::runtime::store_index::Term;
 
 pub(super) type ReplicaSets = Store<Slim<ReplicaSet>>;
 
-/// Whether the caller may be one that counts evictions. The descheduler counts one that is in progress too. VPA's updater is known
-/// by the name of its service account, since it also evicts from a node that is merely cordoned.
+/// Whether this eviction is limited to one pod of the workload at a time, since its caller may count only successful evictions.
+/// The descheduler is exempt, because it also counts evictions in progress. VPA's updater is recognized by the name of its
+/// service account, since it also evicts from a node that is merely cordoned.
 pub(super) fn is_paced(review: &Review, pod: &Pod, is_drained: bool) -> bool {
     let is_vpa = review.user.ends_with("vpa-updater") || review.user.ends_with("autoscaler-updater");
     pod.spec.node_name.is_some() && !review.is_by_descheduler && (!is_drained || is_vpa)
@@ -58,7 +59,7 @@ pub(super) async fn in_progress(
         .iter()
         .flatten()
         .filter_map(|set| set.metadata.uid.as_deref());
-    // The index lacks a ReplicaSet that was only fetched.
+    // Add the pod's own ReplicaSet: the index lacks a ReplicaSet that was fetched directly and not delivered by the watch.
     let own = controller_of(&pod.metadata);
     let owners = owners
         .chain(own.iter().map(|own| own.uid.as_str()))
@@ -72,7 +73,8 @@ pub(super) async fn in_progress(
     if let Some(name) = cached.find_map(|request| bridged_pod(&request)) {
         return Ok(Some(name));
     }
-    // The caller asked for the last pod milliseconds ago, perhaps through another replica, so the cache may lack its request.
+    // The caller may have tried to evict a sibling milliseconds ago, perhaps through another replica. The cache may lack that
+    // request, so list the requests from the server.
     let mut shared = context.labels.of_pod(pod.labels());
     shared.retain(|key, value| {
         siblings

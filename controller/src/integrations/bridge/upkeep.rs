@@ -1,5 +1,8 @@
-//! A request lasts as long as its drain. The leader withdraws the bridge when a drain is called off, or has stopped in the way of another.
-//! It asks in Karpenter's place for a pod that a surge has marked: Karpenter may not, and the request would expire or miss a spot notice.
+//! The leader's upkeep of the bridge's EvictionRequests, so that a request lasts as long as its drain.
+//!
+//! The leader withdraws the bridge from a request when the drain is called off, or when the drainer has stopped and the request
+//! blocks another pod's eviction. It also repeats Karpenter's eviction attempt for a pod that a surge has annotated
+//! `do-not-disrupt`. Karpenter does not retry such a pod, so the request would expire or miss a spot notice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +31,12 @@ use crate::runtime::work_queue::Outcome;
 
 /// How many requests are checked at a time.
 const WORKERS: usize = 8;
-/// How often a request is checked whose state depends on more than itself and its node.
+/// How often to recheck a request whose state can change without a change of the request or its node.
 const RECHECK: Duration = Duration::from_secs(5);
 
 pub(super) struct Upkeep {
     pub(super) context: Arc<Context>,
-    /// `None` while it is off. It may have been on before.
+    /// `None` while the bridge is off. Requests from a time when it was on still need upkeep.
     pub(super) bridge: Option<Arc<Bridge>>,
 }
 
@@ -106,13 +109,13 @@ impl Upkeep {
             return done;
         }
         let again = Ok(Outcome::Wait(now.checked_add(RECHECK).ok()));
-        // Nothing announces that a caller has stopped.
+        // No watch event shows that a caller has stopped, so a request that waits for its caller is polled.
         let is_idle = idle_since(stores, &request, &pod).is_some();
         let Some(drainer) = self.drainer(&asked) else {
             return if is_idle { again } else { done };
         };
         if is_called_off(stores, &request, &pod, &node, drainer) {
-            // The cache may only lack the cordon.
+            // Confirm with kube-apiserver, since the cache may just not show the cordon yet.
             let name = node.metadata.name.as_deref().unwrap_or_default();
             let current = read_node(&clients.host, name).await?;
             if !current.is_some_and(|node| is_called_off(stores, &request, &pod, &node, drainer)) {
@@ -132,12 +135,12 @@ impl Upkeep {
                 again
             }
             Some(current) if current.name == drainer && !is_idle => done,
-            // A surge that Cluster Autoscaler has left behind may yet fail.
+            // Keep polling: a surge that continues after Cluster Autoscaler has given up on the node may still fail.
             _ => again,
         }
     }
 
-    /// The drainer for whose drain the request was made. Release 0.3 did not store it.
+    /// The name of the drainer for whose drain the request was made. Release 0.3 did not store the name.
     fn drainer<'a>(&self, asked: &'a Asked) -> Option<&'a str> {
         let is_only_for_drains = self
             .bridge
@@ -147,8 +150,9 @@ impl Upkeep {
         asked.terms.drainer.as_deref().or(of_earlier_release)
     }
 
-    /// While cancellation is forbidden, as during the Job of a hook, the bridge cannot leave. Its annotation has to stay until it
-    /// can: without it the request would never end, and the pod would be evicted even after a failure.
+    /// Clears the bridge's deadlines on a request whose cancellation is forbidden, as during a hook's Job. The bridge cannot
+    /// withdraw from such a request, and its annotation has to stay until it can. Without the annotation the request would never
+    /// expire, and the pod would be evicted even after an interceptor's failure.
     async fn end_times(
         &self,
         request: &EvictionRequest,
@@ -206,7 +210,7 @@ impl Upkeep {
             grace_period_seconds: asked.grace_period_seconds,
             ..Review::default()
         };
-        // Only the writes matter, and they are repeated with the next check.
+        // The answer is ignored. Only the review's writes matter, and the next check repeats them.
         drop(Box::pin(bridge.answer(&review, Instant::now())).await);
     }
 }

@@ -1,4 +1,4 @@
-//! What the interceptors of a pod say to its eviction, whatever happens to its node. Pure functions.
+//! Whether an eviction has to wait for the pod's interceptors, regardless of the drain of its node. Pure functions.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR};
@@ -18,18 +18,18 @@ pub(super) const IN_PROGRESS: &str = "Eviction triggered evacuation";
 /// Ends each rejection. Some programs repeat an eviction only if its error names a disruption budget.
 pub(super) const RETRY: &str = "retry as for a disruption budget";
 
-/// Why an eviction goes on without a request.
+/// Why the bridge admits an eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pass {
     /// The controller itself evicts.
     Own,
-    /// The host finds no such pod, or one with another UID.
+    /// The pod does not exist, or has another UID than the eviction names.
     Absent,
     /// The pod is being deleted, has ended, or cannot be requested: it is static, or belongs to a group of pods.
     NotApplicable,
     /// No interceptor acts before the pod is evicted.
     NoInterceptors,
-    /// Its only interceptors would surge it, and for this reason cannot.
+    /// The pod's only interceptors would surge it, but cannot for this reason.
     NotSurged(End),
     /// All interceptors are done.
     Done,
@@ -37,9 +37,9 @@ pub(super) enum Pass {
     NotDraining,
     /// The drainer has no time left for interceptors.
     Deadline,
-    /// The drainer would not ask again.
+    /// The drainer would not retry a rejected eviction.
     Unprotected,
-    /// drydock-apiserver is away, and may need the pod in order to return.
+    /// drydock-apiserver is unavailable, and may need this pod to move before it can start again.
     NeededByServer,
 }
 
@@ -67,22 +67,22 @@ pub(super) enum Verdict {
     Pass(Pass),
     /// These interceptors.
     Wait(Wait),
-    /// The pod cannot be requested, for the reason in this clause.
+    /// No EvictionRequest can be made for the pod. Holds the reason, as a clause.
     Reject(String),
 }
 
 /// Interceptors that are not done yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Wait {
-    /// Their names, in order; empty while it is unknown which they are.
+    /// The interceptors' names, in order; empty while they are not known.
     pub(super) pending: Vec<String>,
-    /// Why the active one makes no progress, as a phrase.
+    /// Why the active interceptor makes no progress, as a phrase.
     pub(super) obstacle: Option<&'static str>,
-    /// Why the pod is not ready to go after all, although none has work to do.
+    /// The last check that blocks the eviction although no interceptor is pending.
     pub(super) stay: Option<Cause>,
 }
 
-/// Whether the eviction of a pod is no matter of requests, whatever its interceptors are.
+/// Why the eviction passes regardless of the pod's interceptors, if it does.
 pub(super) fn passes_anyway(pod: &Pod, precondition: Option<&str>) -> Option<Pass> {
     if precondition.is_some_and(|uid| uid != pod.uid()) {
         return Some(Pass::Absent);
@@ -90,8 +90,8 @@ pub(super) fn passes_anyway(pod: &Pod, precondition: Option<&str>) -> Option<Pas
     (pod.is_terminating() || pod.is_terminal() || pod.is_mirror()).then_some(Pass::NotApplicable)
 }
 
-/// The interceptors that the pod's request has ordered; `None` if there is no request that is still processed, or none are
-/// ordered yet.
+/// The verdict according to the interceptors in the request's status. `None` if the request was canceled, or does not list its
+/// interceptors yet.
 pub(super) fn by_request(request: &EvictionRequest) -> Option<Verdict> {
     let status = request.status.as_ref()?;
     if request.is_evicted() {
@@ -122,7 +122,7 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<Verdict> {
     }))
 }
 
-/// The verdict for a pod whose request has not ordered its interceptors. `skip` says why one of them would complete at once.
+/// The verdict for a pod that has no request with a list of interceptors. `skip` says why an interceptor would complete at once.
 pub(super) fn by_declaration(declared: Declared, skip: impl Fn(&str) -> Option<End>) -> Verdict {
     let pending = match declared {
         Declared::Known(mut names) => {
@@ -147,7 +147,7 @@ pub(super) fn by_declaration(declared: Declared, skip: impl Fn(&str) -> Option<E
     })
 }
 
-/// A pod that its interceptors let go may still fail a last check.
+/// Turns a pass into a wait if one of the last checks blocks the pod.
 pub(super) fn by_last_checks(verdict: Verdict, facts: &Facts) -> Verdict {
     match (verdict, last_checks::decide(WayOut::Bridge, facts)) {
         (Verdict::Pass(_), Err(stay)) => Verdict::Wait(Wait {
@@ -193,7 +193,7 @@ impl Wait {
         Answer::Later { message }
     }
 
-    /// What the pod waits for now. A drainer prints that at every attempt, after the pod's name, so it is short.
+    /// What the pod waits for now. The text is short, since a drainer prints it after the pod's name at every attempt.
     pub(super) fn clause(&self) -> String {
         match (self.pending.first(), &self.stay) {
             (Some(name), _) => {
