@@ -1,7 +1,7 @@
 //! What the webhooks on pods share: reading an `AdmissionReview` within limits, and writing the response.
 //!
-//! Anybody who reaches the port can post a review. So a webhook may use one to choose its response, but never as the
-//! evidence for a write.
+//! Anybody who can reach the port can post a review. So a webhook may base its response on a review's content, but must never
+//! take that content as the evidence for a write.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::runtime::listener::Peer;
 const API_VERSION: &str = "admission.k8s.io/v1";
 /// A little less than the two seconds that kube-apiserver waits.
 const DEADLINE: Duration = Duration::from_millis(1800);
-/// A review contains a whole pod. Larger ones fail, and are then admitted by the failure policy.
+/// A review contains a whole pod. A larger review fails, and the webhook's failure policy then admits the operation.
 const MAX_BODY_BYTES: usize = 1024 * 1024;
 /// How many bodies are received at a time.
 const MAX_BODIES: usize = 32;
@@ -81,14 +81,15 @@ pub(super) enum InvalidReview {
     Json(#[from] serde_json::Error),
     #[error("the AdmissionReview has apiVersion {0:.64} and not {API_VERSION}")]
     Version(String),
-    /// The webhook is registered for more than it serves.
+    /// The webhook's configuration matches operations or resources that the webhook does not serve.
     #[error("the AdmissionReview is about {found:.128} and not about {expected}")]
     Subject { found: String, expected: String },
     #[error("the AdmissionReview has no pod")]
     NoPod,
 }
 
-/// Reads a review of this operation on pods, or on their subresource unless that is empty.
+/// Parses a review, and checks that it is for this operation and subresource of pods. An empty `subresource` means the pod
+/// itself.
 pub(super) fn read<T: Default + DeserializeOwned>(
     body: &[u8],
     operation: &str,
@@ -151,7 +152,8 @@ impl Endpoint {
         }
     }
 
-    /// Responds with the `AdmissionResponse` that `answer` returns. Any other status than 200 lets the operation go on.
+    /// Responds with the `AdmissionResponse` that `answer` returns. With any status other than 200, the failure policy admits the
+    /// operation.
     pub(super) async fn respond<B, A>(
         &self,
         request: Request<B>,

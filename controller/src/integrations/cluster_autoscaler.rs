@@ -1,7 +1,7 @@
-//! Keeps Cluster Autoscaler from adding nodes while it removes one: each pod that waits there gets the
+//! Keeps Cluster Autoscaler from adding nodes while it removes a node: each pod there that waits for its eviction gets the
 //! [longest scale-up delay](scale_up_delay).
 //!
-//! Not only surged pods get it, since any pod of the node may be the one for which the autoscaler finds no room.
+//! Pods without a surge get the delay too, since the autoscaler may fail to find capacity for any pod of the node.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::runtime::work_queue::Outcome;
 
 const WORKERS: usize = 4;
 
-/// It has no flags: it acts only on nodes that the autoscaler has tainted.
+/// This integration has no flags: it acts only on nodes that the autoscaler has tainted.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {}

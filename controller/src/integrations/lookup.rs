@@ -16,12 +16,12 @@ use crate::controllers::evictionrequest::interceptors::{NoOrder, Orders};
 use crate::registry::Registry;
 use crate::runtime::api::Error;
 
-/// What is known about the interceptors of a pod without a request that has ordered them.
+/// What is known about a pod's interceptors before a request lists them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Declared {
-    /// Their names in order, those of the controller among them.
+    /// The names of the interceptors in order, including the built-in ones.
     Known(Vec<String>),
-    /// There are too many.
+    /// The pod has too many interceptors.
     TooMany(TooManyInterceptors),
     /// A rule or an annotation cannot be read, or a cache is behind. That must not let a pod be evicted sooner.
     Unknown,
@@ -29,7 +29,7 @@ pub enum Declared {
     Grouped,
 }
 
-/// Asks the sources that the evictionrequest controller asks.
+/// Finds a pod's interceptors, from the same sources as the EvictionRequest controller.
 #[derive(Debug, Default)]
 pub struct Lookup {
     rules: Arc<Rules>,
@@ -49,7 +49,8 @@ impl Lookup {
         }
     }
 
-    /// Whether the pod cannot be requested without its group. While that is unknown, its request waits.
+    /// Whether the pod can be evicted only together with its pod group. False while that is unknown, in which case the pod's
+    /// request waits.
     #[must_use]
     pub fn is_grouped(&self, pod: &Pod) -> bool {
         matches!(self.groups.disruption(pod), Disruption::Together)

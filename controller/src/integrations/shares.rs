@@ -1,6 +1,8 @@
-//! Places that are shared between client addresses: an address gets another one as long as it has fewer than are free. So a
-//! single address never has more than half of all, two never more than three quarters, and each further one at most half of what
-//! is left. As many addresses as the number of places has binary digits can take all.
+//! A semaphore that shares its permits fairly between client addresses. An address gets another permit as long as it holds fewer
+//! than are free.
+//!
+//! So one address never holds more than half of all permits, two never more than three quarters, and each further address at most
+//! half of what is left. Taking all of `n` permits needs about `log2(n)` addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::runtime::sync::lock;
 
-/// The places.
+/// A pool of permits.
 #[derive(Debug)]
 pub(super) struct Shares {
     most: usize,
@@ -18,14 +20,14 @@ pub(super) struct Shares {
     freed: Notify,
 }
 
-/// Who has places. An address that has none is not listed, so the map is as bounded as the places are.
+/// The permits in use. An address without permits is not listed, so the map never has more entries than there are permits.
 #[derive(Debug, Default)]
 struct Taken {
     by_address: HashMap<IpAddr, usize>,
     total: usize,
 }
 
-/// A place, until it is dropped.
+/// A permit, which is returned when it is dropped.
 #[derive(Debug)]
 pub(super) struct Share<'a> {
     shares: &'a Shares,
@@ -33,7 +35,7 @@ pub(super) struct Share<'a> {
 }
 
 impl Shares {
-    /// So many places.
+    /// Creates a pool of `most` permits.
     #[must_use]
     pub(super) fn new(most: usize) -> Self {
         Self {
@@ -43,7 +45,7 @@ impl Shares {
         }
     }
 
-    /// A place for a client of this address; waits until there is one. Cancel safe.
+    /// Waits for a permit for a client of this address. Cancel safe.
     pub(super) async fn take(&self, address: IpAddr) -> Share<'_> {
         loop {
             let freed = self.freed.notified();

@@ -1,6 +1,7 @@
 //! Balanced scale-down: keeps deletion costs on the pods of workloads that opt in, so that a scale-down keeps their topology spread.
 //!
-//! The costs are in place beforehand, so they work for whoever scales. `plan` decides them, and `reconciler` writes them.
+//! The costs are set before any scale-down, so they work whoever scales the workload. `plan` decides them, and `reconciler`
+//! writes them.
 
 mod metrics;
 mod plan;

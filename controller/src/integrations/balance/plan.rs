@@ -6,17 +6,18 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-/// The cost of the number 0. Every number's cost is above 0, the cost of a pod that has none yet.
+/// The cost of the pod with the number 0. Every numbered pod costs more than 0, which is the cost of a pod without the
+/// annotation.
 pub(super) const FIRST_COST: i32 = 1_000_000;
 
-/// When a scale-down should take a pod.
+/// When a scale-down should delete a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rank {
-    /// First: it is about to be evicted anyway.
+    /// First, since the pod is about to be evicted anyway.
     First,
-    /// By its number.
+    /// In the order given by the pod's number.
     Numbered,
-    /// Last: its deletion would cut an interceptor short.
+    /// Last, since deleting the pod would cut an interceptor short.
     Last,
 }
 
@@ -24,9 +25,9 @@ pub(super) enum Rank {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Member<'a> {
     pub(super) rank: Rank,
-    /// The cost that Drydock has given it.
+    /// The deletion cost that Drydock has given the pod.
     pub(super) cost: Option<i32>,
-    /// Its topology domain, if it is a ready replica. A ReplicaSet deletes unready pods first, whatever they cost.
+    /// The pod's topology domain, if it is a ready replica. A ReplicaSet deletes unready pods first, whatever they cost.
     pub(super) domain: Option<&'a str>,
     pub(super) node: &'a str,
 }
@@ -66,7 +67,7 @@ pub(super) fn plan(members: &[Member<'_>], is_shrinking: bool) -> Vec<(usize, i3
     }
     if !is_shrinking {
         let mut numbered: Vec<_> = domains.into_values().flat_map(Domain::renumber).collect();
-        // A scale-down before the last write then still leaves each domain its share.
+        // Write the highest costs first, so that a scale-down between two writes still leaves each domain its share of pods.
         numbered.sort_by_key(|(_, cost)| Reverse(*cost));
         requested.extend(numbered);
     }
@@ -75,7 +76,7 @@ pub(super) fn plan(members: &[Member<'_>], is_shrinking: bool) -> Vec<(usize, i3
 
 #[derive(Debug, Default)]
 struct Domain<'a> {
-    /// How many of the first numbers stand for pods of [`Rank::Last`], which outlast all others of the domain.
+    /// How many of the lowest numbers are set aside for pods of [`Rank::Last`], which outlast all other pods of the domain.
     reserved: i32,
     numbered: Vec<(usize, Member<'a>)>,
 }
@@ -95,7 +96,7 @@ impl Domain<'_> {
                 moving.push((index, member));
             }
         }
-        // The highest number fills the first gap. New pods follow, alternating between nodes.
+        // The pod with the highest number fills the first gap. New pods follow, alternating between nodes.
         let order = moving.into_iter().map(|(index, member)| {
             let on_node = per_node.entry(member.node).or_default();
             *on_node += 1;

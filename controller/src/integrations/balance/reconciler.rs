@@ -28,7 +28,7 @@ const PATCHES_PER_SECOND: f64 = 20.0;
 const PATCH_BURST: f64 = 100.0;
 /// The time in which the rate limit allows one more patch.
 const PATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// After this many patches the other workloads get a turn. The patches themselves queue this one again.
+/// After this many patches, other workloads get a turn. The watch events of the patches queue this workload again.
 const BATCH: usize = 50;
 /// After this many failures a workload backs off, so that one whose patches are all denied does not use up the rate limit.
 const MAX_FAILURES: usize = 3;
@@ -46,7 +46,8 @@ pub(super) struct Reconciler {
     /// `None` when the feature is off.
     pub(super) workloads: Option<Workloads>,
     rate: TokenBucket,
-    /// The resource versions that the last patches of a ReplicaSet have replaced. A plan from those would assign numbers twice.
+    /// By ReplicaSet, the pods' resource versions that the last patches have replaced. A plan from those stale pods would assign
+    /// numbers twice.
     replaced: Mutex<HashMap<Key, HashSet<Option<String>>>>,
 }
 
@@ -143,7 +144,7 @@ impl Reconciler {
         let is_surged = |pod: &Pod| surge::is_marked(&pod.metadata);
         let running = pods.iter().filter(|pod| !pod.is_terminal());
         let is_shrinking = running.clone().filter(|pod| !is_surged(pod)).count() > facts.replicas;
-        // A cost that the ReplicaSet interceptor has lowered is its to restore.
+        // Skip a pod whose cost the ReplicaSet interceptor has lowered. That interceptor restores the cost itself.
         let pods: Vec<_> = running
             .filter(|pod| !deletion_cost::is_lowered(&pod.metadata))
             .map(|pod| {
@@ -186,13 +187,14 @@ impl Reconciler {
             let version = &pod.metadata.resource_version;
             let result = match api::merge_patch(&pods, pod.name(), &patch).await {
                 Ok(patched) => {
-                    // A mutating webhook may have undone the patch, and then no new version comes.
+                    // A mutating webhook may have undone the patch. The cache then never gets a new version, so do not wait for
+                    // one.
                     if patched.metadata.resource_version != *version {
                         replaced.insert(version.clone());
                     }
                     "success"
                 }
-                // The change of the pod queues it again.
+                // The pod has changed, and its watch event queues the work again.
                 Err(error) if error.is_conflict() || error.is_not_found() => "conflict",
                 Err(error) => {
                     let (namespace, name, cause) = (pod.namespace(), pod.name(), error.cause());

@@ -35,7 +35,7 @@ impl Register for Flags {
     }
 }
 
-/// When the feature is off, only pods that still have a cost from it are queued.
+/// Registers the event handlers. When the feature is off, they queue only pods that still have a cost which the feature has set.
 pub(super) fn add_handlers(registry: &mut Registry, is_on: bool) -> (Arc<Reconciler>, Arc<WorkQueue<Key>>) {
     let context = Arc::clone(&registry.context);
     context.metrics.of::<BalanceMetrics>();

@@ -17,17 +17,17 @@ use crate::runtime::informer::Store;
 pub(super) struct Workloads {
     deployments: Store<Slim<Deployment>>,
     sets: Store<Slim<ReplicaSet>>,
-    /// By their controller.
+    /// The ReplicaSets, indexed by their controller.
     pub(super) owned_sets: Index<Slim<ReplicaSet>>,
-    /// By [`set_of`].
+    /// The pods, indexed by their ReplicaSet ([`set_of`]).
     pub(super) pods: Index<Pod>,
 }
 
-/// A ReplicaSet, with the choice of its workload.
+/// A ReplicaSet, and whether its workload has opted in.
 #[derive(Debug)]
 pub(super) struct Set {
     pub(super) object: Arc<Slim<ReplicaSet>>,
-    /// Its Deployment, or else itself.
+    /// The ReplicaSet's Deployment, or the ReplicaSet itself if it has none.
     pub(super) workload: ObjectReference,
     pub(super) has_opted_in: Result<bool, InvalidAnnotation>,
 }
@@ -50,7 +50,8 @@ impl Workloads {
     /// `None` while the ReplicaSet or its Deployment is not known.
     pub(super) fn get(&self, key: &Key) -> Option<Set> {
         let object = self.sets.get(&key.namespace, &key.name)?;
-        // A Deployment copies its annotations to its current ReplicaSet, and never removes the copies.
+        // Read the Deployment's own annotation. A Deployment copies its annotations to its current ReplicaSet, but never removes
+        // the copies.
         let (workload, has_opted_in) = match Key::of_controller(&*object) {
             Some(owner) if owner.kind == "Deployment" => {
                 let owner = self.deployments.get(&owner.namespace, &owner.name)?;

@@ -17,11 +17,11 @@ pub(super) enum Fate {
     Keep,
     /// The gate is removed, and the pod starts.
     Release,
-    /// The drain taint keeps its DaemonSet from recreating it. A gated pod would hold up rolling updates.
+    /// The pod is deleted, since a gated pod would block rolling updates. The drain taint keeps the DaemonSet from recreating it.
     Delete,
 }
 
-/// Whether a new pod gets the gate. `rescued` says of a node whether a pod of Drydock needs its DaemonSets.
+/// Whether a new pod gets the gate. `rescued` tells whether one of Drydock's own pods needs the DaemonSets of a node.
 pub(super) fn needs_gate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> bool {
     // kube-apiserver rejects a pod that has both a node and a gate.
     pod.spec.node_name.is_none()
@@ -30,7 +30,8 @@ pub(super) fn needs_gate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> b
             .is_some_and(|node| drain_reason_on(stores, &node, pod).is_some())
 }
 
-/// The fate of a gated pod. It is released by the state of its node alone, so also while drydock-apiserver is down.
+/// Decides whether a gated pod is kept, released or deleted. The node's state alone can release the pod, so that works even while
+/// drydock-apiserver is down.
 pub(super) fn fate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> Fate {
     let Some(node) = drained_node(stores, pod, rescued) else {
         return Fate::Release;
@@ -38,7 +39,7 @@ pub(super) fn fate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -
     if node_state::is_tainted(&node) && !pod.is_tolerant_daemon_set_pod() {
         return Fate::Delete;
     }
-    // A node whose maintenance is unknown or has vanished stays as it is.
+    // Keep the gate if one of the node's maintenances is missing from the cache, or has vanished.
     let is_known = node_state::record(&node).is_some_and(|record| {
         let mut drains = record.maintenances.iter().filter(|one| one.stage == Stage::Drain);
         record.vanished.is_empty() && drains.all(|one| stores.maintenances.get("", &one.name).is_some())

@@ -1,8 +1,8 @@
-//! The DaemonSet gate: a scheduling gate keeps a new DaemonSet pod off a node whose drain has reached it. Unlike the drain
-//! taint, it holds pods that tolerate everything, and lets the DaemonSets of later steps recreate their pods.
+//! The DaemonSet gate: a scheduling gate keeps a new DaemonSet pod off a node whose drain plan has reached that pod. Unlike the
+//! drain taint, the gate also blocks pods that tolerate everything, and lets the DaemonSets of later steps recreate their pods.
 //!
-//! [`webhook`] adds the gate, [`release`] removes it, and the rules of both are in [`decide`]. The planner of maintenances
-//! delays the taint for it, and falls back on the taint if pods come back without the gate.
+//! [`webhook`] adds the gate, [`release`] removes it, and the rules of both are in [`decide`]. With the gate on, the
+//! NodeMaintenance controller delays the taint, and falls back on the taint if pods come back without the gate.
 
 mod decide;
 mod metrics;

@@ -98,7 +98,7 @@ fn register_warnings(registry: &mut Registry) {
     });
 }
 
-/// Reports an invalid annotation at the DaemonSet, so once for all its pods.
+/// Reports a pod's invalid annotation in an Event on its DaemonSet, so that all pods of the DaemonSet share one Event.
 fn warn(context: &Context, (namespace, name): &ObjectKey) {
     if let Some(pod) = context.stores.pods.get(namespace, name)
         && let Some(value) = invalid_annotation(&pod.metadata)

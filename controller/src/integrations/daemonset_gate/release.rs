@@ -1,5 +1,5 @@
-//! Removes gates, and deletes gated pods. Every replica runs this, without the Lease and with the host's API alone: a gated
-//! pod may be the network or the storage of drydock-apiserver.
+//! Removes gates, and deletes gated pods. Every replica does this, leader or not, and needs only kube-apiserver for it: a gated
+//! pod may provide the network or the storage that drydock-apiserver depends on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl Releaser {
                 )
             }
             Fate::Delete => {
-                // The version keeps this from deleting a pod whose gate was just removed.
+                // The resource version prevents deleting a pod whose gate was just removed.
                 let preconditions = Preconditions {
                     uid: pod.metadata.uid.clone(),
                     resource_version: pod.metadata.resource_version.clone(),

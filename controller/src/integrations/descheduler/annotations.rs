@@ -1,9 +1,12 @@
-//! Keeps the annotations by which the descheduler of Kubernetes knows evictions that take time.
+//! Maintains the pod annotations that tell the Kubernetes descheduler which evictions are in progress.
 //!
-//! With its feature gate `EvictionsInBackground`, a pod with [`REQUEST_EVICT_ONLY`] whose eviction answers 429 with the words of
-//! the [bridge](crate::integrations::bridge) counts as requested, and one that also has [`EVICTION_IN_PROGRESS`] is not asked about again, counts
-//! against the limits, and is found again after a restart. Both are on a pod while its request lives, if the request takes time:
-//! interceptors act, or something blocks it. What others have put on a pod stays as it is.
+//! With its feature gate `EvictionsInBackground`, the descheduler counts a pod with [`REQUEST_EVICT_ONLY`] as requested when the
+//! eviction gets a 429 with the message of the [bridge](crate::integrations::bridge). If the pod also has
+//! [`EVICTION_IN_PROGRESS`], the descheduler does not evict it again, counts it against its limits, and finds it again after a
+//! restart.
+//!
+//! A pod has both annotations while its request is unfinished, if the request has interceptors to wait for or is blocked.
+//! Annotations that others have set are left unchanged.
 
 use std::sync::Arc;
 
@@ -22,9 +25,9 @@ use crate::runtime::api::{self, Error};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 
-/// The value of the annotations that this program writes. The descheduler reads only whether they are there.
+/// The value of the annotations that Drydock writes. The descheduler checks only whether the annotations exist.
 const VALUE: &str = "drydock";
-/// The name under which the annotations are owned.
+/// The field manager that owns the annotations.
 const FIELD_MANAGER: &str = "drydock-descheduling";
 
 /// Which pods are annotated.
@@ -69,7 +72,8 @@ impl Controller {
         match self.annotate(&key).await {
             Ok(()) => Outcome::Wait(None),
             Err(error) if error.is_not_found() => Outcome::Wait(None),
-            // The right goes with the bridge.
+            // The permission to patch pods is installed with the bridge, and may have been removed with it. Retrying would not
+            // help.
             Err(error) if self.annotated == Annotated::None && error.is_forbidden() => {
                 tracing::warn!(
                     namespace = key.0, name = key.1, %error,
@@ -110,7 +114,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Whether interceptors other than those of the controller act before the pod is evicted.
+    /// Whether the pod has, or may have, an interceptor that does more than evict it.
     async fn is_intercepted(&self, pod: &Pod) -> Result<bool, Error> {
         if pod.is_terminal() || pod.is_mirror() {
             return Ok(false);
@@ -124,7 +128,7 @@ impl Controller {
     }
 }
 
-/// What the request of a pod calls for.
+/// The annotations that the pod should have, given its request.
 fn wanted(pod: &Pod, request: Option<&EvictionRequest>) -> Marks {
     let takes_time = request.is_some_and(|request| {
         let status = request.status.as_ref();
@@ -142,7 +146,7 @@ fn wanted(pod: &Pod, request: Option<&EvictionRequest>) -> Marks {
     }
 }
 
-/// The annotations that this program has put on the pod.
+/// The annotations that Drydock has put on the pod.
 fn ours(pod: &Pod) -> Marks {
     let is_ours = |key| pod.annotations().get(key).is_some_and(|value| value == VALUE);
     Marks {
@@ -160,7 +164,7 @@ fn without_foreign(pod: &Pod, wanted: Marks) -> Marks {
     }
 }
 
-/// The apply that puts these annotations on the pod, and takes off what this program has put there before.
+/// The server-side apply configuration that sets these annotations, and removes the others that Drydock has set before.
 fn configuration(pod: &Pod, wanted: Marks) -> Value {
     let annotations: Map<String, Value> = [
         (REQUEST_EVICT_ONLY, wanted.evict_only),
@@ -173,7 +177,7 @@ fn configuration(pod: &Pod, wanted: Marks) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
-        // With the UID, another pod of this name is left alone.
+        // The UID keeps the apply from changing a newer pod of the same name.
         "metadata": { "name": pod.name(), "uid": pod.uid(), "annotations": annotations },
     })
 }

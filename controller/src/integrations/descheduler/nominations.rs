@@ -5,8 +5,8 @@
 //! program ──pods──▶ authenticate, may evict? ──▶ plan (pure) ──▶ requests ──▶ outcome of each pod
 //! ```
 //!
-//! The state is in the requests alone: what is in flight is counted from them, so that it survives restarts. Only the leader
-//! answers, one call at a time.
+//! Evictions in flight are counted from the stored requests, so the limits survive a restart. Only the leader answers, one call
+//! at a time.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -35,7 +35,7 @@ use crate::runtime::access::{Access, Refusal};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
-/// Under which names pods are requested.
+/// The requester name, field manager and annotation with which nominated pods are requested.
 pub const PARTY: Party = Party {
     requester: NOMINATIONS_REQUESTER,
     manager: NOMINATIONS_MANAGER,
@@ -45,13 +45,13 @@ pub const PARTY: Party = Party {
 pub const PATH: &str = "/descheduling/nominations";
 /// The largest body, in bytes.
 const MAX_BODY_BYTES: usize = 256 * 1024;
-/// The most pods of one call.
+/// How many pods one call may nominate.
 const MAX_NOMINATIONS: usize = 100;
 /// The deadline of a call.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// How long a request that was written counts without being seen in the watch.
+/// How long a newly written request counts as in flight while the watch has not delivered it.
 const UNSEEN: Duration = Duration::from_mins(1);
-/// How long a request that was written counts against the limit of an hour.
+/// How long a written request counts against the hourly limit.
 const HOUR: Duration = Duration::from_hours(1);
 
 /// What the requester is configured with.
@@ -59,7 +59,7 @@ const HOUR: Duration = Duration::from_hours(1);
 pub struct Options {
     /// How many evictions may be in flight.
     pub limits: Limits,
-    /// How long a request lives. It is not renewed: what takes longer is given up.
+    /// How long a request lives. Requests are not renewed, so an eviction that takes longer is given up.
     pub lifetime: Duration,
 }
 
@@ -71,13 +71,13 @@ pub struct Requester {
     fence: Arc<LeaseFence>,
     lookup: Lookup,
     options: Options,
-    /// One call at a time: each counts what the one before has requested.
+    /// Serializes the calls, so that each call counts what the previous call has requested.
     turn: Semaphore,
     memory: Mutex<Memory>,
 }
 
-/// What this process has requested. The stored requests say the same, except for what the watch has not delivered yet, or what
-/// was deleted meanwhile.
+/// What this process has requested. It supplements the cached requests, which lack those that the watch has not delivered yet and
+/// those that were deleted meanwhile.
 #[derive(Debug, Default)]
 struct Memory {
     /// Requests that the watch may not have delivered yet, by the UID of their pod.
@@ -111,7 +111,7 @@ struct Answer<'a> {
 }
 
 impl Requester {
-    /// A requester. It acts while the fence is open.
+    /// Creates the requester. It accepts nominations only while `fence` shows that this replica is the leader.
     #[must_use]
     pub fn new(
         context: Arc<Context>,
@@ -191,7 +191,7 @@ impl Requester {
         };
         // The semaphore is never closed.
         let _turn = self.turn.acquire().await.map_err(|_| not_leading())?;
-        // What is in flight is counted from what is watched: a watch that fails may have missed some of it.
+        // Evictions in flight are counted from the caches, and a failing watch may have missed some.
         if !self.fence.is_open() || self.context.stores.not_ready(Duration::ZERO).is_some() {
             return Err(not_leading());
         }
@@ -433,7 +433,7 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(outcomes, [InProgress, Requested, NodeLimit, NotApplicable]);
-        // The watch has not delivered it yet, and it counts.
+        // The new request counts although the watch has not delivered it yet.
         let outcomes = requester
             .nominate(&user(), &nominations(&["b", "c"]))
             .await
@@ -467,7 +467,7 @@ mod tests {
         };
         let mut stores = empty_stores();
         stores.pods = Store::synced_with(pods(&["a", "b", "c"]));
-        // Those of the last hour count, although their pods are long gone.
+        // The requests of the last hour count, although their pods are long gone.
         let requests = ended("1970-01-01T01:46:41Z").chain(ended("1970-01-01T01:46:40Z"));
         stores.requests = Store::synced_with(requests.collect());
         let in_store = stores.clone();
@@ -475,7 +475,7 @@ mod tests {
         let mut outcomes = Vec::new();
         for name in ["a", "b", "c"] {
             outcomes.extend(requester.nominate(&user(), &nominations(&[name])).await.unwrap());
-            // It leaves at once, and so frees its places.
+            // The pod leaves at once, and so no longer counts as in flight.
             in_store.pods.delete("shop", name);
             lock(&requester.memory).unseen.clear();
         }

@@ -1,4 +1,5 @@
-//! Which nominated pods are asked to leave: limits that count what is in flight, and no pod back and forth. Pure functions.
+//! Decides which nominated pods are requested. Limits cap the evictions in flight, and a pause keeps a pod from being moved back
+//! and forth. Pure functions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -6,18 +7,19 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-/// How many evictions may be in flight at a time, and how long a pod is left alone. Whoever requested an eviction, it counts.
+/// How many evictions may be in flight at a time, and how long a pod is left alone. Evictions by every requester count as in
+/// flight.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// On one node.
     pub per_node: usize,
     /// In one namespace.
     pub per_namespace: usize,
-    /// In all.
+    /// In the whole cluster.
     pub total: usize,
     /// How many nominated pods are requested within an hour, however fast they leave.
     pub per_hour: usize,
-    /// How long a pod is left alone after it was created, and after a request for it ended without it.
+    /// How long a pod is left alone after its creation, and after a request for it was canceled.
     pub pause: Duration,
 }
 
@@ -33,16 +35,16 @@ pub struct Place {
 /// The evictions in flight, by the UID of their pod.
 pub type InFlight = HashMap<String, Place>;
 
-/// A pod that a program would like to leave.
+/// A pod that a program has nominated for eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     /// The UID.
     pub uid: String,
-    /// Where it is.
+    /// The pod's node and namespace.
     pub place: Place,
-    /// When it was created.
+    /// When the pod was created.
     pub created: Option<Timestamp>,
-    /// When a request for it ended, if it is still there after one.
+    /// When the pod's last request was canceled, if it was.
     pub request_ended: Option<Timestamp>,
 }
 
@@ -51,7 +53,7 @@ pub struct Candidate {
 pub enum Outcome {
     /// The pod is asked to leave.
     Requested,
-    /// It was asked before, and counts already.
+    /// The pod's eviction is already in flight.
     InProgress,
     /// Too many evictions are in flight on its node.
     NodeLimit,
@@ -61,11 +63,11 @@ pub enum Outcome {
     TotalLimit,
     /// Too many nominated pods were requested within the last hour.
     HourlyLimit,
-    /// It was created, or a request for it ended, a short time ago.
+    /// The pod was created, or its request was canceled, a short time ago.
     Pausing,
-    /// There is no such pod, or it leaves anyway.
+    /// The pod does not exist, is already leaving, or is a static, DaemonSet or grouped pod.
     NotApplicable,
-    /// The user may not evict it.
+    /// The user may not evict the pod.
     Forbidden,
     /// The request could not be written.
     Failed,
@@ -86,7 +88,7 @@ impl Outcome {
         Self::Failed,
     ];
 
-    /// Its name, as it is written.
+    /// The outcome's name in responses and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -104,8 +106,8 @@ impl Outcome {
     }
 }
 
-/// What becomes of each candidate, in their order. Those that are in flight take no place; the others take what is left, the
-/// first first. `recent` is how many nominated pods were requested within the last hour.
+/// The outcome of each candidate, in the given order. A candidate that is already in flight is not counted again. The others use
+/// up the limits, first come, first served. `recent` is how many nominated pods were requested within the last hour.
 #[must_use]
 pub fn plan(
     candidates: &[Candidate],
@@ -138,7 +140,7 @@ pub fn plan(
         .collect()
 }
 
-/// How many places are taken.
+/// How much of each limit is used.
 #[derive(Debug, Default)]
 struct Used {
     nodes: BTreeMap<String, usize>,
@@ -166,7 +168,7 @@ impl Used {
         self.within_the_hour += 1;
     }
 
-    /// The limit that another eviction at this place would exceed.
+    /// The limit that another eviction on this node and in this namespace would exceed.
     fn limit(&self, place: &Place, limits: &Limits) -> Option<Outcome> {
         let count = |map: &BTreeMap<String, usize>, key: &str| map.get(key).copied().unwrap_or_default();
         if self.total >= limits.total {

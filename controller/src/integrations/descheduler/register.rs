@@ -125,7 +125,7 @@ impl Register for Flags {
     }
 }
 
-/// Annotates pods for the descheduler, or takes off what an earlier process has put there.
+/// Starts the workers that annotate pods for the descheduler, or remove the annotations that an earlier process has set.
 fn register_annotations(registry: &mut Registry, annotated: Annotated) {
     let context = Arc::clone(&registry.context);
     let pods = context.stores.pods.clone();

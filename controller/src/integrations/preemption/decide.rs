@@ -1,4 +1,4 @@
-//! For which preemptor a victim is deleted, and how long that one waits. Pure functions.
+//! Decides for which preemptor the scheduler is deleting a victim, and how long that preemptor waits. Pure functions.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const RETRIES: i64 = 8;
 /// How long after a deadline the scheduler may still repeat its DELETE.
 const LAST_RETRY: SignedDuration = SignedDuration::from_mins(2);
 
-/// The outcome, in metrics, of a DELETE that no nominee accounts for.
+/// The outcome, in metrics, of a DELETE that no nominated pod explains.
 const NO_PREEMPTOR: &str = "no_preemptor";
 
 /// Why the annotation of a `PriorityClass` is ignored.
@@ -64,12 +64,14 @@ pub(super) struct Nominee {
     /// When this process saw the nomination appear; `None` if it was in the initial list.
     pub(super) appeared: Option<Timestamp>,
     pub(super) wait: Duration,
-    /// The deadline on the requests of its victims. A preemptor waits only once.
+    /// The deadline that the requests of this pod's victims record. It is reused for further victims, so that a preemptor waits
+    /// only once.
     pub(super) deadline: Option<Timestamp>,
 }
 
 impl Nominee {
-    /// It has passed for a pod that does not wait, or whose nomination has an unknown time.
+    /// When this pod stops waiting. The result is in the past if the pod does not wait, or if neither a recorded deadline nor the
+    /// time of its nomination is known.
     fn deadline(&self) -> Timestamp {
         if self.wait.is_zero() {
             return Timestamp::MIN;
@@ -79,7 +81,7 @@ impl Nominee {
             .unwrap_or(Timestamp::MIN)
     }
 
-    /// Rounded up, since requests store whole seconds.
+    /// The time of the nomination plus the wait. It is rounded up, since requests store whole seconds.
     fn end_of_wait(&self) -> Option<Timestamp> {
         let end = self.appeared?.checked_add(self.wait).ok()?;
         Timestamp::from_second(end.as_second() + i64::from(end.subsec_nanosecond() > 0)).ok()
@@ -126,7 +128,7 @@ pub(super) struct Deletion<'a> {
 pub(super) enum Verdict {
     /// The victim is deleted. The text is the outcome in metrics.
     Allow(&'static str),
-    /// The victim's request is to record this, and the scheduler to retry.
+    /// The preemption is recorded on the victim's request, and the scheduler is told to retry.
     Wait(Preemption),
     /// The preemptor is gone, so the victim stays.
     Spare,
@@ -135,7 +137,8 @@ pub(super) enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Decision {
     pub(super) verdict: Verdict,
-    /// Otherwise the nomination of the pod that sent this DELETE may be about to arrive, and change the verdict.
+    /// If false, the cache may be about to show the nomination of the pod that caused this DELETE, which could change the
+    /// verdict.
     pub(super) is_final: bool,
 }
 
@@ -148,7 +151,7 @@ impl Decision {
     }
 }
 
-/// The nominees of a DELETE, of which one may have caused it. The DELETE does not say which.
+/// The nominated pods that may have caused a DELETE. The DELETE itself does not name its preemptor.
 struct Candidates<'a> {
     deletion: &'a Deletion<'a>,
     /// The preemption that the victim's request records, unless it is long over.
@@ -160,12 +163,13 @@ impl Candidates<'_> {
         self.recorded.is_some_and(|recorded| recorded.uid == nominee.uid)
     }
 
-    /// The scheduler repeats its DELETE for this pod, or has just nominated it.
+    /// Whether the scheduler is repeating its DELETE for this nominee, or has just nominated it.
     fn is_likely(&self, nominee: &Nominee) -> bool {
         self.is_recorded(nominee) || nominee.appeared_since(self.deletion.arrived)
     }
 
-    /// The last of several victims is deleted only after the others, and a second preemptor may want the same victim.
+    /// Whether an older nomination may still explain the DELETE. The scheduler deletes the last of several victims only after the
+    /// others, and a second preemptor may want the same victim.
     fn is_possible(&self, nominee: &Nominee) -> bool {
         nominee.has_victims()
             || self
@@ -173,7 +177,7 @@ impl Candidates<'_> {
                 .is_some_and(|recorded| nominee.appeared_since(recorded.since))
     }
 
-    /// Of those that count, the one with the earliest deadline. The recorded one wins a tie.
+    /// The nominee with the earliest deadline among those that `counts` accepts. The recorded preemptor wins a tie.
     fn most_urgent(&self, counts: fn(&Self, &Nominee) -> bool) -> Option<&Nominee> {
         let counted = self.deletion.nominees.iter().filter(|one| counts(self, one));
         counted.min_by_key(|one| (one.deadline(), !self.is_recorded(one)))
@@ -207,7 +211,7 @@ pub(super) fn decide(deletion: &Deletion<'_>, now: Timestamp) -> Decision {
     } else if nominee.deadline() <= now {
         Verdict::Allow("deadline")
     } else if let Some(since) = candidates.awaited_since(nominee) {
-        // What looks like a repeated DELETE may be the first of a more urgent pod.
+        // What looks like a repeated DELETE may be the first DELETE for a more urgent preemptor.
         return Decision::provisional(Verdict::Wait(nominee.preemption(since)));
     } else if deletion.is_marked {
         Verdict::Wait(nominee.preemption(deletion.arrived))
@@ -220,8 +224,8 @@ pub(super) fn decide(deletion: &Deletion<'_>, now: Timestamp) -> Decision {
     }
 }
 
-/// Who takes over a victim whose recorded preemptor no longer waits. Of pods that were nominated together, either may have
-/// been the one that chose it.
+/// The preemption that takes over a victim whose recorded preemptor no longer waits. If several pods were nominated at the same
+/// time, any of them may have chosen the victim.
 pub(super) fn heir(recorded: &Preemption, nominees: &[Nominee], now: Timestamp) -> Option<Preemption> {
     let may_inherit = |one: &&Nominee| {
         one.uid != recorded.uid && one.appeared_around(recorded.since) && one.deadline() > now

@@ -6,8 +6,9 @@
 //!       └───────── 429 with Retry-After ◀─── request ◀─────┘
 //! ```
 //!
-//! The scheduler's client repeats a DELETE ten times after a 429, and keeps its nomination meanwhile. [`webhook`] answers in
-//! every replica by the rules in [`decide`]. In the leader, [`supervisor`] withdraws when the preemptor no longer waits.
+//! The scheduler's client repeats a DELETE up to ten times after a 429, and the preemptor keeps its nomination meanwhile.
+//! [`webhook`] answers in every replica by the rules in [`decide`]. In the leader, [`supervisor`] withdraws from the victim's
+//! request when the preemptor no longer waits.
 
 mod decide;
 mod metrics;

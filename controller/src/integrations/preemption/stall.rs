@@ -1,8 +1,8 @@
-//! Notices a scheduler that does nothing else while it deletes a victim.
+//! Detects a scheduler that schedules no other pod while it deletes a victim.
 //!
-//! With `SchedulerAsyncPreemption` off, a DELETE that is delayed delays every other pod. Such a scheduler nominates a
-//! preemptor only afterwards, so usually nothing waits. But the nomination of an earlier preemptor on the same node looks
-//! like that of the pod that sent the DELETE, and no API says which kind of scheduler it is.
+//! With `SchedulerAsyncPreemption` off, delaying a DELETE delays the scheduling of every other pod. Such a scheduler nominates
+//! the preemptor only after the DELETE, so the webhook usually finds no reason to wait. But an earlier preemptor's nomination on
+//! the same node looks like that of the current preemptor, and no API says whether the scheduler preempts asynchronously.
 
 use std::collections::HashMap;
 
@@ -12,15 +12,15 @@ use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
 use crate::runtime::informer::Change;
 
-/// A pod that was not tried for longer is held up by something else, such as a plugin of the scheduler. This exceeds the
-/// longest time between two retries of a DELETE.
+/// A pod that the scheduler has not tried for longer than this is blocked by something else, such as a scheduler plugin. The
+/// value exceeds the longest time between two retries of a DELETE.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(90);
 
 #[derive(Debug, Default)]
 struct Queue {
     /// When each pod appeared that the scheduler has not tried yet, by UID.
     untried: HashMap<String, Timestamp>,
-    /// When it last tried one of them.
+    /// When the scheduler last tried one of those pods.
     progress: Option<Timestamp>,
 }
 
@@ -28,12 +28,13 @@ struct Queue {
 #[derive(Debug, Default)]
 pub(super) struct Queues(HashMap<Box<str>, Queue>);
 
-/// The scheduler that has yet to bind the pod or to report on it. A gated pod has a report from its creation.
+/// The name of the pod's scheduler, if that scheduler has neither bound the pod nor reported on it yet. A pod with a scheduling
+/// gate has a `PodScheduled` condition from its creation, and so counts as tried.
 fn untried(pod: &Pod) -> Option<&str> {
     let is_tried = pod.is_terminating()
         || pod.status.nominated_node.is_some()
         || pod.status.conditions.iter().any(PodCondition::is_unscheduled);
-    // The scheduler does not queue such a pod until its claims exist or its group is complete.
+    // The scheduler does not queue such a pod until its ResourceClaims exist or its group is complete.
     let may_be_held = pod.spec.resource_claims.is_some() || pod.group_name().is_some();
     pod.spec
         .scheduler_name

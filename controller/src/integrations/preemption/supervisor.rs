@@ -22,7 +22,8 @@ use crate::runtime::work_queue::Outcome;
 
 /// How often a waiting preemptor is looked up in the cache.
 const INTERVAL: SignedDuration = SignedDuration::from_secs(1);
-/// kube-controller-manager resets a `DisruptionTarget` that is two minutes old.
+/// How often the victim's `DisruptionTarget` condition is renewed. kube-controller-manager resets the condition once it is two
+/// minutes old.
 const MARK_RENEWAL: SignedDuration = SignedDuration::from_secs(60);
 
 #[derive(Debug)]
@@ -65,7 +66,8 @@ impl Supervisor {
         let (drydock, now) = (&self.context.clients.drydock, self.context.clock.now());
         let target = Target::of(&victim.metadata, &self.context.labels);
         if preemption.is_withdrawn {
-            // Under Forbid only the deadlines could be cleared.
+            // While cancellation was forbidden, withdrawing could only clear the deadlines. The requester is removed once that is
+            // allowed.
             if !PARTY.is_requester(request) || request.is_cancellation_forbidden() {
                 return Ok(());
             }
@@ -98,17 +100,19 @@ impl Supervisor {
         {
             return Ok(true);
         }
-        // The replica that recorded the preemption may be ahead of this one.
+        // Confirm with kube-apiserver: the replica that recorded the preemption may have a newer cache than this replica.
         let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), namespace);
         Ok(find(&pods, name).await?.is_some_and(|pod| waits(&pod)))
     }
 
-    /// Keeps the scheduler's `DisruptionTarget` until the deletion: the failure policies of Jobs and the scheduler read it.
+    /// Keeps the scheduler's `DisruptionTarget` condition on the victim until its deletion. The scheduler and the pod failure
+    /// policies of Jobs read the condition.
     async fn renew_mark(&self, victim: &Pod, preemption: &Preemption) {
         let now = self.context.clock.now();
         let mark = victim.status.conditions.iter().find(|one| one.is_preempted());
         let since = mark.and_then(|mark| mark.since.as_ref());
-        // Anybody who may delete the pod can write the annotation, so a missing mark is never added.
+        // Anybody who may delete the pod can write the request's annotation, so a missing condition is never added on its
+        // evidence.
         if self.waits.is_none() || since.is_none_or(|since| now.duration_since(since.0) < MARK_RENEWAL) {
             return;
         }

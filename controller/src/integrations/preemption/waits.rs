@@ -173,7 +173,8 @@ impl Waits {
             .collect()
     }
 
-    /// A group of pods never waits: it would keep its room on other nodes idle.
+    /// How long the preemptor may wait. A member of a pod group never waits, since the group would leave its capacity on other
+    /// nodes idle.
     fn wait(&self, pod: &Pod) -> Option<Duration> {
         let name = pod.spec.priority_class_name.as_deref();
         let class = self

@@ -1,4 +1,4 @@
-//! The validating webhook on the scheduler's deletions of pods. Whatever it cannot find out or write, it allows.
+//! The validating webhook on the scheduler's deletions of pods. If a read or a write fails, the webhook allows the deletion.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,12 +24,13 @@ use crate::runtime::api::{Clients, call};
 
 /// The path that the webhook configuration names.
 pub(super) const PATH: &str = "/admit/preemptions";
-/// How long a review waits for a nomination. A synchronous scheduler writes it only after the deletion, and loses this time.
+/// How long a review waits for the preemptor's nomination. A scheduler that preempts synchronously writes the nomination only
+/// after the deletion, and so is delayed by this long.
 const NOMINATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a review waits for the scheduler to try one of the pods in its queue.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1400);
 const POLL: Duration = Duration::from_millis(20);
-/// From the arrival of a review. It leaves time for the response.
+/// The time limit of a review, from its arrival. It leaves time to send the response.
 const REVIEW_TIMEOUT: Duration = Duration::from_millis(1700);
 /// The first minor release whose scheduler can wait for a victim. In 1.32 all scheduling would stop meanwhile, and in 1.33
 /// and 1.34 the preemptor would be retried and choose further victims.
@@ -44,11 +45,11 @@ type Answer = (&'static str, Value);
 pub(super) struct Webhook {
     pub(super) endpoint: Endpoint,
     pub(super) context: Arc<Context>,
-    /// Clients that need no Lease.
+    /// Clients that also work in a replica that is not the leader.
     pub(super) clients: Clients,
     pub(super) lookup: Lookup,
     pub(super) waits: Arc<Waits>,
-    /// Set by [`check_version`].
+    /// Whether this release of Kubernetes lets a preemptor wait. Set by [`check_version`].
     pub(super) can_wait: Arc<AtomicBool>,
 }
 
@@ -103,7 +104,8 @@ impl Webhook {
             };
             let now = self.context.clock.now();
             let Decision { verdict, is_final } = decide(&deletion, now);
-            // By the first such verdict the cache shows the victim's mark, and so all that the scheduler did before.
+            // Look for a stall from the first `Wait` verdict on. By then the cache shows the victim's `DisruptionTarget`
+            // condition, and so everything that the scheduler did before setting it.
             let is_stalled = matches!(&verdict, Verdict::Wait(one) if self.is_stalled(one, *first_wait.get_or_insert(now)));
             let patience = match (is_stalled, is_final) {
                 (true, _) => STALL_TIMEOUT,
@@ -125,7 +127,8 @@ impl Webhook {
                 if let Some(answer) = self.wait(&pod, request.as_deref(), &preemption).await {
                     return answer;
                 }
-                // At the scheduler's retry the nomination may be too old to count, so this review tries again while it can.
+                // The write has conflicted. By the scheduler's retry the nomination may be too old to count, so this review tries
+                // again while it has time.
                 if began.elapsed() >= STALL_TIMEOUT {
                     return ("waiting", retry("the pod's eviction request has changed", 1));
                 }
@@ -134,8 +137,10 @@ impl Webhook {
         }
     }
 
-    /// The scheduler also looks up by name whether its victim is gone. If it saw the successor instead, it holds the
-    /// preemptor back for up to five minutes, unless the deletion ends with an error other than 404.
+    /// Rejects a repeated DELETE that would hit a new pod with the victim's name.
+    ///
+    /// The scheduler also looks up by name whether its victim is gone. If it has seen the new pod instead, it blocks the
+    /// preemptor for up to five minutes, unless the deletion ends with an error other than 404.
     fn spare_successor(&self, preemption: &Preemption) -> Value {
         let message = "the preempted pod of this name is gone";
         if self
@@ -173,11 +178,12 @@ impl Webhook {
         let found = self
             .lookup
             .has_application_interceptors(&self.context.stores, &self.clients.host, pod);
-        // An unreadable declaration may hide an interceptor, and the deadline limits the cost of the doubt.
+        // An unreadable declaration may hide an interceptor, so it counts as one. The deadline limits the cost of a wrong guess.
         found.await.is_ok_and(|found| found != Some(false))
     }
 
-    /// `None` if the request has changed, and the cache does not show it yet.
+    /// Records the preemption on the victim's request, and tells the scheduler to retry. `None` if the request has changed, and
+    /// the cache does not show that yet.
     async fn wait(
         &self,
         pod: &Pod,
@@ -226,7 +232,7 @@ fn retry(message: &str, seconds: i64) -> Value {
     }})
 }
 
-/// The scheduler takes this for a victim that is gone, and does not retry.
+/// Denies with 404. The scheduler concludes that the victim is gone, and does not retry.
 fn not_found(message: &str) -> Value {
     denied(404, "NotFound", message)
 }

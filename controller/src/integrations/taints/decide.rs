@@ -16,17 +16,17 @@ pub(super) const PARTY: Party = Party {
     annotation: TAINT_ANNOTATION,
 };
 
-/// A pod that was bound after the taint is requested for the last quarter of its toleration, and at most for this long.
-/// Its replacement may land on the same node, so requesting it at once would evict one pod after the other.
+/// A pod that was bound after the taint appeared is requested only for the last quarter of its toleration, and at most for this
+/// long. Its replacement may land on the same node, so requesting such pods at once would evict one after the other.
 const LONGEST_LATE_NOTICE: SignedDuration = SignedDuration::from_mins(5);
 
 /// A taint of `--notice-taints` on a node.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Seen {
     taint: Taint,
-    /// When this process first saw it. Kubernetes counts in the same way, and ignores `timeAdded`.
+    /// When this process first saw the taint. Kubernetes counts in the same way, and ignores `timeAdded`.
     since: Timestamp,
-    /// Whether the node already had it when this process first saw the node, so that it may be older than `since`.
+    /// Whether the node already had the taint when this process first saw the node, so that the taint may be older than `since`.
     may_be_older: bool,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Notice {
     seen: Seen,
     /// When to request the pod.
     from: Timestamp,
-    /// When Kubernetes deletes it.
+    /// When Kubernetes deletes the pod.
     deadline: Timestamp,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn notice(pod: &Pod, taints: &[Seen]) -> Option<Notice> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing until the next change, or until this time.
+    /// Do nothing until the next change, or until this time.
     Wait(Option<Timestamp>),
     /// Create or join the request, if the pod has interceptors of its own.
     Join(Asked),
@@ -105,7 +105,7 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
     let (wanted, stored) = match (notice, stored) {
         (Some(notice), Some(stored)) => {
             let wanted = asked(notice, notice.deadline);
-            // An earlier process may have seen the taint appear.
+            // Keep an earlier stored deadline: a previous process may have seen the taint appear, and so known its real age.
             let earlier = stored
                 .deadline
                 .filter(|_| notice.seen.may_be_older && stored.user == wanted.user);
@@ -114,7 +114,7 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
                 stored,
             )
         }
-        // Nobody can withdraw now, but the interceptors need not be cut short.
+        // The taint is gone, but the request forbids withdrawing. Clear the deadline, so that the interceptors are not cut short.
         (None, Some(stored)) if joined.is_some_and(EvictionRequest::is_cancellation_forbidden) => {
             let wanted = Asked {
                 deadline: None,
@@ -136,8 +136,9 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
     }
 }
 
-/// A canceled request is replaced, unless it was canceled with the taint as a requester: its replacement would fail too.
-/// The request of a pod that has returned is replaced as well.
+/// Whether the taint's requester can join or replace this request. A canceled request is replaced, unless the taint was among its
+/// requesters: a new request would fail too. A request that ended as `Evicted` long ago is replaced as well, since its pod is
+/// still there.
 fn can_join(request: &EvictionRequest, now: Timestamp) -> bool {
     let has_failed = request.is_finished() && PARTY.is_requester(request);
     was_evicted_long_ago(request, now)

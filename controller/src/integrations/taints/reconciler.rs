@@ -1,4 +1,5 @@
-//! Joins and leaves the request of one pod. Acts in the leader; every replica notes when it sees a taint.
+//! Requests the eviction of one pod on a tainted node, and withdraws when the taint is gone. Only the leader writes, but every
+//! replica records when it first sees a taint.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -21,16 +22,16 @@ use crate::runtime::informer::{Change, ObjectKey};
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
 
-/// When a pod without interceptors is checked again. A new hook or rule does not queue it.
+/// How soon a pod without interceptors is checked again. A new hook or rule does not queue the pod.
 const RECHECK: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(super) struct Reconciler {
     context: Arc<Context>,
     lookup: Lookup,
-    /// `--notice-taints`.
+    /// The taint keys of `--notice-taints`.
     keys: Vec<String>,
-    /// By the name of the node; only nodes that have such a taint.
+    /// The taints with those keys, by the name of the node. Nodes without such a taint are left out.
     tainted: Mutex<HashMap<String, Vec<Seen>>>,
 }
 
@@ -67,7 +68,8 @@ impl Reconciler {
 
     pub(super) async fn reconcile(&self, key: ObjectKey) -> Outcome {
         let stores = &self.context.stores;
-        // The request of a pod that is ending must finish as Evicted. Deleting a mirror pod does not stop its static pod.
+        // Leave a terminating or finished pod alone, so that its request ends as `Evicted`. Skip a mirror pod, since deleting it
+        // does not stop its static pod.
         let pod = stores.pods.get(&key.0, &key.1);
         let Some(pod) = pod.filter(|pod| !(pod.is_terminating() || pod.is_terminal() || pod.is_mirror()))
         else {
@@ -107,7 +109,8 @@ impl Reconciler {
                 {
                     Some(true) => {}
                     Some(false) => return Ok(Outcome::Wait(clock.now().checked_add(RECHECK).ok())),
-                    // It may have none, and would then lose the rest of its toleration for nothing.
+                    // The pod's interceptors are unknown. If it has none, a request would evict it at once, and waste the rest of
+                    // its toleration.
                     None => return Ok(Outcome::Retry),
                 }
                 if request.is_some_and(EvictionRequest::is_evicted) && !is_alive(&clients.host, pod).await? {

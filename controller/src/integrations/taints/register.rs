@@ -70,7 +70,7 @@ impl Register for Flags {
         if self.keys().next().is_some() {
             watch_taints(registry, &reconciler, &queue);
         }
-        // Also without keys, to withdraw what an earlier process has requested.
+        // This handler runs even without keys, to withdraw the requests that an earlier process has made.
         let (known, changed) = (Arc::clone(&reconciler), Arc::clone(&queue));
         let pods = registry.context.stores.pods.clone();
         registry.informers.requests.add_handler(move |change| {

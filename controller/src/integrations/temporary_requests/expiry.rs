@@ -1,4 +1,4 @@
-//! Withdraws parties whose time is over. Acts in the leader.
+//! Withdraws an expiring requester (a `Party`) from each request on which its time has run out. Acts in the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::integrations::temporary_requests::metrics::PartyMetrics;
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 
-/// Withdraws one party.
+/// Withdraws one requester from its expired requests.
 #[derive(Debug)]
 pub struct Controller {
     context: Arc<Context>,
@@ -23,7 +23,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller.
+    /// Creates the controller for one requester.
     #[must_use]
     pub fn new(context: Arc<Context>, party: Party, lifetime: Duration) -> Self {
         Self {
@@ -74,8 +74,8 @@ impl Controller {
     }
 }
 
-/// When the party leaves the request; `None` if it is no requester, or cannot leave. Others may use the name of its requester:
-/// only the annotation says that the request is its own.
+/// When to withdraw the requester; `None` if it is not among the request's requesters, or cannot withdraw. Other programs may use
+/// the same requester name, so only the annotation shows that the entry is Drydock's.
 fn expires_at(request: &EvictionRequest, party: Party, lifetime: Duration) -> Option<Timestamp> {
     let annotations = request.metadata.annotations.as_ref();
     let is_own = party.is_requester(request)
@@ -89,7 +89,7 @@ fn expires_at(request: &EvictionRequest, party: Party, lifetime: Duration) -> Op
     })
 }
 
-/// Queues the requests of a party when they change.
+/// Queues this requester's requests when they change.
 pub fn add_handlers(informers: &mut Informers, queue: &Arc<WorkQueue<ObjectKey>>, party: Party) {
     let queue = Arc::clone(queue);
     informers
@@ -122,7 +122,7 @@ mod tests {
         json!({"metadata": {"annotations": {PARTY.annotation: json!({"by": "admin", "until": until}).to_string()}}})
     }
 
-    /// Reconciles a request of the party, changed by merge patches. Returns the body of the apply, if there was one.
+    /// Reconciles a request of `PARTY`, changed by merge patches. Returns the body of the apply, if there was one.
     async fn reconcile(patches: &[&Value], second: i64) -> Option<Value> {
         let mut request = json!({
             "metadata": {
@@ -158,10 +158,10 @@ mod tests {
         for (patches, second, expected) in [
             (vec![&asked], 799, false),
             (vec![&asked], 800, true),
-            // With an annotation that cannot be read, from when it was created.
+            // If the annotation cannot be read, the lifetime counts from the request's creation.
             (vec![&damaged], 899, false),
             (vec![&damaged], 900, true),
-            // That of another program with the same requester.
+            // The request of another program that uses the same requester name.
             (vec![], 1_000_000, false),
             (vec![&asked, &others], 800, false),
             (vec![&asked, &forbidden], 800, false),

@@ -1,4 +1,4 @@
-//! The metrics of requests for other programs.
+//! The metrics of the EvictionRequests that Drydock makes on behalf of other programs.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -41,7 +41,7 @@ impl PartyMetrics {
         expose(&self.evacuations, "requester", &[requester]);
     }
 
-    /// Counts that a requester was withdrawn because its time was over.
+    /// Counts that a requester was withdrawn, because its time ran out or because the bridge found that the drain had ended.
     pub fn count_withdrawal(&self, requester: &'static str) {
         self.withdrawals
             .get_or_create(&[("requester", requester.to_owned())])
@@ -57,7 +57,7 @@ impl PartyMetrics {
     }
 }
 
-/// Counts objects, at each scrape.
+/// Counts the unfinished requests of each requester. Called at each scrape.
 pub(super) fn counts(stores: &Stores, parties: &[Party]) -> Vec<Counts> {
     let mut evacuations = Counts::new(
         "pod_evacuations_in_progress",

@@ -1,7 +1,8 @@
-//! Requests that end by themselves: a party that may go away without a word asks for the eviction of a pod for a time, and
-//! the request says until when. [`expiry`] withdraws the party when that time is over.
+//! EvictionRequests that expire. Drydock makes them on behalf of programs that may stop without notice, such as `kubectl drain`.
+//! An annotation on the request says until when the eviction is wanted, and [`expiry`] withdraws the requester after that time.
 //!
-//! Each party applies under a manager of its own, so that the requesters of others are never part of a write.
+//! Each such requester, a `Party`, applies under its own field manager, so that its writes never touch the entries of other
+//! requesters.
 
 pub mod expiry;
 pub mod metrics;
@@ -18,12 +19,12 @@ use serde_json::{Map, Value, json};
 use crate::cache::context::Context;
 use crate::runtime::api::{self, Error};
 
-/// A party that asks for evictions.
+/// A requester that Drydock adds to EvictionRequests on behalf of another program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Party {
-    /// Its name among the requesters.
+    /// The name in `spec.requesters`.
     pub requester: &'static str,
-    /// The name under which it owns fields.
+    /// The field manager for server-side apply.
     pub manager: &'static str,
     /// The annotation of a request that says who asked last, and until when.
     pub annotation: &'static str,
@@ -65,7 +66,7 @@ pub(crate) async fn delete(requests: &Api<EvictionRequest>, request: &EvictionRe
 }
 
 impl Party {
-    /// What a request records for this party. `None` if its annotation is missing or malformed.
+    /// What the request records for this requester. `None` if the requester's annotation is missing or malformed.
     #[must_use]
     pub fn asked(self, request: &EvictionRequest) -> Option<Asked> {
         let annotations = request.metadata.annotations.as_ref()?;
@@ -82,21 +83,22 @@ impl Party {
         })
     }
 
-    /// Whether it is among the requesters.
+    /// Whether this requester is listed in the request.
     #[must_use]
     pub fn is_requester(self, request: &EvictionRequest) -> bool {
         let mut requesters = request.spec.requesters.iter();
         requesters.any(|requester| requester.name == self.requester)
     }
 
-    /// Whether it cannot join the request, and need not: nobody can cancel it.
+    /// Whether this requester cannot join the request, because its cancellation is forbidden. Joining is then needless, since
+    /// nobody can cancel the request.
     #[must_use]
     pub fn is_locked_out(self, request: &EvictionRequest) -> bool {
         !request.is_finished() && request.is_cancellation_forbidden() && !self.is_requester(request)
     }
 
-    /// Creates or joins the request of a pod, and writes who asked. `existing` is replaced if it has ended without the pod,
-    /// and not joined while its cancellation is forbidden, which freezes its requesters.
+    /// Creates or joins the pod's request, and records who asked. If `existing` has finished, it is replaced. While its
+    /// cancellation is forbidden, its requesters are frozen, so only the annotation is written.
     ///
     /// # Errors
     ///
@@ -156,8 +158,8 @@ impl Party {
         note: Option<String>,
     ) -> Result<(), Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(drydock.clone(), &target.namespace);
-        // An apply removes what this manager owned and leaves out. The UID keeps it from creating the request, the version
-        // from withdrawing one that was renewed a moment ago.
+        // A server-side apply removes the fields that this manager owned and now omits. The UID keeps the apply from creating the
+        // request, and the resource version keeps it from withdrawing from a request that was just renewed.
         let preconditions = json!({
             "uid": request.metadata.uid,
             "resourceVersion": request.metadata.resource_version,
@@ -170,8 +172,8 @@ impl Party {
         self.apply(&requests, target, &manifest).await
     }
 
-    /// Applies a request. It has the labels of its pod from the beginning, which saves a write, unless somebody else has given
-    /// them other values.
+    /// Applies the request with its pod's labels, which saves a later write. If another manager has set those labels to other
+    /// values, applies the request without them.
     async fn apply(
         self,
         requests: &Api<EvictionRequest>,
@@ -218,7 +220,7 @@ mod tests {
         assert_eq!((asked.user.len(), asked.until), (252, at(900)));
         assert!(asked.is_fresh(at(300), lifetime));
         assert!(!asked.is_fresh(at(301), lifetime));
-        // The descheduler needs more than a person has left.
+        // The descheduler's longer lifetime needs a renewal, even right after a user's attempt.
         assert!(!asked.is_fresh(at(0), Duration::from_hours(2)));
         let annotation = serde_json::to_string(&asked).unwrap();
         let mut request: EvictionRequest = typed(json!({"metadata": {"name": "uid-1"}}));

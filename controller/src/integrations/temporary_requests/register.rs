@@ -1,4 +1,4 @@
-//! The workers and metrics that every party needs.
+//! The workers and metrics that every expiring requester needs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::runtime::sync::lock;
 
 /// How many requests are withdrawn from at a time.
 const WORKERS: usize = 4;
-/// The shortest lifetime of a request: longer than clients that ask again pause.
+/// The shortest allowed lifetime of a request. It is longer than the pause of a client that retries.
 const SHORTEST_LIFETIME: Duration = Duration::from_mins(1);
 
 pub(crate) fn check_lifetime(flag: &'static str, lifetime: GoDuration) -> Result<(), InvalidFlag> {
@@ -21,14 +21,15 @@ pub(crate) fn check_lifetime(flag: &'static str, lifetime: GoDuration) -> Result
     Ok(())
 }
 
-/// Withdraws the party when its time is over. A party that is off needs this too: it may have been on before.
+/// Starts the workers that withdraw this requester from expired requests. They run even while its feature is off, since the
+/// feature may have been on before.
 pub(crate) fn register_party(registry: &mut Registry, queue: &'static str, party: Party, lifetime: Duration) {
     let context = Arc::clone(&registry.context);
     context
         .metrics
         .of::<PartyMetrics>()
         .expose_series(party.requester);
-    // All parties share one gauge.
+    // All requesters share one gauge, so only the first registers it.
     let parties = registry.shared::<Mutex<Vec<Party>>>();
     if lock(&parties).is_empty() {
         let (stores, parties) = (context.stores.clone(), Arc::clone(&parties));
