@@ -1,4 +1,4 @@
-//! The evictions that this replica has just let pass, its own and those of other programs.
+//! The evictions that this replica has just admitted, both its own and those of other programs.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -8,16 +8,16 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::runtime::sync::lock;
 
-/// How long after an eviction has passed its pod counts as gone, although the cache still shows it.
+/// How long a pod counts as gone after its eviction was admitted, although the cache may still show it.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
-/// When the evictions that have just passed beside a hand-over did so, by the pod's UID.
-/// One in flight has `Timestamp::MAX`, so that it does not expire.
+/// When each recent eviction was admitted, by the pod's UID. Only evictions that may compete with a hook for a PDB are recorded.
+/// An eviction in flight has `Timestamp::MAX`, so that its entry does not expire.
 #[derive(Debug, Default)]
 pub(super) struct Admitted(Mutex<HashMap<String, Timestamp>>);
 
 impl Admitted {
-    /// Those that the cache may not show yet. No other eviction is admitted while the guard is held.
+    /// The admitted evictions that the cache may not show yet. No other eviction is admitted while the guard is held.
     pub(super) fn recent(&self, now: Timestamp) -> MutexGuard<'_, HashMap<String, Timestamp>> {
         let mut admitted = lock(&self.0);
         admitted.retain(|_, at| now.duration_since(*at) < WATCH_LAG);
@@ -40,7 +40,7 @@ impl Admitted {
     }
 }
 
-/// An admitted eviction without a response. Its pod counts as gone until shortly after this is dropped.
+/// Guards an admitted eviction that has no response yet. Its pod counts as gone until shortly after the guard is dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct InFlight<'a> {

@@ -1,6 +1,8 @@
-//! A hook starts a hand-over only if the pod's PDB allows a disruption. The PDB counts that pod as healthy until the hand-over
-//! has its effect, and would give the same disruption to another eviction meanwhile. Both together can cost a quorum. So the
-//! evictions of the controller, and those that the bridge reviews, wait.
+//! Reserves a PDB's allowed disruption for a pod whose hook has started.
+//!
+//! A hook starts its HTTP call or Job (a *hand-over*) only if the pod's PDB allows a disruption. But the PDB counts the pod as
+//! healthy until the hand-over makes it unready, and would meanwhile give the same disruption to another eviction. The two
+//! disruptions together can cost a quorum. So the controller's evictions wait, as do those that the bridge reviews.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,7 +18,8 @@ use super::hand_over::moves_until;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// The UIDs of the pods that have the slot of a hook that acts, unless this pod needs no further disruption.
+/// The UIDs of the pods in the namespace that occupy a slot of an `http` or `job` hook, except slots that only wait for a
+/// replacement. Empty if `pod` needs no further disruption, because it is unready or is one of those pods.
 fn holders(stores: &Stores, pod: &Pod) -> HashSet<String> {
     let hooks = stores.acting_hooks(pod.namespace());
     let holders: HashSet<_> = hooks
@@ -32,14 +35,14 @@ fn holders(stores: &Stores, pod: &Pod) -> HashSet<String> {
     }
 }
 
-/// Whether a hand-over in the pod's namespace may concern its eviction.
+/// Whether a hook in the pod's namespace may have reserved the disruption that the pod's eviction needs.
 #[must_use]
 pub fn may_bind(stores: &Stores, pod: &Pod) -> bool {
     !holders(stores, pod).is_empty()
 }
 
-/// The pod's PDB, if a hand-over may have a claim on it. The pods are counted here, since the PDB's status lags behind a hand-over
-/// that ends readiness. Those that are `admitted` are as good as gone.
+/// The state of the pod's PDB, if a hook may have reserved its disruption. The healthy pods are counted here, since the PDB's
+/// status lags when a hook makes a pod unready. Pods whose eviction was just `admitted` count as gone.
 pub(super) fn count(
     stores: &Stores,
     pod: &Pod,

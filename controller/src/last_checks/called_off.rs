@@ -15,13 +15,15 @@ use super::last_replica::has_lost_replacement;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// Whether one withdrawal cancels the request.
+/// Whether the request has a single requester and may be canceled, so that one withdrawal cancels it.
 pub(crate) fn ends_with_its_requester(request: &EvictionRequest) -> bool {
     request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden()
 }
 
-/// Whether the pod is to stay, since its drainer has returned the node to service. Cluster Autoscaler does that after two minutes,
-/// so a slow starter would never leave: there, a surge or hand-over that has begun goes on unless it fails, or loses its replacement.
+/// Whether the pod's eviction should be canceled, since its drainer has returned the node to service.
+///
+/// Cluster Autoscaler gives up on a node after two minutes, so a pod whose replacement starts slowly would never leave. For that
+/// drainer, a surge or a hook that has begun continues, unless it fails or the pod loses its replacement.
 #[must_use]
 pub fn is_called_off(
     stores: &Stores,
@@ -31,7 +33,7 @@ pub fn is_called_off(
     drainer: &str,
 ) -> bool {
     let hand_over = HandOver::of(stores, pod);
-    // A replacement that only has to stay ready is not lost.
+    // With `Timestamp::MAX`, a ready replacement counts even if its `minReadySeconds` have not passed yet.
     let is_lost = || has_lost_replacement(stores, request, pod, Timestamp::MAX);
     let goes_on = || {
         drainer == CLUSTER_AUTOSCALER.name
@@ -49,7 +51,7 @@ fn has_begun(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
         .filter(|hook| acts(&hook.spec))
         .flat_map(|hook| slots(hook));
     let mut reports = request.status.iter().flat_map(|status| &status.interceptors);
-    // Of these, only the heartbeat shows that they are at work.
+    // For these interceptors, only a heartbeat shows that they have begun.
     let is_opaque = |name: &str| {
         name == HPA_INTERCEPTOR || (is_application_interceptor(name) && hook_name(name).is_none())
     };

@@ -1,8 +1,11 @@
-//! A pod that is *left to its caller*: the bridge is its only requester, and an interceptor has failed or nothing has prepared it.
-//! Only the next attempt of the bridge's caller evicts it, since that caller may have stopped.
+//! Decides when the controller leaves a pod's eviction to the bridge's *caller*: the program, such as `kubectl drain`, whose
+//! eviction the bridge has rejected.
 //!
-//! Such a pod counts as leaving while its caller asks. Once that has stopped it is *abandoned*, and counts as staying. If it is then
-//! asked for again, other replicas may have gone in reliance on it.
+//! A pod is *left to its caller* if the bridge is its only requester, and an interceptor has failed or no interceptor has
+//! prepared the pod. The caller may have stopped, so only its next attempt evicts the pod.
+//!
+//! Such a pod counts as leaving while its caller keeps retrying. Once the caller has stopped, the pod is *abandoned*, and counts
+//! as staying. If a caller later tries to evict it again, other replicas may have left in reliance on it.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{BLOCKED, DEPLOYMENT_INTERCEPTOR, EvictionRequest, InterceptorStatus};
@@ -17,7 +20,7 @@ use super::hand_over::HandOver;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// Whether the controller must not evict the pod.
+/// Whether only the caller's next attempt may evict the pod, so that the controller must not.
 #[must_use]
 pub fn is_left_to_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     terms::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
@@ -30,8 +33,9 @@ pub fn awaits_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> b
     terms::awaits_caller(request) && !is_out_of_service(stores, request, pod)
 }
 
-/// A pod that its hook has made unready must not wait for anybody: it would stay down, and its PDB may reject the caller's eviction
-/// of an unready pod for ever. If its drain was called off, a hook that has called it tells it to resume instead.
+/// Whether a hook may have made the pod unready, so that its eviction must not wait for the caller. The pod would stay down, and
+/// its PDB may reject the caller's eviction of an unready pod for ever. If the drain was called off, an HTTP hook tells the pod
+/// to resume instead.
 fn is_out_of_service(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     let is_called_off = || {
         let drainer = Terms::of(request)?.drainer?;
@@ -42,7 +46,7 @@ fn is_out_of_service(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> b
     hand_over.may_keep_unready() && (is_called_off() != Some(true) || hand_over.is_irreversible(request))
 }
 
-/// Since when nothing happens to the pod until its caller asks again.
+/// Since when the request has only been waiting for the caller's next attempt; `None` if it is not waiting for the caller.
 #[must_use]
 pub fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let entry = active_entry(request)?;
@@ -55,7 +59,8 @@ pub fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Opti
     }
 }
 
-/// Whether the pod waits for a caller who has stopped. The record of attempts can be missing, so the caller has some time in any case.
+/// Whether the pod waits for a caller that has stopped retrying. The node's record of attempts can be missing, so the pod must
+/// also have been waiting for some time.
 #[must_use]
 pub fn is_abandoned(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     let request = stores.request_of(pod);
@@ -68,7 +73,7 @@ fn has_recent_attempt(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     node.is_some_and(|node| Attempts::all(&node, now).values().any(|one| !one.has_paused(now)))
 }
 
-/// Whether somebody still waits for the eviction: it is not only that of a drain which has paused or stopped.
+/// Whether somebody still waits for the pod's eviction. False if the only requester is a drainer that has paused or stopped.
 #[must_use]
 pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     !terms::has_retrying_caller(request)
@@ -76,8 +81,9 @@ pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Tim
         || has_recent_attempt(stores, pod, now)
 }
 
-/// Whether the pod is abandoned with something that only a cancellation frees, and that has been holding a wanted eviction: its
-/// extra pod, its turn among the pods of a StatefulSet, or its slot or its place in the order of a hook.
+/// Whether the drainer has stopped retrying this pod's eviction, while the pod's request still blocks another pod's. Until it is
+/// canceled, such a request keeps what it has taken: a surge pod, its turn among the pods of a StatefulSet, or its slot or
+/// position in a hook's order.
 #[must_use]
 pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     if !is_abandoned(stores, pod, now) {
@@ -87,7 +93,7 @@ pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now:
         .status
         .iter()
         .flat_map(|status| &status.target_interceptors);
-    // The surge of Deployments counts a pod that it has not detached as staying.
+    // The Deployment interceptor counts a pod that it has not detached as staying, so that pod blocks no other.
     let is_freed = |name: &str| name == DEPLOYMENT_INTERCEPTOR && Detachment::of(&pod.metadata).is_none();
     let order: Vec<_> = order
         .map(|one| one.name.as_str())
@@ -100,8 +106,8 @@ pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now:
     members.chain(stores.siblings(pod)).any(|other| {
         let theirs = stores.request_of(&other);
         theirs.is_some_and(|theirs| {
-            // A caller that asks only every few minutes is not wanted any more by then. Two such callers would otherwise cancel each
-            // other's requests for ever.
+            // The other pod must have been queued for `PAUSE`. By then, `is_wanted` is false for a caller that retries only every
+            // few minutes. Two such callers would otherwise cancel each other's requests for ever.
             let is_held = queued_at(&theirs)
                 .is_some_and(|(name, since)| order.contains(&name) && now.duration_since(since) >= PAUSE);
             is_held && !other.is_terminating() && is_wanted(stores, &theirs, &other, now)
@@ -109,7 +115,7 @@ pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now:
     })
 }
 
-/// The active interceptor and since when it is, if the pod may be waiting there for other pods.
+/// The request's active interceptor and its activation time, if that interceptor may be making the pod wait for other pods.
 fn queued_at(request: &EvictionRequest) -> Option<(&str, Timestamp)> {
     let (status, entry) = (request.status.as_ref()?, active_entry(request)?);
     let is_blocked_by_others = status.conditions.iter().any(|one| {

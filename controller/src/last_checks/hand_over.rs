@@ -1,4 +1,6 @@
-//! What hooks, workload interceptors and evictions need to know of each other.
+//! The progress of a pod's hooks, and the time that they still need. Hooks, workload interceptors and evictions all read it here.
+//!
+//! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good.
 
 use std::sync::Arc;
 
@@ -21,7 +23,8 @@ use crate::cache::stores::Stores;
 /// How long an eviction waits for the deletion of a Job that has not begun.
 pub const JOB_DELETION: SignedDuration = SignedDuration::from_secs(10);
 
-/// Whether a hook has a Job for the pod that is still to start a pod. It could do so in the room that the eviction frees.
+/// Whether a hook has a Job for this pod that has yet to start. The Job's pod could start in the capacity that the eviction
+/// frees.
 #[must_use]
 pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
     let may_start = |slot: &Slot| {
@@ -48,7 +51,8 @@ pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
     })
 }
 
-/// If the pod [has such a Job](has_unstarted_job): until when its eviction waits for that. It counts from when the eviction is due.
+/// If the pod [has an unstarted Job](has_unstarted_job): until when its eviction waits for that Job's deletion. The wait counts
+/// from when the eviction became due.
 pub(super) fn unstarted_job_until(
     stores: &Stores,
     request: &EvictionRequest,
@@ -73,15 +77,15 @@ pub(super) fn unstarted_job_until(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     NotBegun,
-    /// One began when the pod was not ready.
+    /// A call or Job began while the pod was not ready.
     BegunUnready,
-    /// One began when the pod was ready.
+    /// A call or Job began while the pod was ready.
     Begun,
-    /// After that, its hook has let the pod go.
+    /// A call or Job began while the pod was ready, and its hook has since released the pod for eviction.
     Done,
 }
 
-/// What its hooks have done to a pod.
+/// What a pod's hooks have done to it so far.
 #[derive(Debug)]
 pub struct HandOver<'a> {
     pod: &'a Pod,
@@ -91,7 +95,7 @@ pub struct HandOver<'a> {
 }
 
 impl<'a> HandOver<'a> {
-    /// Reads it from the pod's slots.
+    /// Reads the progress from the pod's slots in the status of its hooks.
     #[must_use]
     pub fn of(stores: &Stores, pod: &'a Pod) -> Self {
         let (mut progress, mut job_hooks) = (Progress::NotBegun, Vec::new());
@@ -121,7 +125,8 @@ impl<'a> HandOver<'a> {
         self.progress > Progress::NotBegun
     }
 
-    /// Whether the pod is not ready, perhaps because of its hook. That includes one that was unready when the hook began.
+    /// Whether the pod is not ready, perhaps because of its hook. This includes a pod that was already unready when the hook
+    /// began.
     #[must_use]
     pub fn may_keep_unready(&self) -> bool {
         self.has_begun() && !self.pod.is_ready() && !self.pod.is_pending()
@@ -133,17 +138,17 @@ impl<'a> HandOver<'a> {
         self.progress >= Progress::Begun && self.may_keep_unready()
     }
 
-    /// Whether a hook has acted on the ready pod, and has let it go or made it unready.
+    /// Whether a hook has acted on the pod while it was ready, and has since released it for eviction or made it unready.
     #[must_use]
     pub fn has_taken_effect(&self) -> bool {
         self.progress == Progress::Done || (self.progress == Progress::Begun && !self.pod.is_ready())
     }
 
-    /// Whether the pod has lost its readiness under the Job of a hook that has let it go. A Job has no undo, so only the eviction
-    /// brings the replica back.
+    /// Whether the pod has become unready under a hook's Job, and that hook has completed. A Job cannot be undone, so only
+    /// evicting the pod brings the replica back.
     #[must_use]
     pub fn is_irreversible(&self, request: &EvictionRequest) -> bool {
-        // The cached slot may be behind the request.
+        // Read the completion from the request, since the hook's cached slot may lag behind it.
         let has_completed = |hook: &String| {
             let mut entries = request.status.iter().flat_map(|status| &status.interceptors);
             entries.any(|entry| hook_name(&entry.name) == Some(hook) && entry.completion_time.is_some())
@@ -152,7 +157,7 @@ impl<'a> HandOver<'a> {
     }
 }
 
-/// Which pods of the namespace go last.
+/// Which pods of the namespace must be evicted last, according to the namespace's hooks.
 #[must_use]
 pub fn ranking(stores: &Stores, namespace: &str) -> Ranking {
     let hooks = stores.ranking_hooks(namespace);
@@ -161,8 +166,8 @@ pub fn ranking(stores: &Stores, namespace: &str) -> Ranking {
     })
 }
 
-/// Until when a pod that goes last can count on this request to move on by itself. After that, its active interceptor may be
-/// holding it back for that very pod.
+/// Until when this request can be expected to make progress by itself, so that another pod may wait for it. After that time, the
+/// request's active interceptor may in turn be waiting for that other pod.
 #[must_use]
 pub fn moves_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Timestamp {
     let Some(status) = &request.status else {
@@ -191,8 +196,8 @@ pub fn moves_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Tim
     since.checked_add(TRANSIT).unwrap_or(since)
 }
 
-/// For a pod that ends whatever Drydock does, under a notice or in its node's shutdown: when half of the time to the
-/// request's deadline has passed. The second half belongs to its hooks.
+/// For a pod that will be killed whatever Drydock does, because its node has a shutdown notice or is shutting down: when half of
+/// the time until the request's deadline has passed. The second half is reserved for the pod's hooks.
 #[must_use]
 pub fn half_time(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let deadline = terms::deadline(request)?;
@@ -208,7 +213,7 @@ pub fn half_time(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Optio
     start.checked_add(deadline.duration_since(start) / 2).ok()
 }
 
-/// From when the calls and Jobs that the request still has to run need the time that is left until `deadline`.
+/// When the request's pending HTTP and Job hooks must start in order to get their time before `deadline`.
 #[must_use]
 pub fn hook_time(stores: &Stores, request: &EvictionRequest, deadline: Timestamp) -> Option<Timestamp> {
     let namespace = request.metadata.namespace.as_deref()?;
@@ -221,7 +226,7 @@ pub fn hook_time(stores: &Stores, request: &EvictionRequest, deadline: Timestamp
     deadline.checked_sub(needed).ok()
 }
 
-/// When a surge stops waiting at the latest: at its deadline, or earlier for the hooks that follow it.
+/// When a surge stops waiting at the latest: at its deadline, or earlier to leave time for the hooks that follow it.
 #[must_use]
 pub fn surge_end(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let deadline = terms::surge_deadline(request)?;
@@ -237,7 +242,7 @@ pub fn surge_end(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Optio
     Some(earlier.into_iter().flatten().fold(deadline, Timestamp::min))
 }
 
-/// When the pod's toleration of a notice taint began to run out. The request may be older.
+/// When the pod's `tolerationSeconds` for a taint of `--notice-taints` began to count. The request may be older than that.
 fn notice_start(request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let mut requesters = request.spec.requesters.iter();
     let end = requesters
@@ -255,7 +260,7 @@ fn notice_start(request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     Some(start.unwrap_or_default())
 }
 
-/// When the agent of the pod's node began to drain it for a shutdown.
+/// When the node agent began to drain the pod's node for a shutdown.
 fn shutdown_start(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
     let node = stores.node_of(pod)?;
     let record = node_state::record(&node)?;

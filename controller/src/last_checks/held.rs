@@ -1,4 +1,5 @@
-//! Whether staying can help another pod. Drydock's only server and last replicas both leave last, and ask here.
+//! Whether delaying one pod's eviction can help another pod. Both a single drydock-apiserver pod and a workload's last replica
+//! are evicted after the other pods of their node, and use these functions to decide which pods are worth waiting for.
 
 use std::sync::Arc;
 
@@ -14,16 +15,18 @@ use crate::cache::node_state::is_unschedulable;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// How long the server stays where the drainer has no known limit, and how long a replacement counts as starting.
+/// How long the server's eviction is delayed if the drainer has no known time limit. Also how long a new replacement counts as
+/// starting.
 pub(crate) const LONGEST_STAY: SignedDuration = SignedDuration::from_mins(10);
-/// How long a pod stays for those whose eviction nobody has asked for. Their drainer may be about to, or may leave them alone.
+/// How long an eviction waits for pods that nobody has tried to evict yet. Their drainer may be about to try, or may skip them.
 pub(crate) const STAY_UNASKED: SignedDuration = SignedDuration::from_secs(30);
-/// A pod that is created this shortly before the time of a cordon may be younger than the cordon itself.
+/// The uncertainty of a cordon's timestamp: a pod that was created up to this long before it may still be younger than the
+/// cordon.
 const CORDON_DOUBT: SignedDuration = SignedDuration::from_secs(5);
 /// The priority of `system-cluster-critical`. That of `system-node-critical` is higher.
 pub(crate) const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-/// Karpenter evicts the pods of one tier when those of all lower ones are gone.
+/// The pod's tier in Karpenter's eviction order. Karpenter evicts a tier only when the pods of all lower tiers are gone.
 pub(crate) fn tier(pod: &Pod) -> (bool, bool) {
     (
         pod.spec.priority >= Some(CRITICAL_PRIORITY),
@@ -48,14 +51,15 @@ pub(super) fn budget_peers(stores: &Stores, pod: &Pod) -> Vec<Arc<Pod>> {
         .collect()
 }
 
-/// Whether a pod that is not ready has a place, or may get one, and has not failed there.
+/// Whether an unready pod can still become ready. False if a container is failing, or if the pod is unschedulable and not
+/// nominated to a node.
 pub(crate) fn can_start(pod: &Pod) -> bool {
     let has_failed = pod.status.has_failing_container || pod.status.has_failing_init_container;
     !has_failed && (pod.unschedulable().is_none() || pod.status.nominated_node.is_some())
 }
 
-/// Whether the pod's surge or hook waits for its PDB, or for a slot whose pod is gone, and no replacement is on its way that
-/// would end that. Staying cannot help such a pod.
+/// Whether the pod's surge or hook is blocked, and no replacement is starting that would unblock it. The block is either its PDB,
+/// or a hook whose slots all wait for replacements. Waiting for such a pod cannot help it.
 pub(crate) fn is_stuck(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     let Some((status, reason)) = request.status.as_ref().zip(blocked_reason(request)) else {
         return false;
@@ -81,13 +85,13 @@ pub(crate) fn is_stuck(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
     !is_replacing(&peers, pod, now)
 }
 
-/// Whether a replacement is on its way among the pod's peers.
+/// Whether a replacement is under way among the pod's peers: a peer is terminating, or a new peer is starting or only just ready.
 pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> bool {
     let is_new = |peer: &Pod| {
         let created = peer.metadata.creation_timestamp.as_ref();
         created.is_some_and(|time| now.duration_since(time.0) < LONGEST_STAY)
     };
-    // The PDB's status and the request follow a pod that has become ready with a delay.
+    // A peer still counts shortly after it has become ready, since the PDB's status and the request are updated with a delay.
     let is_just_ready = |peer: &Pod| {
         peer.ready_since()
             .is_some_and(|since| now.duration_since(since) < STAY_UNASKED)
@@ -106,7 +110,8 @@ pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> boo
         .any(|peer| peer.uid() != pod.uid() && !peer.is_terminal() && is_on_its_way(peer))
 }
 
-/// Whether the pod came to the node in spite of its cordon. A drainer that has listed its pods already never evicts it.
+/// Whether the pod was scheduled to the node in spite of the cordon. A drainer that has already listed the node's pods never
+/// evicts it.
 pub(crate) fn has_returned(pod: &Pod, node: &Node) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref();
     let created = created.and_then(|time| time.0.checked_add(CORDON_DOUBT).ok());

@@ -1,7 +1,8 @@
-//! Whether a pod is the last replica of its workload: whether no other pod stands in for it.
+//! Whether a pod is the last replica of its workload, that is, whether no other pod can stand in for it.
 //!
-//! Which pods do depends on what the answer decides, so each caller names its [`Scope`]. Only the surge does not ask here. It decides
-//! for all pods of a Deployment in one round, and lowers its [`Counts`](drydock_drain::surge::Counts) with each that it lets go.
+//! Which other pods count depends on the decision, so each caller names its [`Scope`]. Only the surge does not use this module.
+//! It decides for all pods of a Deployment in one round, and lowers its [`Counts`](drydock_drain::surge::Counts) for each pod
+//! that it releases for eviction.
 
 use std::sync::Arc;
 
@@ -20,21 +21,22 @@ use crate::cache::stores::Stores;
 /// Which other replicas stand in for a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Those that have a node, ready or not. This asks whether the workload has room.
+    /// Replicas that are bound to a node, ready or not. This tells whether the cluster has capacity for the workload.
     Placed,
-    /// Those that are ready. This asks whether the workload is down now, and traffic does not wait for `minReadySeconds`.
+    /// Ready replicas. This tells whether the workload is down now, since traffic does not wait for `minReadySeconds`.
     Ready,
-    /// Available ones on another node that is in service. A pinned pod cannot be back before a cordoned node is drained too.
+    /// Available replicas on another node that is not cordoned or otherwise marked for a drain. Cordoned nodes do not count,
+    /// since a pod that is pinned to its node cannot be back before those are drained too.
     NodesInService,
-    /// Available ones on another node whose drain has not begun. An upgrade may cordon a whole pool first, which must not hold a pod
-    /// of every workload.
+    /// Available replicas on another node whose drain has not begun. An upgrade may cordon a whole pool first, and that must not
+    /// delay one pod of every workload.
     UndrainedNodes,
-    /// As `NodesInService`. If there are none, only the available pod with the lowest UID is last: a spot notice has time for one
-    /// surge, and reviews that arrive at once, at any replica of the controller, must agree.
+    /// As `NodesInService`, but without such a replica, only the available pod with the lowest UID counts as last. A spot notice
+    /// leaves time for one surge, and concurrent reviews must agree on the pod, whichever replica of the controller answers them.
     UnderNotice,
-    /// Available ones that have no replacement. Two replaced pods are both leaving, and must not count on each other.
+    /// Available replicas that have not been replaced. Two replaced pods are both leaving, and must not count on each other.
     Unreplaced,
-    /// Available ones that the next attempts of the bridge's callers will not evict.
+    /// Available replicas that no drainer's next attempt will evict.
     Staying,
 }
 
@@ -45,7 +47,7 @@ impl Scope {
         self.is_last_among(stores, pod, &stores.siblings(pod), now)
     }
 
-    /// The same among other pods, such as those of all ReplicaSets of a Deployment.
+    /// As `is_last`, but among the given pods, such as those of all ReplicaSets of a Deployment.
     #[must_use]
     pub fn is_last_among(self, stores: &Stores, pod: &Pod, replicas: &[Arc<Pod>], now: Timestamp) -> bool {
         !replicas
@@ -70,7 +72,8 @@ impl Scope {
                 .is_none_or(|theirs| replaced_by(&theirs, other).is_none()),
             Self::Staying if !is_let_go(stores, other) => true,
             Self::Staying if is_elsewhere => is_abandoned(stores, other, now),
-            // The caller asks for all pods of a node at once, perhaps at different replicas of the bridge. The lowest UID stays.
+            // A drainer evicts all pods of a node at once, perhaps through different replicas of the bridge. So that all replicas
+            // agree, the pod with the lowest UID counts as staying.
             Self::Staying => other.uid() < pod.uid(),
         }
     }
@@ -83,7 +86,7 @@ fn is_let_go(stores: &Stores, pod: &Pod) -> bool {
         .is_some_and(|request| Ending::of_completed(&request, DEPLOYMENT_INTERCEPTOR).is_some())
 }
 
-/// The interceptor that has let the pod go since it has a replacement.
+/// The interceptor that has released the pod for eviction because the pod has a replacement, if any.
 pub(crate) fn replaced_by(request: &EvictionRequest, pod: &Pod) -> Option<&'static str> {
     let ending = |name| Some(Ending::of_completed(request, name)?.0);
     if ending(DEPLOYMENT_INTERCEPTOR) == Some(Ending::Replaced) && Detachment::of(&pod.metadata).is_some() {
@@ -92,7 +95,7 @@ pub(crate) fn replaced_by(request: &EvictionRequest, pod: &Pod) -> Option<&'stat
     (ending(HPA_INTERCEPTOR) == Some(Ending::ExtraPodIsReady)).then_some(HPA_INTERCEPTOR)
 }
 
-/// Whether the pod was replaced, and no other pod of its owner is available at that time.
+/// Whether the pod was replaced, but at the time `at` its owner has no other available pod that has not been replaced too.
 pub(super) fn has_lost_replacement(
     stores: &Stores,
     request: &EvictionRequest,
@@ -102,8 +105,9 @@ pub(super) fn has_lost_replacement(
     replaced_by(request, pod).is_some() && Scope::Unreplaced.is_last(stores, pod, at)
 }
 
-/// Whether a pod that its surge has left to its caller has become the last available replica since. It then needs a new request,
-/// in which it waits as one. `replicas` gives the pods of its workload, if a surge would protect the last of them.
+/// Whether the pod has become the last available replica since its surge ended, while it waits for the drainer's next attempt.
+/// The pod then needs a new request, which protects it as a last replica. `replicas` returns the pods of its workload, if a surge
+/// would protect the last of them.
 #[must_use]
 pub fn has_become_last(
     stores: &Stores,
@@ -124,15 +128,16 @@ pub fn has_become_last(
         return false;
     };
     others.retain(|other| other.uid() != pod.uid());
-    // Each new request needs a change since the last one, or the pod would never leave.
+    // Something must have changed since the surge ended. Otherwise each request would be replaced in turn, and the pod would
+    // never leave.
     let has_changed = match ending {
-        // Such a surge never lets the last replica go.
+        // A surge never ends this way for the last replica, so the pod was not the last replica then.
         Ending::NotReplaced => true,
-        // It was unready.
+        // The surge may have been skipped because the pod was unready. It counts as a change if the pod has become ready since.
         Ending::Skipped => {
             pod.ready_since() >= Some(ended) && !terms::has_given_up(request, DEPLOYMENT_INTERCEPTOR)
         }
-        // A timeout lets all pods go, so those that its caller asks for at once do not wait for each other.
+        // A timeout releases all pods. The pause keeps pods that the drainer evicts together from waiting for each other.
         Ending::TimedOut | Ending::Stopped => {
             now.duration_since(ended) >= PAUSE && others.iter().any(|other| is_lost_since(other, ended))
         }
@@ -141,7 +146,7 @@ pub fn has_become_last(
     has_changed && Scope::Staying.is_last_among(stores, pod, &others, now)
 }
 
-/// Whether the pod is not ready, and was created or has lost its readiness after that time.
+/// Whether the pod is not ready, and was created or became unready after `since`.
 fn is_lost_since(pod: &Pod, since: Timestamp) -> bool {
     let readiness = pod.status.conditions.iter().filter(|one| one.type_ == "Ready");
     let mut changes = readiness

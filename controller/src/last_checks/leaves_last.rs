@@ -1,7 +1,8 @@
-//! A workload's last serving replica [stays](drydock_drain::leaves_last) while Drydock holds other pods on its node.
+//! Delays the eviction of a workload's last serving replica while other pods on its node wait for their surges or hooks. The
+//! [rules](drydock_drain::leaves_last) call that *leaving last*. A replica that can run on no other node is *pinned*.
 //!
-//! This module reads the facts about each of those, and two pure functions decide: [`Progress::is_worth_waiting`] and [`stays_for`].
-//! A fact that costs a call is read only if the answer can depend on it.
+//! This module gathers the facts about each of the other pods, and two pure functions decide: [`Progress::is_worth_waiting`] and
+//! [`stays_for`]. A fact that needs an API call is read only if the answer can depend on it.
 
 mod drain;
 mod interceptors;
@@ -40,14 +41,15 @@ fn may_have_recovered(stores: &Stores, lookup: &dyn InterceptorLookup, other: &P
     !other.is_ready() && !stores.pods.state().is_current() && !lookup.workload_interceptors(other).is_empty()
 }
 
-/// Whether a pod without a pin could have to stay for this one. It makes no call.
+/// Whether `other` has or may get a surge that needs no other pod to move first. A last replica that is not pinned waits only for
+/// such pods. Makes no API call.
 fn is_independent_surge(stores: &Stores, lookup: &dyn InterceptorLookup, other: &Arc<Pod>) -> bool {
     (has_surge(lookup, other, stores.open_request_of(other).as_deref())
         || may_have_recovered(stores, lookup, other))
         && !other.spec.placement().as_ref().is_some_and(has_required_affinity)
 }
 
-/// Whether the pod is a last replica without a surge, on a node that has one. It makes no call.
+/// Whether the pod is a last replica without a surge of its own, and another pod on its node has a surge. Makes no API call.
 fn may_stay_for_surges(
     context: &Context,
     lookup: &dyn InterceptorLookup,
@@ -63,7 +65,8 @@ fn may_stay_for_surges(
         && Scope::UndrainedNodes.is_last(stores, pod, now)
 }
 
-/// Whether it is the pod of an application, and still there. DaemonSets and Drydock's own pods leave later still.
+/// Whether the pod belongs to an application, and is not terminating or finished. DaemonSet pods and Drydock's own pods do not
+/// count, since they are evicted even later.
 fn is_ordinary(pod: &Pod) -> bool {
     let is_own = pod
         .labels()
@@ -96,7 +99,7 @@ fn is_last_serving(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
 }
 
 impl LastChecks {
-    /// Whether the pod could have to stay in a drain. It makes no call.
+    /// Whether the pod could have to wait for other pods in a drain. A cheap test that makes no API call.
     #[must_use]
     pub fn may_leave_last(
         &self,
@@ -113,7 +116,7 @@ impl LastChecks {
         may_stay && !HandOver::of(stores, pod).has_begun()
     }
 
-    /// Whether a replacement could run only beside a pod that cannot leave the node, which is being drained.
+    /// Whether the pod's affinity lets a replacement run only beside a pod that cannot leave this node, which is being drained.
     pub async fn is_tied_to_drained_node(
         &self,
         context: &Context,
@@ -151,7 +154,8 @@ impl LastChecks {
         .await
     }
 
-    /// Why a pod that [may have to](Self::may_leave_last) stays now. What cannot be read `until` then counts in favor of staying.
+    /// Why a pod that [may have to leave last](Self::may_leave_last) must wait now, if it must. A fact that cannot be read by
+    /// `until` counts in favor of waiting.
     pub async fn leaves_last(
         &self,
         context: &Context,
@@ -174,14 +178,14 @@ impl LastChecks {
         let mut pin = self.pins.known(stores, pod, node);
         let mut others = neighbors(stores, pod);
         others.retain(|other| drain.reaches(other, pod));
-        // Each change of the message costs a write.
+        // A stable order keeps the message naming the same pod. Each change of the message costs a write.
         others.sort_by(|a, b| a.uid().cmp(b.uid()));
         for other in others {
             let is_awaited_surge = stays_for_surges && is_independent_surge(stores, lookup, &other);
             if pin.is_none() && !is_awaited_surge {
                 continue;
             }
-            // A drain cannot join a request whose cancellation is forbidden.
+            // A request whose cancellation is forbidden counts even if it is not for a drain, since the drain cannot join it.
             let theirs = stores
                 .open_request_of(&other)
                 .filter(|one| terms::is_for_drain(one) || one.is_cancellation_forbidden());

@@ -1,4 +1,4 @@
-//! What the maintenances that drain a node mean for the pods there.
+//! What the last checks need to know about the NodeMaintenances that drain a pod's node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn is_draining(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage == Stage::Drain && maintenance.metadata.deletion_timestamp.is_none()
 }
 
-/// Whether it was completed or deleted. Its finalizer stays until its requests are withdrawn.
+/// Whether the maintenance was completed or deleted, and still has its finalizer, which stays until its requests are withdrawn.
 fn is_ending(maintenance: &NodeMaintenance) -> bool {
     (maintenance.spec.stage == Stage::Complete || maintenance.metadata.deletion_timestamp.is_some())
         && maintenance
@@ -41,8 +41,8 @@ fn is_ending(maintenance: &NodeMaintenance) -> bool {
             .any(|one| one == COMPLETION_FINALIZER)
 }
 
-/// Whether only a maintenance that has ended wants the pod gone. After an outage of the controller, whatever held the pod may be
-/// over, and it would be evicted before the request is withdrawn.
+/// Whether the request's only requester is a maintenance that has ended. After an outage of the controller, whatever blocked the
+/// pod may be over, and the pod would be evicted before the request is withdrawn.
 pub(super) fn is_for_ended_maintenance(
     stores: &Stores,
     request: &EvictionRequest,
@@ -61,7 +61,8 @@ pub(super) fn is_for_ended_maintenance(
     if pod.group_name().is_some() {
         return ending.next().is_some() && !all.iter().any(|one| is_draining(one));
     }
-    // The node loses its record before the requests are withdrawn, so only the selector shows whose they are.
+    // The node's annotation stops listing the maintenance before the requests are withdrawn, so only the maintenance's node
+    // selector still links the two.
     stores
         .node_of(pod)
         .is_some_and(|node| ending.any(|one| Selection::of(one.spec.node_selector.as_ref()).contains(&node)))
@@ -99,7 +100,7 @@ impl Plans {
         (!plans.is_empty()).then_some(Self(plans))
     }
 
-    /// Whether a plan takes `other` together with the pod, or before it.
+    /// Whether a plan evicts `other` together with `pod`, or before it.
     pub(super) fn reach(&self, other: &Pod, pod: &Pod) -> bool {
         self.0.iter().any(|(rules, _)| {
             let entry = |pod| match rules.treat(&profile(pod)) {
@@ -112,14 +113,14 @@ impl Plans {
         })
     }
 
-    /// Whether they let the pod finish before they request it.
+    /// Whether the plans are still letting the pod finish its work before they request its eviction.
     pub(super) fn let_finish(&self, pod: &Pod, now: Timestamp) -> bool {
         let wait = plan::wait(&profile(pod), self.0.iter().map(|(rules, start)| (rules, *start)));
         wait.is_some_and(|wait| wait.until().is_none_or(|until| now < until))
     }
 }
 
-/// As far as a plan's order and its waits depend on it.
+/// The pod as a drain plan sees it. Only the fields that affect a plan's order and waits are accurate.
 fn profile(pod: &Pod) -> Profile<'_> {
     Profile {
         pod_type: pods::pod_type(&pod.metadata).rank().unwrap_or_default(),
@@ -137,17 +138,19 @@ fn profile(pod: &Pod) -> Profile<'_> {
     }
 }
 
-/// Whether the pod is a last replica without a placed replacement, and keeps a rollout from returning its node while another
-/// workload that the drain has evicted is down for lack of room.
+/// Whether waiting for this pod's replacement prolongs another workload's outage. That is so if the pod is a last replica whose
+/// replacement has no node yet, and it keeps a rollout from returning its node to service, while a workload that the drain has
+/// already evicted is down for lack of capacity.
 ///
-/// A request does not name its pod's node, so a workload that has left another node meanwhile counts too. It needs the room as much.
+/// A request does not name its pod's node, so a workload that was evicted from another node meanwhile counts too. That workload
+/// needs the capacity just as much.
 #[must_use]
 pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     if !is_for_maintenance(request) {
         return false;
     }
     let drains = drains(stores, pod, now);
-    // Any other maintenance may keep the node for good.
+    // Only a rollout is sure to return the node. Any other maintenance may keep it out of service for good.
     let returns = drains.iter().all(|(one, _)| one.labels().contains_key(UID_LABEL));
     let Some(start) = drains
         .iter()

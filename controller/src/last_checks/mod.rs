@@ -1,19 +1,20 @@
-//! May this pod go now? Its interceptors are done, but what let it go may no longer be true. Every [`WayOut`] asks here just
-//! before it takes a pod out of service. Start at [`decide()`], which has every rule and every exemption.
+//! The last checks before a pod is evicted, or its hook is started. The pod's earlier interceptors are done, but the conditions
+//! under which they released it may no longer hold. Every actor ([`WayOut`]) runs these checks just before it takes a pod out of
+//! service. Start at [`decide()`], which has every rule and every exemption.
 //!
 //! ```text
-//! way out ──▶ observe (reads a pod that has passed a wait hook) ──▶ lock ──▶ count its PDB ──▶ decide ──▶ record ──▶ unlock
+//! actor ──▶ observe (reads a pod that has passed a wait hook) ──▶ lock ──▶ count its PDB ──▶ decide ──▶ record ──▶ unlock
 //! ```
 //!
 //! | module | finds out |
 //! | --- | --- |
-//! | `rechecks` | whether the pod is at work again, or has lost its replacement |
+//! | `rechecks` | whether the pod has taken on new work, or has lost its replacement |
 //! | `budget_claims` | whether another pod's hand-over needs the disruption that their PDB allows |
 //! | `rolling_updates` | whether a rolling update is about to take that disruption |
-//! | `leaves_last` | whether the pod stays for others: by its `pins`, the pods that are `held`, and the plans of `maintenances` |
+//! | `leaves_last` | whether a last replica waits for other pods on its node; uses `pins`, `held` and `maintenances` |
 //! | [`last_replica`] | whether another pod of its workload stands in for it |
 //! | [`hand_over`] | what hooks have done to a pod, and how much time they still need |
-//! | [`caller`] | whether only the caller of the bridge may evict the pod |
+//! | [`caller`] | whether only the program whose eviction the bridge has rejected may evict the pod |
 //! | [`called_off`] | whether the drain for which the pod was requested is over |
 //!
 //! A *hand-over* is the call or the Job of a hook. It may take the pod out of service for good.
@@ -57,14 +58,14 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::runtime::informer::Store;
 
-/// The facts that each way out has to supply.
+/// The facts that the caller of the checks has to supply.
 #[derive(Debug)]
 pub struct Occasion<'a> {
-    /// The request whose interceptors have let the pod go, if any have.
+    /// The pod's request, if its interceptors have released the pod.
     pub request: Option<&'a EvictionRequest>,
     /// See [`Facts::is_dry_run`].
     pub is_dry_run: bool,
-    /// Whether there is a notice that the request may not show yet.
+    /// Whether the node has a shutdown notice that the request may not show yet.
     pub is_under_notice: bool,
     /// See [`Facts::are_slots_stale`].
     pub are_slots_stale: bool,
@@ -72,15 +73,15 @@ pub struct Occasion<'a> {
     pub leaves_last: Option<LeavesLast>,
 }
 
-/// What the checks remember. All ways out of one replica share it, and a restart forgets it.
+/// The in-memory state of the checks. All evictors and hooks in one replica share it, and a restart loses it.
 #[derive(Debug, Default)]
 pub struct LastChecks {
-    /// The waits that have begun again.
+    /// The `wait` hooks that apply again after they had completed, and other changes since a pod passed its interceptors.
     pub rechecks: Rechecks,
     admitted: Admitted,
     pins: Pins,
     updates: RollingUpdates,
-    /// Weak, since the interceptors that it asks hold the checks.
+    /// A weak reference avoids a cycle: the lookup refers to the interceptors, which refer to these checks.
     lookup: OnceLock<Weak<dyn InterceptorLookup>>,
 }
 
@@ -95,7 +96,7 @@ impl LastChecks {
     ///
     /// # Errors
     ///
-    /// Why it has to stay.
+    /// Why the pod must keep running for now.
     pub async fn check(
         &self,
         context: &Context,
@@ -107,7 +108,8 @@ impl LastChecks {
             request: Some(request),
             is_dry_run: false,
             is_under_notice: false,
-            // Nothing is evicted or started without a write to the server.
+            // Stale slots are no concern here: the controller evicts and starts hooks only after a successful write to
+            // drydock-apiserver.
             are_slots_stale: false,
             leaves_last: self.requested_leaves_last(context, request, pod).await,
         };
@@ -115,8 +117,9 @@ impl LastChecks {
         self.admit(context, way, pod, facts)
     }
 
-    /// The facts about a pod, except the claims on its PDB. Only a pod that has passed a `wait` hook by an expression costs
-    /// a call, and one that has to stay only when it changes.
+    /// Gathers the facts about a pod, except the reservations of its PDB. Only a pod that has passed a `wait` hook by an
+    /// expression costs an API call. While that hook blocks the pod again, the call is repeated only when the pod or the hook
+    /// changes.
     pub async fn observe(&self, context: &Context, pod: &Pod, occasion: Occasion<'_>) -> Facts {
         let (stores, now, request) = (&context.stores, context.clock.now(), occasion.request);
         let mut facts = Facts {
@@ -135,12 +138,12 @@ impl LastChecks {
             unstarted_job_until: request.and_then(|one| unstarted_job_until(stores, one, pod, now)),
             leaves_last: occasion.leaves_last,
             races_update: self.updates.compete_with(stores, pod, now),
-            // The rechecks add the first of these that they find.
+            // `Rechecks::observe` fills in the next four fields below.
             resumed_wait: None,
             new_mark: None,
             unreplaced_until: None,
             unconfirmed_failure: None,
-            // It is counted under the lock of `admit`.
+            // `admit` counts the PDB's pods while it holds its lock.
             budget: None,
         };
         if let Some(request) = request.filter(|_| !facts.is_out_of_time) {
@@ -149,11 +152,12 @@ impl LastChecks {
         facts
     }
 
-    /// Decides, and counts a pod that may go as gone. No other pod is admitted meanwhile, so two cannot take one disruption.
+    /// Decides whether the pod may go, and if so counts it as gone. This holds a lock, so that two pods cannot both take a PDB's
+    /// last allowed disruption.
     ///
     /// # Errors
     ///
-    /// Why it has to stay.
+    /// Why the pod must keep running for now.
     pub fn admit(&self, context: &Context, way: WayOut, pod: &Pod, mut facts: Facts) -> Result<(), Stay> {
         let (stores, now) = (&context.stores, context.clock.now());
         let mut admitted = self.admitted.recent(now);
@@ -161,7 +165,8 @@ impl LastChecks {
             facts.budget = budget_claims::count(stores, pod, &admitted, now);
         }
         decide(way, &facts)?;
-        // An eviction that no claim binds is recorded too, since it takes a disruption from those that are bound.
+        // An eviction that is exempt from reservations is recorded too, since it uses a disruption that other pods then cannot
+        // have.
         if facts.budget.is_some() && !facts.is_dry_run {
             let at = admitted.entry(pod.uid().to_owned()).or_insert(now);
             *at = now.max(*at);

@@ -16,14 +16,15 @@ use crate::runtime::api::find;
 use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 
-/// How many volumes are remembered. Forgetting one costs a read.
+/// How many volumes are cached. Dropping an entry only costs another read.
 const MAX_VOLUMES: usize = 10_000;
 
-/// The volumes are read one by one, and only where a decision depends on one. The roles of every release allow that.
+/// A cache of each `PersistentVolume`'s node affinity. The volumes are not watched, but read one by one when a decision needs
+/// them, which the RBAC roles of every release allow.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     pub(super) claims: OnceLock<Store<PersistentVolumeClaim>>,
-    /// The nodes that each volume is limited to, by the UID of its claim.
+    /// The nodes that each volume is limited to, by the UID of its PVC.
     volumes: Mutex<HashMap<Option<String>, Option<NodeSelector>>>,
 }
 
@@ -32,7 +33,7 @@ fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
 }
 
 impl Pins {
-    /// The pod's bound claims. That of an ephemeral volume ends with the pod.
+    /// The pod's bound PVCs. The PVC of an ephemeral volume is left out, since it is deleted with the pod.
     fn claims(&self, pod: &Pod) -> Vec<Arc<PersistentVolumeClaim>> {
         let claims = pod.spec.volumes.iter().filter_map(|volume| match volume {
             Volume::Claim(name) => self.claims.get()?.get(pod.namespace(), name),
@@ -41,7 +42,7 @@ impl Pins {
         claims.filter(|claim| volume_name(claim).is_some()).collect()
     }
 
-    /// What pins the pod to this node, as far as that is known without a call.
+    /// Why the pod can run on no other node than `node`, as far as that is known without an API call.
     pub(super) fn known(&self, stores: &Stores, pod: &Pod, node: &str) -> Option<Pin> {
         let (claims, template) = (self.claims(pod), pod.spec.placement());
         if claims.is_empty() && template.is_none() {
@@ -68,7 +69,7 @@ impl Pins {
         }
     }
 
-    /// As [`Self::known`], after reading the volumes that it lacks.
+    /// As [`Self::known`], but first reads the volumes that are not cached.
     pub(super) async fn read(&self, context: &Context, pod: &Pod, node: &str, until: Instant) -> Option<Pin> {
         let known = self.known(&context.stores, pod, node);
         if !matches!(known, Some(Pin::Unread(_))) {
@@ -91,7 +92,8 @@ impl Pins {
         self.known(&context.stores, pod, node)
     }
 
-    /// Whether the pod's affinity lets a replacement run only beside pods on its node with a pin that `counts`.
+    /// Whether the pod's affinity lets a replacement run only beside other pods that are pinned to its node. `counts` selects the
+    /// kinds of pin that qualify.
     pub(super) async fn is_tied(
         &self,
         context: &Context,
@@ -114,7 +116,7 @@ impl Pins {
             needed.retain(|other| {
                 !other.is_terminal() && is_met_by(term, &pod.metadata, &other.metadata, &node)
             });
-            // One that has left already has a successor without a node.
+            // A pod without a node counts too: it may be the pending successor of a pod that has already left this node.
             let mut is_tied = needed
                 .iter()
                 .flat_map(|other| &other.spec.node_name)

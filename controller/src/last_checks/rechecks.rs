@@ -1,8 +1,9 @@
-//! What has let a pod go must still be true when the pod is taken out of service.
+//! Checks that the conditions under which interceptors released a pod still hold when the pod is taken out of service.
 //!
-//! A worker that was idle at its `wait` hook can take a task while it is surged, or waits for a slot or its PDB. The hook cannot
-//! become active again, so it is evaluated once more before an acting hook starts, and before the eviction unless one has acted.
-//! A do-not-evict mark that the pod has got meanwhile counts in the same way, and so does the loss of its replacement.
+//! A worker that was idle at its `wait` hook can take a task while it is surged, or while it waits for a slot or its PDB. The
+//! hook cannot become active again, so it is evaluated once more before an `http` or `job` hook starts, and before the eviction
+//! unless such a hook has acted. A new do-not-evict annotation or label is rechecked in the same way, and so is the loss of the
+//! pod's replacement.
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ use crate::cache::stores::Stores;
 use crate::runtime::api::find;
 
 impl Rechecks {
-    /// Adds the first thing that has changed since the pod passed its interceptors.
+    /// Adds to `facts` the first relevant change since the pod passed its interceptors.
     pub(super) async fn observe(
         &self,
         context: &Context,
@@ -67,7 +68,7 @@ impl Rechecks {
     }
 }
 
-/// A wait that runs out here is a failure of its interceptor, like one that runs out in its turn.
+/// Records a timeout during a recheck as a failure of that interceptor, like a timeout while the interceptor is active.
 fn note_expiry(request: &EvictionRequest, interceptor: String, facts: &mut Facts) {
     if terms::has_retrying_caller(request) && !terms::has_given_up(request, &interceptor) {
         facts.unconfirmed_failure = Some(interceptor);
@@ -80,11 +81,13 @@ enum Rechecked {
     Waiting(ResumedWait),
 }
 
-/// What the interceptors that have had their turn leave to check.
+/// What has to be rechecked, given the interceptors that have been active for the request.
 struct Passed {
-    /// The `wait` hooks that have let the pod go by an expression or their selector, and that nothing has acted after.
+    /// The `wait` hooks that released the pod because of an expression or their selector, unless a later interceptor has acted on
+    /// the pod.
     waits: Vec<Arc<EvictionHook>>,
-    /// False if a `wait` hook has applied to the pod, which knows better than a mark.
+    /// Whether do-not-evict annotations and labels count. False if a `wait` hook has applied to the pod, since the hook knows
+    /// better whether the pod is busy.
     heeds_marks: bool,
     /// Whether a hook or an interceptor of the application may have taken the pod out of service.
     has_acted: bool,
@@ -185,7 +188,7 @@ async fn recheck(
     })
 }
 
-/// Evaluates the hook by a consistent read. An error is a clause on why that is not possible at the moment.
+/// Evaluates the hook on a consistent read of the pod. An error is a clause that says why that is not possible at the moment.
 async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Result<Evaluation, String> {
     let (stores, pods) = (
         &context.stores,
@@ -206,7 +209,8 @@ async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Res
         .ok_or_else(|| "the namespace's hooks have used up the time that the controller allows for their expressions for now".to_owned())
 }
 
-/// A mark that the pod has got since its surge began or Karpenter asked for it, with the time until which a busy pod's would count.
+/// A do-not-evict annotation or label that the pod has got since its surge began, or since Karpenter tried to evict it. The
+/// result says until when the eviction waits for it.
 fn new_mark(
     memory: &Rechecks,
     stores: &Stores,
@@ -220,9 +224,11 @@ fn new_mark(
     let node = stores.node_of(pod)?;
     let mut requesters = request.spec.requesters.iter();
     if !requesters.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER) {
-        // Karpenter would not evict the pod now, so neither does Drydock on its behalf. Other drainers ignore these marks.
+        // Karpenter would not evict the pod now, so Drydock does not evict it on Karpenter's behalf. Other drainers ignore these
+        // annotations.
         let is_karpenters = node_drain::drainer_of(&node) == Some(&node_drain::drainers::KARPENTER);
-        // It asks for no marked pod, so any mark is new. But it does not cordon, and whoever has would wait for ever.
+        // Karpenter never tries to evict an annotated pod, so any annotation is new. But Karpenter does not cordon. A cordon
+        // shows a second drainer, which would wait for ever.
         let drains_alone = request.spec.requesters.len() == 1 && !node_state::is_unschedulable(&node);
         let counts = is_karpenters && (is_since_surge || drains_alone) && terms::is_for_drain(request);
         return pod
@@ -239,12 +245,13 @@ fn new_mark(
             .as_ref()?;
         plan::busy_until(&maintenance.spec, mark, start.0)
     });
-    // The most impatient drain decides, and one that waits for no busy pod is `None`, which is least.
+    // The maintenance with the shortest wait decides. A maintenance that does not wait for busy pods gives `None`, which sorts
+    // first.
     let until = ends.min().flatten();
     until.filter(|until| now < *until).map(|_| Busy { until, ..mark })
 }
 
-/// Until when a replaced pod waits that is the only available one of its ReplicaSet again.
+/// If a replaced pod is the only available pod of its ReplicaSet again: until when it waits for another replacement.
 fn unreplaced_until(
     memory: &Rechecks,
     stores: &Stores,
@@ -252,7 +259,7 @@ fn unreplaced_until(
     pod: &Pod,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    // Drydock's own unready mark is undone when the eviction does not follow.
+    // A pod that Drydock itself has made unready counts as ready, since Drydock undoes that if no eviction follows.
     if !(pod.is_ready() || pod.has_left_services()) || !has_lost_replacement(stores, request, pod, now) {
         return None;
     }
@@ -294,7 +301,7 @@ mod tests {
     use crate::last_checks::{LastChecks, WayOut};
     use crate::runtime::informer::Store;
 
-    /// What keeps a busy pod at the start and after its hook's timeout, if that hook has ended with this message.
+    /// What blocks a busy pod at first and after its `wait` hook's timeout, if that hook has ended with this message.
     async fn course(message: &str, on_failure: &str, slots: Value) -> [Option<Option<Reason>>; 2] {
         let hook = |name: &str, spec: Value, slots: Value| {
             typed(

@@ -1,4 +1,4 @@
-//! What is remembered of pods that are at work again, or have lost their replacement.
+//! The in-memory state of pods that have taken on new work since they passed their interceptors, or have lost their replacement.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -11,8 +11,8 @@ use kube::ResourceExt;
 use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 
-/// The waits that have begun again, by the UID of the request. No object has a field for that, so their
-/// timeouts begin anew after a restart.
+/// The waits that have begun again, by the UID of the request. No API object stores them, so their timeouts start anew after a
+/// restart.
 #[derive(Debug, Default)]
 pub struct Rechecks(Mutex<HashMap<String, Resumed>>);
 
@@ -21,7 +21,7 @@ struct Resumed {
     /// The namespace and the name of the request.
     key: (String, String),
     hooks: HashMap<String, Seen>,
-    /// Whether the pod has got a do-not-evict mark during its surge.
+    /// Whether the pod got a do-not-evict annotation or label during its surge.
     has_new_mark: bool,
     /// When the pod was first found to have lost its replacement.
     unreplaced_since: Option<Timestamp>,
@@ -36,7 +36,7 @@ pub(super) struct Seen {
 }
 
 impl Rechecks {
-    /// Whether the pod of the request had to stay for a hook when it was last checked.
+    /// Whether a `wait` hook blocked the request's pod at the last recheck.
     #[must_use]
     pub fn is_waiting(&self, request_uid: &str) -> bool {
         lock(&self.0)
@@ -66,7 +66,7 @@ impl Rechecks {
         });
     }
 
-    /// Records that the pod of the request has got a do-not-evict mark during its surge.
+    /// Records that the request's pod got a do-not-evict annotation or label during its surge.
     pub fn note_new_mark(&self, requests: &Store<EvictionRequest>, request: &EvictionRequest) {
         self.update(requests, request, |resumed| resumed.has_new_mark = true);
     }
@@ -77,7 +77,7 @@ impl Rechecks {
             .is_some_and(|resumed| resumed.has_new_mark)
     }
 
-    /// The `now` of the first call for this request.
+    /// When the pod was first found to have lost its replacement. The first call for a request records `now`.
     pub(super) fn unreplaced_since(
         &self,
         requests: &Store<EvictionRequest>,

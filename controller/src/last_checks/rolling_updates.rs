@@ -1,5 +1,8 @@
-//! A rolling update deletes an old pod as soon as a new one is ready, and asks no PDB. That new pod also opens the PDB, until its
-//! status shows the deletion. A drainer that polls rarely hits this moment, but whoever watches the PDB always does.
+//! Detects when an eviction would race with a rolling update for a PDB's allowed disruption.
+//!
+//! A rolling update deletes an old pod as soon as a new pod is ready, without checking any PDB. The new pod also makes the PDB
+//! allow a disruption, until the PDB's status shows the deletion. A drainer that polls rarely hits this window, but a controller
+//! that watches the PDB always does.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -14,12 +17,14 @@ use crate::cache::stores::Stores;
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// How long an update gets for its deletion. Its own timers, such as `minReadySeconds`, are whole seconds.
+/// How long evictions wait for the update to delete its old pod. The update's own timers, such as `minReadySeconds`, count whole
+/// seconds.
 const HEAD_START: SignedDuration = SignedDuration::from_millis(3500);
-/// How far from now a PDB may date an opening that has just happened. Clocks may differ by 10 s.
+/// A PDB has only just begun to allow disruptions if the time in its condition is this close to now. Clocks may differ by 10 s.
 const RECENT: SignedDuration = SignedDuration::from_secs(15);
 
-/// For each recent opening of a PDB, when it was first seen, if the pods were of several revisions then.
+/// Keyed by a PDB and the time at which it began to allow disruptions: when this process first saw that. The value is `None` if
+/// the PDB's pods were all of one revision then.
 #[derive(Debug, Default)]
 pub(super) struct RollingUpdates(Mutex<HashMap<(ObjectKey, Timestamp), Option<Timestamp>>>);
 
@@ -43,7 +48,7 @@ impl RollingUpdates {
     }
 }
 
-/// Terminating pods count, since the PDB may not show their deletion yet.
+/// Whether the PDB's pods are of more than one revision. Terminating pods count, since the PDB may not show their deletion yet.
 fn has_several_revisions(stores: &Stores, budget: &PodDisruptionBudget) -> bool {
     let pods = stores.pods_of_budget(budget);
     let mut revisions = pods

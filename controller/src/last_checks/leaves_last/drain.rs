@@ -1,4 +1,4 @@
-//! Which other pods the drain of a pod will evict before it is gone.
+//! Which other pods a drain can evict while one pod's eviction is delayed.
 
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_REQUESTER, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
@@ -17,25 +17,27 @@ use crate::last_checks::maintenances::{Plans, is_for_maintenance};
 /// Which pods a drain evicts together.
 #[derive(Debug)]
 pub enum EvictionOrder {
-    /// Those that another program does.
+    /// The order of another program that drains the node.
     Drainer(Order),
-    /// Those of one entry of a drain plan.
+    /// The order of the maintenances' drain plans, which evict the pods of one entry together.
     Plans(Plans),
 }
 
-/// The drain in which a pod may have to stay.
+/// The drain in which a pod may have to wait for other pods.
 #[derive(Debug)]
 pub struct CurrentDrain {
-    /// Since when the other pods can be expected to be asked for.
+    /// Since when the drain can be expected to request the other pods.
     pub since: Timestamp,
-    /// Which of them.
+    /// The order in which the drain evicts pods.
     pub order: EvictionOrder,
-    /// Whether the machine [may be gone](may_be_unlabeled_spot) before a surge ends. Only a pinned pod stays then.
+    /// Whether the machine [may be a spot instance](may_be_unlabeled_spot), and so be gone before a surge ends. In that case, a
+    /// pod waits only if it can run on no other node.
     pub may_be_spot: bool,
 }
 
 impl CurrentDrain {
-    /// The drain that has made the request. `None` if somebody else wants the pod gone too, or the bridge has found no cause to wait.
+    /// The drain that has made the request. `None` if the request also has a requester that is not a drain, or if the bridge has
+    /// found no reason for the pod to wait.
     pub(super) fn of(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> Option<Self> {
         let drains = [NODE_MAINTENANCE_REQUESTER, EVICTION_BRIDGE_REQUESTER];
         if !request
@@ -66,7 +68,8 @@ impl CurrentDrain {
                     .node_of(pod)
                     .is_some_and(|node| may_be_unlabeled_spot(&node, None)),
             },
-            // The drain is called off. The pod must not go because the requests of the others are withdrawn before its own.
+            // The drain was called off. The pod keeps waiting, so that it is not evicted just because the other pods' requests
+            // are withdrawn before its own.
             None => Self {
                 since: now,
                 order: EvictionOrder::Drainer(Order::AllAtOnce),
@@ -75,7 +78,7 @@ impl CurrentDrain {
         })
     }
 
-    /// Whether `other` can leave while the pod stays.
+    /// Whether the drain can evict `other` while `pod` is still on the node.
     pub(super) fn reaches(&self, other: &Pod, pod: &Pod) -> bool {
         match &self.order {
             EvictionOrder::Drainer(order) => *order != Order::Tiers || tier(other) <= tier(pod),

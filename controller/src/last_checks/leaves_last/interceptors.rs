@@ -1,4 +1,4 @@
-//! What a pod's interceptors hold it for.
+//! Finds out what a pod's interceptors make its eviction wait for: a surge, a hook, or nothing.
 
 use std::sync::Arc;
 
@@ -12,19 +12,20 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cache::pod::Pod;
 
-/// Knows what a pod's interceptors will do, also before its request has ordered them.
+/// Predicts what a pod's interceptors will do, even before a request lists them.
 pub trait InterceptorLookup: Send + Sync {
-    /// Those that would have work to do; `None` if that is not known.
+    /// The pod's interceptors that would have work to do; `None` if they are not known.
     fn interceptors<'a>(&'a self, pod: &'a Arc<Pod>) -> BoxFuture<'a, Option<Vec<String>>>;
 
-    /// Those that come with its workload. It makes no call.
+    /// The built-in interceptors that the pod gets from its workload. Makes no API call.
     fn workload_interceptors(&self, pod: &Pod) -> Vec<&'static str>;
 
-    /// Whether this one may keep the pod until a new pod is ready.
+    /// Whether this interceptor may delay the pod's eviction until a new pod is ready.
     fn awaits_replacement(&self, interceptor: &str, pod: &Arc<Pod>) -> bool;
 }
 
-/// While the process shuts down, no pod goes sooner for that.
+/// The fallback once the real lookup has been dropped at shutdown. It reports all interceptors as unknown, so that the shutdown
+/// lets no pod be evicted sooner.
 pub(super) struct Unknown;
 
 impl InterceptorLookup for Unknown {
@@ -41,7 +42,7 @@ impl InterceptorLookup for Unknown {
     }
 }
 
-/// Whether the pod has a surge, or will get one. A queued surge is a surge, and a skipped one is none. It makes no call.
+/// Whether the pod has a surge, or will get one. A queued surge counts, and a skipped surge does not. Makes no API call.
 pub(super) fn has_surge(
     lookup: &dyn InterceptorLookup,
     pod: &Arc<Pod>,
@@ -56,7 +57,8 @@ pub(super) fn has_surge(
     }
 }
 
-/// `None` if the pod would leave at once. Only such a pod stays without a pin, and nobody stays for one, so there is no circle.
+/// What the pod's eviction would wait for; `None` if the pod has no surge and no hook, and so would leave at once. No other pod
+/// waits for such a pod, so it can wait for others without forming a cycle, even if it is not pinned to its node.
 pub(super) async fn would_hold(
     lookup: &dyn InterceptorLookup,
     pod: &Arc<Pod>,

@@ -23,18 +23,20 @@ use crate::last_checks::resumed::Rechecks;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// A maintenance lets it finish before it requests it.
+    /// A maintenance lets the pod finish its work before requesting its eviction.
     Busy,
-    /// Its drainer may be about to evict it, or may leave it alone.
+    /// The pod has no request. Its drainer may be about to evict it, or may skip it.
     NotRequested,
-    /// Its interceptors are not done.
+    /// The pod's interceptors are not done.
     Requested,
-    /// Only its eviction is missing since then. A starting pod may be about to open its PDB.
+    /// Since this time, only the eviction itself has been missing. If a peer is starting, the PDB may be about to allow the
+    /// eviction.
     Due {
         since: Timestamp,
         has_starting_peer: bool,
     },
-    /// Waiting cannot help: it ignores the cordon, nothing will end its block, or it may be waiting for the pod that stays.
+    /// Waiting cannot help: the pod ignores the cordon, nothing will unblock it, or it may itself be waiting for the last
+    /// replica.
     Stuck,
 }
 
@@ -43,7 +45,8 @@ impl Progress {
         match self {
             Self::Busy | Self::Requested => true,
             Self::NotRequested => now.duration_since(drain_start) < STAY_UNASKED,
-            // A drainer that evicts one pod at a time does not return to it before the pod that stays is gone.
+            // Limit the wait: a drainer that evicts one pod at a time does not retry this pod until the waiting last replica is
+            // gone.
             Self::Due {
                 since,
                 has_starting_peer,
@@ -77,7 +80,7 @@ impl Progress {
         }
     }
 
-    /// That of `other`, which has the request, for the pod that stays.
+    /// The progress of `other`, whose request is `request`. `staying` is the last replica that would wait for it.
     pub(super) fn of_request(
         stores: &Stores,
         rechecks: &Rechecks,
@@ -101,7 +104,7 @@ impl Progress {
     }
 }
 
-/// From when Drydock no longer holds the pod.
+/// From when Drydock no longer delays the pod's eviction.
 fn due_since(
     stores: &Stores,
     rechecks: &Rechecks,
@@ -122,7 +125,7 @@ fn due_since(
     done.chain(idle).chain(terms::deadline(request)).min()
 }
 
-/// Whether the other pod's request may be waiting for this pod to go.
+/// Whether `theirs`, another pod's request, may be waiting for `pod` to be evicted.
 fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
     let Some((own, status)) = stores.open_request_of(pod).zip(theirs.status.as_ref()) else {
         return false;
@@ -133,7 +136,7 @@ fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
         let mut hooks = order(&own).filter_map(|name| stores.hooks.get(pod.namespace(), hook_name(name)?));
         return !stores.hooks_holding(pod).is_empty() || hooks.any(|hook| Ranking::includes(&hook));
     }
-    // An operator may move its pods one at a time.
+    // Both pods may share an operator's interceptor, and the operator may move its pods one at a time.
     let mut foreign =
         order(&own).filter(|name| is_application_interceptor(name) && hook_name(name).is_none());
     foreign.any(|name| status.active_interceptors.iter().any(|active| active == name))
