@@ -1,6 +1,8 @@
-//! Executes steps: writes of the request, and evictions of its pod. Executing a step twice is harmless: status
-//! writes and deletes have the observed resource version as a precondition, evictions the UID of the pod. An eviction is
-//! posted only after [`RequestWriter::write`] has written its intent.
+//! Executes the steps that `decide` chooses: writes of the EvictionRequest, and evictions of its pod.
+//!
+//! Executing a step twice is harmless: status writes and deletions of the request have the observed resource version as a
+//! precondition, and evictions have the pod's UID. An eviction is posted only after [`RequestWriter::write`] has recorded the
+//! *intent* to evict, which is the time of the attempt, in the request's status.
 
 use std::sync::Arc;
 
@@ -138,7 +140,8 @@ impl RequestWriter {
         Ok(Some(written))
     }
 
-    /// Writes the status with the intent to evict. The write is sent in any case: it fails if the request has changed.
+    /// Writes the status with the intent to evict. The patch is sent even if it changes nothing, because its precondition stops
+    /// the eviction if the request has changed.
     async fn write_intent(
         &self,
         request: &EvictionRequest,
@@ -222,8 +225,9 @@ impl RequestWriter {
         self.refused(request, pod, refusal)
     }
 
-    /// Whether the pod has ended since its eviction was rejected. Its end opens its PDB, which the cache may show first, and the
-    /// eviction API would delete the finished pod with its log.
+    /// Whether the pod has run to completion since its last eviction was rejected. The completion makes the pod's PDB allow a
+    /// disruption, and the cache may show that change first. The eviction API would then delete the finished pod, and its log
+    /// with it.
     async fn has_just_finished(&self, request: &EvictionRequest, pod: &Pod) -> bool {
         let mut attempts = request
             .status
@@ -237,8 +241,11 @@ impl RequestWriter {
         current.is_ok_and(|current| current.uid() == pod.uid() && current.is_terminal())
     }
 
-    /// Deletes a pod that its hook has made unready, if [`Deletions::admit`] allows that. Admission
-    /// has accepted its eviction, since the PDB is asked last.
+    /// Deletes a pod that its hook has made unready, if [`Deletions::admit`] allows the deletion. Returns whether the pod was
+    /// deleted.
+    ///
+    /// Admission webhooks and policies have already accepted the pod's eviction, because kube-apiserver checks the PDB last:
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
     async fn delete_handed_over(&self, request: &EvictionRequest, pod: &Pod) -> Result<bool, Error> {
         let api: Api<PodDisruptionBudget> =
             Api::namespaced(self.context.clients.host.clone(), pod.namespace());
@@ -264,7 +271,8 @@ impl RequestWriter {
         Ok(true)
     }
 
-    /// Why an eviction of the pod would fail now. A pod that is gone is left to the real one.
+    /// Posts a dry run of the eviction, and returns why it failed. Returns `None` also if the pod is gone: the real eviction
+    /// handles that case.
     pub async fn dry_run_eviction(&self, pod: &Pod, budgets: Known<'_>) -> Option<Refusal> {
         let error = self.post_eviction(pod, None, true).await.err()?;
         (!self.is_pod_gone(pod, &error).await).then(|| Refusal::from_error(&error, budgets))
@@ -282,8 +290,8 @@ impl RequestWriter {
         EvictionOutcome::Refused(refusal)
     }
 
-    /// Whether the eviction failed because the pod is gone: deleted, or replaced by another one of its name. A conflict
-    /// has other causes than the precondition on the UID, so the API is asked.
+    /// Whether the eviction failed because the pod was deleted, or replaced by another pod of the same name. A failed UID
+    /// precondition is not the only cause of a 409, so this reads the pod from kube-apiserver.
     async fn is_pod_gone(&self, pod: &Pod, error: &Error) -> bool {
         if !error
             .status()
@@ -354,7 +362,7 @@ impl RequestWriter {
     }
 }
 
-/// A written request stands in for the cached one until the watch delivers it.
+/// Trims a written request as the cache would, because it is used instead of the cached copy until the watch delivers the write.
 fn as_cached(Lean(mut request): Lean<EvictionRequest>) -> Arc<EvictionRequest> {
     trim(&mut request);
     Arc::new(request)

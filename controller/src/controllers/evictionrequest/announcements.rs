@@ -17,7 +17,7 @@ use crate::runtime::events::{EventContent, EventType, object_reference};
 
 pub(super) struct Announcer<'a> {
     pub(super) context: &'a Context,
-    /// As it was before the step.
+    /// The request as it was before the step.
     pub(super) request: &'a EvictionRequest,
     pub(super) pod: Option<&'a Pod>,
 }
@@ -61,21 +61,22 @@ impl Announcer<'_> {
         }
     }
 
-    /// The note of a block changes with each Job, and with each pod ahead in a queue, so only a new reason is announced.
+    /// Logs and publishes that the eviction is blocked. Repeats are detected by `reason`, not by `note`, because the note changes
+    /// with each hook Job and with each pod ahead in a queue.
     pub(super) fn block(&self, reason: Reason, note: &str) {
         let content = EventContent::warning("EvictionBlocked", "Evict", note);
         self.log((active_interceptor(self.request), reason), &content);
         self.publish(reason, &content);
     }
 
-    /// Logs it, and publishes it on the request and on the pod.
+    /// Logs the Event, and publishes it on both the request and the pod.
     pub(super) fn everywhere(&self, content: &EventContent) {
         self.log(&content.note, content);
         self.publish(&content.note, content);
     }
 
     fn activated(&self, interceptor: &str, content: &EventContent) {
-        // A surge and an eviction have lines of their own.
+        // Surges and evictions write their own log lines, so their activation is not logged.
         if content.event_type == EventType::Warning || is_application_interceptor(interceptor) {
             self.log(interceptor, content);
         }
@@ -86,9 +87,9 @@ impl Announcer<'_> {
 
     fn deserves_warning(&self, blocked: &Blocked) -> bool {
         match blocked.reason {
-            // The silence of an interceptor has an Event of its own.
+            // An interceptor without a heartbeat already gets the Event `Unresponsive`.
             Reason::InterceptorSilent => false,
-            // A replacement that is only slow is no fault. The message names the pod that is waited for.
+            // Warn only if the replacement cannot start, not if it is merely slow. The message contains the replacement's name.
             Reason::ReplacementNotReady => {
                 let namespace = self.request.metadata.namespace.as_deref().unwrap_or_default();
                 let words = blocked.message.split(' ');
@@ -116,7 +117,8 @@ impl Announcer<'_> {
     }
 }
 
-/// Logs that a requested pod is gone. By the time that its request is finished, its node is no longer known.
+/// Logs the deletion of a pod that has a request. This cannot wait until the request finishes, because the pod's node is no
+/// longer known by then.
 pub(super) fn log_deletion(context: &Context, pod: &Pod) {
     let request = context.stores.request_of(pod);
     if let Some(request) = request.filter(|request| !request.is_finished() || request.is_evicted()) {

@@ -22,7 +22,8 @@ use crate::runtime::backoff::backoff;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay after a refusal.
 const LONGEST_DELAY: Duration = Duration::from_mins(15);
-/// How often a request checks whether PDBs are watched again, which no change announces. That makes no call.
+/// While the PDB watch is down, how often a request checks whether the watch has recovered. No event reports the recovery, and
+/// the check makes no API call.
 const WATCH_POLL: Duration = Duration::from_secs(10);
 
 /// Whether and when to call the eviction API.
@@ -30,13 +31,13 @@ const WATCH_POLL: Duration = Duration::from_secs(10);
 pub enum NextAttempt {
     /// Now.
     Now,
-    /// Now, if the broker admits it to this budget.
+    /// Now, if the broker grants the request an attempt against the PDB of this name.
     ByBudget(String),
-    /// Then, or before when the named budget opens.
+    /// At the given time, or earlier if the named PDB begins to allow a disruption.
     At {
-        /// When.
+        /// The time of the next attempt.
         at: Timestamp,
-        /// The budget.
+        /// The name of the PDB that rejected the last attempt.
         budget: Option<String>,
     },
 }
@@ -46,7 +47,7 @@ pub enum NextAttempt {
 pub fn delay_after(refusal: &Refusal, snapshot: &Snapshot<'_>) -> Duration {
     let failures = snapshot.request.failed_evictions.saturating_add(1);
     let delay = backoff(failures, FIRST_DELAY, LONGEST_DELAY, snapshot.jitter);
-    // A jittered second may end in the second of the attempt.
+    // Jitter can shorten the delay to less than a second, and the next attempt could then fall into the same second as this one.
     delay
         .max(FIRST_DELAY)
         .max(refusal.retry_after.unwrap_or_default())
@@ -59,7 +60,7 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
     let Some(last) = snapshot.last_attempt_at() else {
         return NextAttempt::Now;
     };
-    // The backoff of evictions does not delay the first deletion.
+    // Once `ignoreBudgetsAfter` has passed, the first direct deletion does not wait for the backoff of earlier evictions.
     if request.ignores_budgets(now) && !snapshot.attempt.is_some_and(|attempt| attempt.ignored_budgets) {
         return NextAttempt::Now;
     }
@@ -83,7 +84,7 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
             None,
         );
     }
-    // As long as the budgets stay as they were at the last attempt, so does its result.
+    // If the pod's PDBs have not changed since the last attempt, a new attempt would be rejected too.
     let has_changed = snapshot
         .attempt
         .is_none_or(|attempt| attempt.budgets != pod.budgets);
@@ -98,7 +99,8 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
 /// The budgets that protect the pod.
 fn protecting(budgets: &[Budget]) -> Vec<&Budget> {
     match budgets {
-        // The eviction API refuses pods of several budgets before it looks at the pod's health.
+        // Only a single PDB can exempt an unhealthy pod. The eviction API rejects a pod with several PDBs before it checks the
+        // pod's health: <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
         [only] if only.lets_pod_go => Vec::new(),
         budgets => budgets.iter().collect(),
     }
@@ -113,7 +115,7 @@ fn due(at: Timestamp, now: Timestamp, budget: Option<&str>) -> NextAttempt {
     }
 }
 
-/// When to post an eviction again that was accepted at `last` and has not deleted the pod.
+/// When to repeat an eviction that was accepted at `last`, but has not deleted the pod.
 fn after_accepted(snapshot: &Snapshot<'_>, last: Timestamp) -> Timestamp {
     let blocked = snapshot.request.blocked.as_ref();
     let since = blocked

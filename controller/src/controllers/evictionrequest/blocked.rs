@@ -1,7 +1,7 @@
-//! The condition `Blocked`: what holds a pod, since when. Pure functions.
+//! Computes a request's condition `Blocked`: what blocks the pod's eviction, and since when. Pure functions.
 //!
-//! Its messages change only when their causes do, so that it costs no writes while nothing happens: numbers are those of
-//! the last attempt.
+//! A message changes only when its cause does, so a request costs no writes while nothing happens. For that reason, the numbers
+//! in a message are those of the last eviction attempt.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use super::refusal::cut;
 use super::snapshot::{EvictionExemption, InterceptorState, PodDeletion, StoredBlock};
 use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
-/// How long an active interceptor may take to its first heartbeat.
+/// How long an active interceptor may take to send its first heartbeat before the request is `Blocked`.
 pub const UNRESPONSIVE_AFTER: Duration = Duration::from_mins(2);
 /// How long an accepted eviction may take to delete the pod.
 pub const NOT_DELETING_AFTER: Duration = Duration::from_secs(30);
-/// How long finalizers may hold a pod after its grace period.
+/// How long finalizers may keep a pod after its grace period before the request is `Blocked`.
 const FINALIZERS_AFTER: Duration = Duration::from_secs(10);
 /// How long a maintenance may take to act on a DaemonSet pod.
 pub const DAEMON_SET_POD_AFTER: Duration = Duration::from_secs(30);
 
-/// What holds the pod.
+/// What blocks the pod's eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocked {
     /// The reason.
@@ -34,14 +34,14 @@ pub struct Blocked {
     pub since: Timestamp,
 }
 
-/// What the condition should be.
+/// The desired state of the condition `Blocked`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Hold {
-    /// As it is stored: a refusal holds until the next attempt.
+    /// Leave the stored condition unchanged. A rejected eviction, for example, stays reported until the next attempt.
     AsStored,
-    /// Not True.
+    /// Nothing blocks the eviction, so the condition must not be True.
     Nothing,
-    /// True.
+    /// The condition is True, for this cause.
     By(Blocked),
 }
 
@@ -59,10 +59,10 @@ impl Hold {
     }
 }
 
-/// A hold, and when it may change by itself.
+/// The desired state of `Blocked`, and when the passing of time alone may change that state.
 pub type HoldUntil = (Hold, Option<Timestamp>);
 
-/// What holds a pod that is being deleted.
+/// The condition `Blocked` for a terminating pod.
 #[must_use]
 pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
     if let Some(node) = &deletion.unready_node {
@@ -100,10 +100,12 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
     }
 }
 
-/// What the active interceptor says it waits for, if that is a reason of `Blocked`.
+/// Converts the active interceptor's condition `InterceptorBlocked` to `Blocked`. Returns `None` if its reason is not valid for
+/// `Blocked`.
 #[must_use]
 pub fn by_interceptor(reported: &StoredBlock) -> Option<Hold> {
-    // `Restored` is cleared at once from a request that is not from a backup.
+    // An interceptor cannot report `Restored`: the controller would clear that reason at once, since the request is not from a
+    // backup.
     let is_valid = |reason: &Reason| Reason::OF_REQUESTS.contains(reason) && *reason != Reason::Restored;
     Some(Hold::By(Blocked {
         reason: Reason::parse(&reported.reason).filter(is_valid)?,
@@ -112,7 +114,7 @@ pub fn by_interceptor(reported: &StoredBlock) -> Option<Hold> {
     }))
 }
 
-/// What holds a pod while this interceptor is active.
+/// Reports `Blocked` if the active interceptor is overdue with its first heartbeat.
 #[must_use]
 pub fn by_silence(active: &InterceptorState, now: Timestamp) -> HoldUntil {
     let (None, None, Some(activated_at)) = (active.heartbeat_at, active.completed_at, active.activated_at)
@@ -135,8 +137,8 @@ pub fn by_silence(active: &InterceptorState, now: Timestamp) -> HoldUntil {
     }
 }
 
-/// What holds a pod that is never evicted, while this interceptor is active. A maintenance of its node ends most pods of
-/// DaemonSets soon after.
+/// The condition `Blocked` for a static pod or a DaemonSet pod, which this controller never evicts. A DaemonSet pod gets some
+/// time first, because a maintenance of its node usually evicts it soon.
 #[must_use]
 pub fn by_exemption(exemption: EvictionExemption, active: &InterceptorState, now: Timestamp) -> HoldUntil {
     let since = active.activated_at.unwrap_or(now);
@@ -162,12 +164,13 @@ pub fn by_exemption(exemption: EvictionExemption, active: &InterceptorState, now
     (Hold::By(blocked), None)
 }
 
-/// What holds a pod whose eviction was accepted, or whose result is unknown, at this time.
+/// The condition `Blocked` for a pod that is not terminating, although its eviction at `attempt` was accepted or has an unknown
+/// result.
 #[must_use]
 pub fn by_missing_deletion(attempt: Timestamp, stored: Option<&StoredBlock>, now: Timestamp) -> HoldUntil {
     let before = stored.filter(|stored| stored.reason == Reason::NotDeleting.as_str());
     match attempt.checked_add(NOT_DELETING_AFTER) {
-        // Before the result of the attempt is known, what held the pod holds it still.
+        // Keep the previous cause until the result of the attempt is known.
         Ok(due) if due > now => (Hold::AsStored, Some(due)),
         _ => {
             let blocked = Blocked {
@@ -183,7 +186,7 @@ pub fn by_missing_deletion(attempt: Timestamp, stored: Option<&StoredBlock>, now
     }
 }
 
-/// What holds the pod of a request from a backup.
+/// The condition `Blocked` for a request that was restored from a backup.
 #[must_use]
 pub fn by_restore(now: Timestamp) -> Hold {
     Hold::By(Blocked {
@@ -195,7 +198,7 @@ pub fn by_restore(now: Timestamp) -> Hold {
     })
 }
 
-/// What holds a pod whose interceptors are unknown.
+/// The condition `Blocked` for a pod whose interceptors are unknown, because an EvictionInterceptor cannot be evaluated.
 #[must_use]
 pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredBlock>, now: Timestamp) -> Hold {
     Hold::By(Blocked {
@@ -205,7 +208,7 @@ pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredBlock>, now: Timestamp
     })
 }
 
-/// What holds a pod whose declarations are unreadable.
+/// The condition `Blocked` for a pod whose declarations of interceptors cannot be parsed.
 #[must_use]
 pub fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> Hold {
     Hold::By(Blocked {

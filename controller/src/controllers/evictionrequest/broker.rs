@@ -1,13 +1,15 @@
-//! Shares the places of disruption budgets among the requests that wait for them. A budget that opens by N lets about N
-//! of them try, the longest waiting first, so that one freed place does not cause an attempt of every waiting pod.
+//! Shares each PDB's allowed disruptions among the requests that wait for that PDB. When a PDB allows N disruptions, about N
+//! requests may attempt their eviction, the longest waiting first. So one freed disruption does not cause an attempt for every
+//! waiting pod.
 //!
 //! ```text
 //! wait ──▶ waiting ──budget opens──▶ granted ──admit──▶ attempt ──settle──▶ waiting again, or gone
 //!             └──────the budget stays closed, back-off over──admit──▶ one attempt for all
 //! ```
 //!
-//! While a budget stays closed its waiting requests share one back-off: each attempt would fail for the same reason, but
-//! what this process knows about the budget may be stale. Losing this state costs at most some futile attempts.
+//! A PDB is *closed* while it allows no disruption. Its waiting requests then share one backoff, since all their attempts would
+//! fail for the same reason. They do not stop trying, because the cached PDB may be stale. Losing this state costs at most some
+//! futile attempts.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
@@ -24,23 +26,24 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts for a closed budget.
 const LONGEST_DELAY: Duration = Duration::from_mins(15);
 
-/// The answer to a request that wants to try.
+/// The broker's answer to a request that wants to attempt its eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
-    /// It may try now. [`Broker::settle`] must follow.
+    /// The request may attempt its eviction now. [`Broker::settle`] must follow.
     Now,
-    /// Not before then, unless the broker wakes it.
+    /// The request must wait until this time, unless the broker wakes it earlier.
     NotBefore(Timestamp),
 }
 
 /// How an admitted attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settlement {
-    /// The eviction was accepted: the place is used.
+    /// The eviction was accepted, and has used one allowed disruption.
     Used,
-    /// The budget refused: it has no place left until it changes.
+    /// The PDB rejected the eviction, so assume that it allows no disruption until it changes.
     Refused,
-    /// The request does not wait any more, or something else refused: the place is free for another request.
+    /// The request has stopped waiting, or something other than the PDB rejected the eviction. Another request can use the
+    /// disruption.
     Unused,
 }
 
@@ -53,31 +56,31 @@ pub struct Broker {
 #[derive(Debug, Default)]
 struct State {
     budgets: HashMap<ObjectKey, Waiters>,
-    /// The budget that each request waits for or is granted a place of, with its number in the queue.
+    /// For each request, the PDB that it waits for or has a grant from, and its sequence number in that PDB's queue.
     requests: HashMap<ObjectKey, (ObjectKey, u64)>,
-    /// The next number.
+    /// The sequence number that was assigned last.
     serial: u64,
 }
 
 /// The requests of one budget.
 #[derive(Debug, Default)]
 struct Waiters {
-    /// Those that wait, by their number.
+    /// The waiting requests, by sequence number.
     waiting: BTreeMap<u64, ObjectKey>,
-    /// Those that may try, or are trying.
+    /// The requests that may attempt their eviction, or are attempting it.
     granted: HashSet<ObjectKey>,
-    /// How many pods the budget let go when it was last observed.
+    /// How many disruptions the PDB allowed when it was last observed.
     places: u32,
-    /// How many of these places are used since.
+    /// How many of those disruptions have been used since then.
     used: u32,
     /// How many attempts for the closed budget have failed.
     failures: u32,
-    /// When the next one may be made.
+    /// When the next attempt against the closed PDB may be made.
     next_try: Option<Timestamp>,
 }
 
 impl Waiters {
-    /// Grants the free places to the requests that wait longest, and returns these.
+    /// Grants the unused disruptions to the requests that have waited longest, and returns those requests.
     fn grant(&mut self) -> Vec<ObjectKey> {
         let taken = self
             .used
@@ -105,8 +108,8 @@ impl Broker {
         lock(&self.state).enqueue(budget, request);
     }
 
-    /// Whether the request may try now; if not, it waits. `places` is how many pods the budget lets go now. Returns also
-    /// the other requests to reconcile.
+    /// Decides whether the request may attempt its eviction now, and queues it otherwise. `places` is how many disruptions the
+    /// PDB allows now. Also returns the other requests that got a grant, which must be reconciled.
     pub fn admit(
         &self,
         budget: &ObjectKey,
@@ -128,7 +131,8 @@ impl Broker {
             Some(at) if at > now => return (Admission::NotBefore(at), others),
             _ => {}
         }
-        // The budget is closed, and the shared back-off is over: one attempt for all.
+        // No disruption is left, and the shared backoff is over. This request makes one attempt on behalf of all waiting
+        // requests.
         waiters.failures = waiters.failures.saturating_add(1);
         let delay = backoff(waiters.failures, FIRST_DELAY, LONGEST_DELAY, 0.0);
         waiters.next_try = now.checked_add(delay).ok();
@@ -140,7 +144,7 @@ impl Broker {
         (Admission::Now, others)
     }
 
-    /// Ends the turn of a request; does nothing if it has none. Returns the requests to reconcile.
+    /// Records how a granted attempt ended, and does nothing if the request has no grant. Returns the requests to reconcile.
     pub fn settle(&self, request: &ObjectKey, settlement: Settlement) -> Vec<ObjectKey> {
         let mut state = lock(&self.state);
         let state = &mut *state;
@@ -178,7 +182,7 @@ impl Broker {
         woken
     }
 
-    /// A budget has changed and lets this many pods go now. Returns the requests to reconcile.
+    /// Records that a PDB has changed, and now allows `places` disruptions. Returns the requests to reconcile.
     pub fn changed(&self, budget: &ObjectKey, places: u32) -> Vec<ObjectKey> {
         let mut state = lock(&self.state);
         let Some(waiters) = state.budgets.get_mut(budget) else {
@@ -205,7 +209,8 @@ impl State {
         waiters.waiting.insert(self.serial, request.clone());
     }
 
-    /// Takes what a request has observed: more places than known were freed while nobody waited.
+    /// Adopts the number of allowed disruptions that a request has observed, and grants the unused ones. The broker does not
+    /// track a PDB while no request waits for it, so its own number may be too low.
     fn observe(&mut self, budget: &ObjectKey, places: u32) -> Vec<ObjectKey> {
         let Some(waiters) = self.budgets.get_mut(budget) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! A disruption budget as decisions about one pod see it.
+//! The state of a PodDisruptionBudget, reduced to what the decisions about one pod need.
 
 /// A disruption budget that selects the pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,21 +17,22 @@ pub struct Budget {
     pub is_observed: bool,
     /// Why its controller cannot compute it.
     pub sync_failure: Option<String>,
-    /// Whether it does not protect this pod: the pod is pending, or unhealthy and the budget lets such pods go.
+    /// Whether the eviction API skips this PDB for the pod: the pod is pending, or it is unhealthy and the PDB allows evicting
+    /// such pods.
     pub lets_pod_go: bool,
 }
 
 /// What is known about the budgets of a pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Known<'a> {
-    /// Those that select it.
+    /// The PDBs that select the pod.
     pub budgets: &'a [Budget],
-    /// Why none is known.
+    /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty.
     pub unwatched: Option<&'a str>,
 }
 
 impl Budget {
-    /// How many pods the budget lets go now.
+    /// How many disruptions the PDB allows now. Zero while its status is behind its spec.
     #[must_use]
     pub fn places(&self) -> u32 {
         if self.is_observed {

@@ -1,4 +1,4 @@
-//! Why a pod is evicted, for its owners, who usually cannot read maintenances.
+//! Tells a pod's owners why the pod is evicted, since they usually may not read NodeMaintenances.
 
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 
@@ -6,10 +6,11 @@ use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// The reason is copied into every request of a drain.
+/// Limits a maintenance's reason, because the reason is copied into every request of the drain.
 const MAX_REASON_BYTES: usize = 256;
 
-/// A space and a sentence with the `spec.reason` of a maintenance that requests the eviction.
+/// A sentence with the `spec.reason` of a maintenance that requests the eviction. It begins with a space, to be appended to a
+/// message.
 pub(super) fn cause(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<String> {
     let mut requesters = request.spec.requesters.iter();
     requesters.find(|one| one.name == NODE_MAINTENANCE_REQUESTER)?;

@@ -9,8 +9,8 @@
 //!     └─▶ Canceled                                       finished ─▶ deleted after its TTL
 //! ```
 //!
-//! An eviction is posted only after its intent was written. Where the turn of imperative eviction begins, the activation
-//! contains the intent, which saves a write.
+//! An eviction is posted only after the *intent* to evict, which is the time of the attempt, has been written to the request's
+//! status. The write that activates imperative eviction, the last interceptor, also carries the intent, which saves a write.
 
 mod initialize;
 
@@ -33,7 +33,7 @@ use super::snapshot::{
     EvictionExemption, InterceptorState, Request, Snapshot, Suspension, Target, TargetPod,
 };
 
-/// How often a suspended request is checked against its node, which does not queue it.
+/// How often a suspended request is rechecked. A change of its node can end the suspension, but does not queue the request.
 const SUSPENSION_RETRY: Duration = Duration::from_secs(5);
 /// Added to deadlines. The server checks them by its own clock and must agree that they have passed.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
@@ -54,16 +54,17 @@ pub enum FinishReason {
 /// Why the next interceptor is activated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ActivationReason {
-    /// The one before completed.
+    /// The previous interceptor has completed.
     PreviousCompleted,
-    /// A requester's deadline has passed: all before this one are skipped.
+    /// A requester's deadline has passed, so all interceptors before this one are skipped.
     DeadlinePassed,
-    /// The one before is passed over.
+    /// The previous interceptor is skipped, because it does not apply, is turned off, or has missed its heartbeat deadline.
     PreviousPassedOver {
-        /// Its message: why.
+        /// Why the interceptor is skipped. This becomes its status message.
         message: String,
-        /// Whether to set its completion time. The server knows only the deadline of the request, so it rejects the
-        /// activation after a shorter deadline unless the interceptor has completed.
+        /// Whether to set the skipped interceptor's completion time. The server knows only the request's heartbeat deadline, not
+        /// a shorter one from an EvictionInterceptor. Before the request's deadline, the server rejects the next activation
+        /// unless the previous interceptor has completed.
         complete: bool,
     },
 }
@@ -75,7 +76,8 @@ pub enum Step {
     Wait,
     /// Delete the request, whose TTL has passed.
     DeleteRequest,
-    /// Remove the requesters of a finished request that a finalizer keeps. Its Evacuation shows them as finalizers.
+    /// Remove the requesters of a finished request whose deletion waits for a finalizer. When the request is served as an
+    /// Evacuation, its requesters appear as finalizers.
     RemoveRequesters,
     /// Set the final condition.
     Finish {
@@ -109,7 +111,7 @@ pub enum Step {
     },
     /// Write the intent to evict, and evict then.
     Evict {
-        /// The budget whose broker must admit it.
+        /// The PDB for which the broker must first grant the attempt.
         budget: Option<String>,
     },
     /// Write that the eviction was refused.
@@ -146,7 +148,7 @@ impl Step {
         )
     }
 
-    /// What is left of the step if no eviction is to follow; `None` if it does nothing else.
+    /// The same step without its eviction. Returns `None` unless the step also activates an interceptor.
     #[must_use]
     pub fn without_eviction(mut self) -> Option<Self> {
         match &mut self {
@@ -175,7 +177,7 @@ pub struct Decision {
     pub step: Step,
     /// When to decide again without a change.
     pub next: Option<Timestamp>,
-    /// The budget that may open before.
+    /// The PDB that the request waits for. If it allows a disruption before `next`, the request is decided again at once.
     pub budget: Option<String>,
     /// What to report.
     pub warnings: Vec<RequestWarning>,
@@ -199,7 +201,7 @@ impl Decision {
     }
 }
 
-/// What to do, what holds the pod meanwhile, and when the hold may change by itself.
+/// A decision, with the desired state of the condition `Blocked`.
 struct Supervision {
     decision: Decision,
     hold: Hold,
@@ -220,7 +222,7 @@ impl Supervision {
         }
     }
 
-    /// The decision. What holds the pod is written when there is nothing else to write.
+    /// The final decision. The condition `Blocked` is updated only if there is no other step to take.
     fn decide(self, request: &Request) -> Decision {
         let mut decision = self.decision;
         if decision.step == Step::Wait && self.hold.differs_from(request.blocked.as_ref()) {
@@ -259,7 +261,8 @@ fn decide_unfinished(snapshot: &Snapshot<'_>) -> Decision {
         Err((reason, message)) => return Decision::now(Step::Finish { reason, message }),
     };
     if request.is_deleting {
-        // A finalizer holds it. It ends with its pod, for whom nothing is done any more.
+        // The request was deleted, and only a finalizer keeps it. It still finishes when its pod is gone, but nothing more is
+        // done to the pod.
         return Decision::wait_until(None);
     }
     if !request.has_requesters && !request.is_cancellation_forbidden {
@@ -318,7 +321,7 @@ fn decide_deletion(
 
 /// The pod, if it is still to be evicted; otherwise how the request finishes.
 fn check_target<'a>(snapshot: &Snapshot<'a>) -> Result<&'a TargetPod, (FinishReason, String)> {
-    // Only a request whose pod was found is ever blocked.
+    // A request is blocked only after its pod was found, so `Blocked` also proves that the pod existed.
     let is_validated = !snapshot.request.interceptors.is_empty() || snapshot.request.blocked.is_some();
     let pod = match (snapshot.target, is_validated) {
         (Target::Present(pod), _) => pod,
@@ -340,12 +343,13 @@ fn check_target<'a>(snapshot: &Snapshot<'a>) -> Result<&'a TargetPod, (FinishRea
     Ok(pod)
 }
 
-/// From when the server accepts that interceptors are skipped.
+/// The time from which the server lets the controller skip interceptors because of a requester's deadline.
 fn skip_time(request: &Request) -> Option<Timestamp> {
     after(request.deadline?, DEADLINE_MARGIN)
 }
 
-/// The interceptor that a deadline skips to. A static pod has none: only its other interceptors can end it.
+/// The interceptor that evicts the pod, and to which a passed deadline skips ahead. `None` for a static pod, which only its other
+/// interceptors can stop.
 fn evictor(pod: &TargetPod) -> Option<&'static str> {
     match pod.exemption {
         None => Some(IMPERATIVE_EVICTION),
@@ -354,7 +358,7 @@ fn evictor(pod: &TargetPod) -> Option<&'static str> {
     }
 }
 
-/// Whether the eviction API may be called for the pod as soon as its turn begins.
+/// Whether the controller may call the eviction API for the pod as soon as imperative eviction is activated.
 fn may_evict(request: &Request, pod: &TargetPod) -> bool {
     !request.caller.evicts && pod.exemption.is_none() && pod.deletion.is_none()
 }
@@ -397,7 +401,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
     {
         return activate(snapshot, pod, target, Some(ActivationReason::DeadlinePassed));
     }
-    // What holds the pod, and when that may change by itself.
+    // Find what blocks the eviction, and when the passing of time alone may change that.
     let reported = request
         .interceptor_blocked
         .as_ref()
@@ -429,7 +433,8 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
             complete: true,
         });
     }
-    // Hooks run in this process, so their heartbeats are missing only after its outage. They have timeouts of their own.
+    // Never skip a hook for a missed heartbeat. Hooks run in this process, so they miss heartbeats only while the controller is
+    // down, and they have their own timeouts.
     if hook_name(&active.name).is_some() {
         return Supervision::wait(hold, changes_at);
     }
@@ -461,7 +466,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
     supervision
 }
 
-/// Why the pod is exempt from evictions, if the built-in DaemonSet interceptor is to end it instead.
+/// The pod's exemption from the eviction API, if the active interceptor is the DaemonSet interceptor and must remove the pod.
 fn daemon_set_exemption(pod: &TargetPod, active: &InterceptorState) -> Option<EvictionExemption> {
     pod.exemption.filter(|exemption| {
         active.name == DAEMON_SET_INTERCEPTOR && *exemption != EvictionExemption::StaticPod
@@ -494,7 +499,8 @@ fn decide_eviction(snapshot: &Snapshot<'_>, pod: &TargetPod, imperative: &Interc
         let delay = attempts::delay_after(&refusal, snapshot);
         return Supervision::step(Step::RecordRefusal { refusal, delay });
     }
-    // An attempt without a stored result: it was accepted, or this process has just started.
+    // An attempt has no stored result if the eviction was accepted, or if the controller restarted before it could store the
+    // result.
     let hold = match (snapshot.last_attempt_at(), request.next_attempt_at) {
         (Some(last), None) => blocked::by_missing_deletion(last, request.blocked.as_ref(), now).0,
         _ => Hold::AsStored,

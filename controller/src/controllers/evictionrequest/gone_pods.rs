@@ -1,5 +1,5 @@
-//! The pods with a request that the watch has reported as gone. It saves the look at the API that a pod which is not in
-//! the store needs otherwise: such a pod may also be one that the watch has not delivered yet.
+//! Remembers the requested pods whose deletion the watch has reported. This saves an API read: otherwise a pod that is missing
+//! from the cache could also be a new pod that the watch has not delivered yet.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use crate::cache::pod::Pod;
 use crate::runtime::sync::lock;
 
-/// How many pods are remembered, the last ones. A request whose pod was forgotten costs a call.
+/// How many of the most recently deleted pods are remembered. A request whose pod was forgotten costs one API read.
 const MAX_PODS: usize = 10_000;
 
 /// The UIDs of pods that are gone. A UID is never used again.
@@ -22,15 +22,15 @@ struct Uids {
 }
 
 impl GonePods {
-    /// The watch reported the deletion of a pod that has a request. That a list lacks a pod is no such report: a server may
-    /// answer with an old list, and what is told to be gone cannot be taken back.
+    /// Records that the watch reported the deletion of a pod that has a request. A pod that is merely missing from a list does
+    /// not count: kube-apiserver may serve a stale list, and a request that has reported its pod as gone cannot take that back.
     pub fn deleted(&self, pod: &Pod) {
         if !pod.uid().is_empty() {
             lock(&self.0).insert(pod.uid().into());
         }
     }
 
-    /// The pod exists. One that comes back was in a backup from which the cluster was restored.
+    /// Records that the pod exists. A deleted pod can come back when the cluster is restored from a backup.
     pub fn exists(&self, pod: &Pod) {
         lock(&self.0).known.remove(pod.uid());
     }

@@ -1,4 +1,4 @@
-//! Which pods are deleted because their PDB rejects the eviction only for the readiness that hooks have ended.
+//! Decides when to delete a pod directly, because its PDB rejects the eviction only since a hook has made the pod unready.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -12,15 +12,17 @@ use crate::last_checks::hand_over::{HandOver, half_time};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// The pods that were admitted and are still cached, by UID. They count as gone, so that no two count on each other.
+/// The pods whose deletion was admitted and that are still cached, by UID. They count as gone, so that two pods cannot each rely
+/// on the other to satisfy the PDB.
 #[derive(Debug, Default)]
 pub(super) struct Deletions(Mutex<HashMap<String, ObjectKey>>);
 
 impl Deletions {
     /// Whether the PDB, which was just read, would allow the eviction if the pod were still ready.
     ///
-    /// Pods that end in any case hand over whatever their PDB allows, and would then block each other until the machine is gone.
-    /// So for such a pod, the others count as ready too.
+    /// A pod that is terminated in any case, as in a node's shutdown, runs its hooks whatever its PDB allows. Several such pods
+    /// would become unready, and block each other's eviction until the machine is gone. So for such a pod, the other such pods
+    /// that hooks have made unready count as ready too.
     pub(super) fn admit(&self, stores: &Stores, budget: &PodDisruptionBudget, pod: &Pod) -> bool {
         let is_doomed = |pod: &Pod| {
             let request = stores.open_request_of(pod);
@@ -48,7 +50,7 @@ impl Deletions {
                 handed_over += 1;
             }
         }
-        // Either count may still include a pod that the other has lost.
+        // Use the lower count: the PDB's status and the pod cache can each still include a pod that is no longer ready.
         let healthy = budget.status.as_ref().and_then(|status| status.current_healthy);
         let is_allowed = requires_at_most(budget, healthy.unwrap_or_default().min(ready) + handed_over);
         admitted.extend(is_allowed.then(|| (pod.uid().to_owned(), key_of(pod))));

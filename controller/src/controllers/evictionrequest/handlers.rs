@@ -32,7 +32,7 @@ pub fn add_handlers(
         move |change: &Change<EvictionRequest>| {
             let Some(request) = change.latest() else { return };
             let key = key_of(&**request);
-            // Whoever wrote the request has decided what follows.
+            // Skip the controller's own writes: the reconcile that made the write has already decided the next step.
             let is_own = change.new.is_some() && writes.delivered(&key, request);
             if !is_own {
                 queue.add(key);
@@ -87,10 +87,10 @@ pub fn add_handlers(
     });
 }
 
-/// Whether a rule may change what happens to the request: its interceptors are not ordered yet, or the rule's deadline
-/// is that of the active one.
+/// Whether a change of an EvictionInterceptor can affect the request. It can if the request's interceptors are not ordered yet,
+/// or if the object names the request's active interceptor, whose heartbeat deadline it can set.
 pub(super) fn concerns(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
-    // The status of a rule changes with the number of its pods.
+    // Ignore updates of the status alone, which changes whenever the number of matching pods does.
     let specs: Vec<_> = change.states().map(|object| &object.spec).collect();
     if matches!(specs.as_slice(), [old, new] if old == new) || request.is_finished() {
         return false;
@@ -117,7 +117,8 @@ pub(super) fn queue_deleted_pods_of(queue: &WorkQueue<ObjectKey>, stores: &Store
     }
 }
 
-/// Wakes requests that wait for the budget: as many as it lets go, and all whose budgets are different ones now.
+/// Wakes the requests that wait for the PDB: one for each allowed disruption, or all of them if the PDB was deleted or its spec
+/// changed.
 pub(super) fn on_budget_change(
     queue: &WorkQueue<ObjectKey>,
     stores: &Stores,
@@ -130,7 +131,8 @@ pub(super) fn on_budget_change(
     if is_gone || has_new_spec {
         queue_blocked(queue, stores, change, |_| true);
     } else {
-        // Unready pods need no place, so the broker does not wake them.
+        // A PDB that now exempts unready pods admits them without an allowed disruption, so the broker would not wake their
+        // requests.
         if exempts(latest, Health::Unready) && change.states().any(|old| !exempts(old, Health::Unready)) {
             queue_blocked(queue, stores, change, |pod| !pod.is_ready());
         }

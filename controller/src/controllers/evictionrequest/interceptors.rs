@@ -34,10 +34,11 @@ pub trait BuiltIn: Send + Sync + Debug {
     /// Its name, priority and role.
     fn declaration(&self) -> RuleSource<'static>;
 
-    /// Whether it applies to a pod that does not name it. Not asked before the registered watches have synced or failed.
+    /// Whether the interceptor applies to a pod that does not name it. Called only after the registered watches have synced or
+    /// failed.
     fn applies_to(&self, pod: &Pod) -> bool;
 
-    /// Whether the controller lacks the permission to act as it, which turns it off.
+    /// Whether the controller lacks the permission to act as this interceptor. The interceptor is then turned off.
     fn is_denied(&self) -> bool {
         false
     }
@@ -48,11 +49,11 @@ pub trait BuiltIn: Send + Sync + Debug {
 pub struct InterceptorOrder {
     /// The interceptors in the order of their activation, imperative eviction last.
     pub names: Vec<String>,
-    /// Faults that leave no doubt about who is to run.
+    /// Faults in the declarations that do not affect which interceptors run.
     pub warnings: Vec<String>,
     /// Faults that may hide an interceptor.
     pub unreadable: Vec<String>,
-    /// The annotation with their priorities and roles, if the pod declares an evacuator.
+    /// The value of the annotation that lists the evacuators' priorities and roles, if the pod declares an evacuator.
     pub evacuators: Option<String>,
 }
 
@@ -61,9 +62,9 @@ pub struct InterceptorOrder {
 pub enum NoOrder {
     /// The pod declares too many.
     TooMany(TooManyInterceptors),
-    /// It is unknown whether a rule registers an interceptor.
+    /// An EvictionInterceptor cannot be evaluated, so it is unknown whether its interceptor applies to the pod.
     Unknown(UnusableRule),
-    /// A workload interceptor may apply, and would skip the pod, since no watch has delivered its owner yet.
+    /// No watch has delivered the pod's owner yet. A workload interceptor may apply, and would skip the pod without that owner.
     UnlistedOwner,
 }
 
@@ -87,7 +88,7 @@ impl Orders {
         lock(&self.built_in).push(source);
     }
 
-    /// Sets the clients that list hooks as long as their watch has delivered no list.
+    /// Sets the clients with which hooks are listed directly until their watch has synced.
     pub fn list_hooks_with(&self, clients: Clients) {
         self.clients.get_or_init(|| clients);
     }
@@ -97,7 +98,8 @@ impl Orders {
         let (hooks, failure) = match self.clients.get().filter(|_| !stores.hooks.is_synced()) {
             // The cached hooks still apply while their watch fails, as it does whenever the server restarts.
             None => (stores.hooks_near(&[pod]), None),
-            // The watch may only be waiting for its next attempt, which must not let a pod pass its hooks.
+            // The watch has not synced, perhaps only because of its backoff. List the hooks directly, so that the pod does not
+            // bypass them.
             Some(clients) => {
                 let api: Api<EvictionHook> = Api::namespaced(clients.drydock.clone(), pod.namespace());
                 match Box::pin(call(api.list(&ListParams::default()))).await {
@@ -176,7 +178,8 @@ impl Orders {
         })
     }
 
-    /// As [`Self::of`], for the order that a request keeps. It takes into account the owners that the caches lack.
+    /// As [`Self::of`], for the order that is stored in a request and cannot change later. It also reads the pod's owners that
+    /// are missing from the caches, and returns no order while a workload interceptor would need such an owner.
     ///
     /// # Errors
     ///

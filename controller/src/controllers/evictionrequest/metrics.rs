@@ -45,7 +45,7 @@ impl MetricSet for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Counts a call of the eviction API by its result: `accepted`, `budget`, `refused`, or `failed` when the API
+    /// Counts a call of the eviction API by its result: `accepted`, `budget`, `refused`, `throttled`, or `failed` when the API
     /// did not decide.
     pub fn count_eviction(&self, result: &'static str) {
         self.evictions
@@ -136,7 +136,8 @@ pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
     ]
 }
 
-/// Whether a `wait` hook gives the pod time for its work. One that has failed or lacks a slot makes the request `Blocked`.
+/// Whether a `wait` hook is giving the pod time to finish its work. A hook that has failed, or has no slot for the pod, makes the
+/// request `Blocked`, and does not count.
 fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     let Some(status) = request
         .status
@@ -151,7 +152,8 @@ fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     };
     let namespace = request.metadata.namespace.as_deref().unwrap_or_default();
     let hook = hook_name(&active.name).and_then(|name| stores.hooks.get(namespace, name));
-    // Only the leader remembers a wait that has begun again. Every replica sees its message.
+    // A finished wait can resume just before the eviction. Only the leader remembers that, so detect it by the status message,
+    // which every replica of the controller sees.
     let has_begun_again = |hook: &str| {
         let wait = ResumedWait {
             hook: hook.to_owned(),

@@ -65,7 +65,7 @@ use unready::{Clearance, Marker};
 const MAX_STEPS: usize = 8;
 /// The delay after a write conflict.
 const CONFLICT_DELAY: Duration = Duration::from_secs(1);
-/// The longest time without a decision about a request that is not final: it bounds the harm of a missed change.
+/// The longest time between two reconciles of an unfinished request. It limits the harm of a missed watch event.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
 /// What a controller is configured with.
@@ -79,7 +79,7 @@ pub struct Options {
     pub orders: Arc<Orders>,
     /// The disruption modes of pod groups.
     pub groups: Arc<PodGroups>,
-    /// Asked before each eviction.
+    /// The checks that run just before each eviction.
     pub last_checks: Arc<LastChecks>,
     /// Whether surged pods are marked unready before their eviction.
     pub unready: Option<unready::Settings>,
@@ -97,15 +97,15 @@ pub struct Controller {
     queue: Arc<WorkQueue<ObjectKey>>,
     broker: Arc<Broker>,
     writes: Arc<UndeliveredWrites>,
-    /// They save calls. Losing them does not change decisions.
+    /// The last eviction attempt of each request. It only saves API calls: losing it does not change decisions.
     attempts: Mutex<HashMap<ObjectKey, Attempt>>,
 }
 
 /// What a step leads to.
 enum Taken {
-    /// The request as it is now: decide again.
+    /// The step has written the request. Decide again from this new version.
     Next(Arc<EvictionRequest>),
-    /// Nothing more now.
+    /// The reconcile ends with this outcome.
     End(Outcome),
 }
 
@@ -206,7 +206,7 @@ impl Controller {
                 Box::pin(self.writer.delete(request)).await?;
                 Ok(Taken::End(Outcome::Wait(None)))
             }
-            // The futures of calls take kilobytes, and most looks at a request make none.
+            // Boxed, because the futures of API calls take kilobytes, and most reconciles make no call.
             step if step.evicts() => Box::pin(self.evict(key, request, observed, step)).await,
             step => {
                 let Some(written) = Box::pin(self.writer.write(request, pod, step)).await? else {
@@ -227,7 +227,7 @@ impl Controller {
         let now = self.context.clock.now();
         self.marker.forget(key);
         if let Some(budget) = decision.budget.as_ref().map(|name| (key.0.clone(), name.clone())) {
-            // A request that does not use a place it was granted has found that the budget refuses it.
+            // If the request has a grant from the broker and still waits, it has found that the PDB would reject the eviction.
             self.wake(self.broker.settle(key, Settlement::Refused));
             self.broker.wait(&budget, key);
             if self.has_changed(&budget, observed) {
@@ -246,7 +246,8 @@ impl Controller {
         Outcome::Wait(decision.next.into_iter().chain(resync).min())
     }
 
-    /// Whether the budget is not as it was observed: its change came before the request began to wait for it.
+    /// Whether the cached PDB has changed since it was observed. The change may have come before the request joined the broker's
+    /// queue, and the broker would then not wake the request.
     fn has_changed(&self, budget: &ObjectKey, observed: &ObservedRequest) -> bool {
         let current = self.context.stores.budgets.get(&budget.0, &budget.1);
         let version = current.and_then(|current| current.metadata.resource_version.clone());
@@ -263,7 +264,8 @@ impl Controller {
         }
     }
 
-    /// Writes the intent, posts the eviction, and remembers a refusal, which the next step writes.
+    /// Runs the pre-eviction checks, writes the intent to evict, and posts the eviction. A refusal is kept in memory, and the
+    /// next step writes it to the status.
     async fn evict(
         &self,
         key: &ObjectKey,
@@ -351,7 +353,7 @@ impl Controller {
         Ok(Taken::Next(written))
     }
 
-    /// Takes the place of an eviction that a last check has stopped.
+    /// Handles an eviction that a pre-eviction check has stopped: runs the rest of the step, or records why the pod stays.
     async fn postpone(
         &self,
         key: &ObjectKey,
@@ -360,7 +362,8 @@ impl Controller {
         step: &Step,
         Stay { cause, next }: Stay,
     ) -> Result<Taken, Error> {
-        // Behind an update it keeps its turn, since all other requests would get the same answer.
+        // A request that waits for a rolling update keeps its grant from the broker, since the PDB's other requests would be
+        // stopped too.
         if cause != Cause::RollingUpdate {
             self.marker.forget(key);
             self.wake(self.broker.forget(key));
@@ -397,7 +400,8 @@ impl Controller {
         Ok(Taken::End(Outcome::Wait(Some(next))))
     }
 
-    /// Writes that the server rejects the times of this process. The times in this write are not checked.
+    /// Reports in `Blocked` that the server rejects this controller's timestamps. The server does not check the timestamps of
+    /// this write.
     async fn record_clock_skew(&self, key: &ObjectKey) {
         let Some(request) = self.latest(key) else { return };
         let step = Step::RecordHold(Hold::By(Blocked {

@@ -22,7 +22,8 @@ pub fn is_evictor(user: &str) -> bool {
     .contains(&user)
 }
 
-/// The pod without the responders that Kubernetes has asked already. Built-in interceptors act only on Drydock's requests.
+/// The pod without the responders that Kubernetes has already run. Built-in interceptors stay, because they act only on Drydock's
+/// requests.
 pub(super) fn without_asked_responders<'a>(pod: &'a Pod, request: &EvictionRequest) -> Cow<'a, Pod> {
     let mut requesters = request.spec.requesters.iter();
     let asked = request.annotations().get(EVICTION_BRIDGE_ANNOTATION);

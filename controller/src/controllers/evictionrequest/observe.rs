@@ -32,7 +32,8 @@ use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// The TTL of a request that Drydock has called off. It is final, so no other requester can ask for its pod meanwhile.
+/// The TTL of a canceled request that Drydock had made. It is short because a canceled request is final, and no other requester
+/// can ask for the pod's eviction until the request is deleted.
 const CALLED_OFF_TTL: Duration = Duration::from_mins(1);
 
 fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Caller {
@@ -72,8 +73,9 @@ pub struct Observer {
     rules: Arc<Rules>,
     options: Options,
     gone_pods: Arc<GonePods>,
-    /// Of requests with labels that their pods do not have and that this program may not remove: the digests of their labels and
-    /// of those from their pods, when nothing was to change. Losing them costs a call.
+    /// The requests whose labels differ from their pod's only by labels that this controller may not remove. Each entry has the
+    /// digests of the request's labels and of the labels wanted from the pod, at the last check. Losing an entry costs one API
+    /// read.
     foreign_labels: Mutex<HashMap<ObjectKey, [Option<u64>; 2]>>,
 }
 
@@ -133,7 +135,7 @@ impl Observer {
             return without_pod(model, Target::Replaced { name });
         }
         if model.is_deleting {
-            // Only the end of its pod matters any more.
+            // The request was deleted, so the decision only needs to know whether the pod is gone or has finished.
             let target = Target::Present(self.target_pod(&pod));
             return without_pod(model, target);
         }
@@ -152,7 +154,7 @@ impl Observer {
                 .insert(EVACUATORS_ANNOTATION.to_owned(), evacuators.clone());
         }
         let mut target = self.target_pod(&pod);
-        // A maintenance requests all pods of a group that goes together.
+        // A maintenance requests all pods of a group that must be disrupted together, so only other requesters need this check.
         let mut requesters = request.spec.requesters.iter();
         if !requesters.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER) {
             target.disruption = self.options.groups.disruption(&pod);
@@ -195,14 +197,14 @@ impl Observer {
             ))
     }
 
-    /// Cached requests have no labels and no managed fields.
+    /// Reads the request's metadata from the server, since cached requests have no labels and no managed fields.
     async fn metadata(&self, key: &ObjectKey) -> Result<ObjectMeta, Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(self.context.clients.drydock.clone(), &key.0);
         Ok(Box::pin(call(requests.get_metadata(&key.1))).await?.metadata)
     }
 
-    /// How the labels of the request are to change. It loses those that it has from its pod and that the pod has lost; a label
-    /// that somebody else has set stays.
+    /// The changes that bring the request's labels in line with the pod's. A label that the pod no longer has is removed only if
+    /// Drydock alone set it on the request.
     async fn label_changes(&self, request: &EvictionRequest, pod: &Pod) -> Result<LabelChanges, Error> {
         let (key, rules) = (key_of(request), &self.context.labels);
         let (present, wanted) = (
@@ -286,7 +288,7 @@ impl Observer {
         budgets.iter().map(|budget| budget_of(budget, pod)).collect()
     }
 
-    /// The shortest heartbeat deadline that rules set for each interceptor.
+    /// For each interceptor, the shortest heartbeat deadline that an EvictionInterceptor sets.
     fn rule_deadlines(&self) -> HashMap<String, Duration> {
         let mut deadlines = HashMap::new();
         for object in self.context.stores.interceptors.all() {
@@ -304,7 +306,7 @@ impl Observer {
     }
 }
 
-/// The budget as decisions about the pod see it.
+/// Reduces a PDB to what the decisions about this pod need.
 #[must_use]
 pub fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
     let status = budget.status.clone().unwrap_or_default();

@@ -29,7 +29,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// The refusal that the error of the call means for a pod of these budgets.
+    /// Classifies the error of an eviction call, given the pod's PDBs.
     #[must_use]
     pub fn from_error(error: &Error, known: Known<'_>) -> Self {
         let Some(status) = error.status() else {
@@ -102,7 +102,7 @@ impl Refusal {
         let names: Vec<&str> = budgets.iter().map(|budget| budget.name.as_str()).collect();
         let blocked_by = rejection::budgets(&names);
         let (reason, message) = match budgets {
-            // The API knows a budget that has not arrived here yet.
+            // kube-apiserver knows a PDB that the cache does not have yet.
             [] => {
                 let reason = if has_several {
                     Reason::MultipleBudgets
@@ -121,7 +121,8 @@ impl Refusal {
                 ),
             ),
             [budget] => match &budget.sync_failure {
-                // The PDB may be an operator's, which would revert an edit. Only `explain` can tell.
+                // Leave the fix to the PDB's owner, since an operator that manages the PDB would revert an edit. Only the
+                // plugin's `explain` can tell whether one does.
                 Some(failure) => (
                     Reason::BudgetNotComputable,
                     format!(
@@ -130,7 +131,8 @@ impl Refusal {
                         budget.name
                     ),
                 ),
-                // Its numbers are not the cause: it selects only pods without a controller, or has yet to count an eviction.
+                // The PDB has enough healthy pods, so its numbers would mislead. Either it selects only pods without a
+                // controller, or its healthy count does not reflect a recent eviction yet.
                 None if budget.healthy > budget.desired_healthy => (
                     Reason::Budget,
                     format!("PodDisruptionBudget {} allows no disruption.", budget.name),

@@ -102,7 +102,8 @@ impl Register for Flags {
                 }
             }
         });
-        // A pod's slot decides who evicts it, and can be seen later than its request and its readiness.
+        // Queue a request when its pod's slot in a hook changes. The slot decides whether this controller or the bridge's caller
+        // evicts the pod, and its watch event can arrive after those of the request and of the pod's readiness.
         registry.informers.hooks.add_handler({
             let queue = Arc::clone(&queue);
             move |change| {

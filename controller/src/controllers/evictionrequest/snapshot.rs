@@ -30,7 +30,8 @@ pub struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
-    /// The second in which the last attempt ended, or else began. A slow eviction is not overdue as soon as it is accepted.
+    /// The second in which the last attempt ended or, if that is unknown, began. Counting from the end keeps a slow eviction call
+    /// from being overdue as soon as it is accepted.
     #[must_use]
     pub fn last_attempt_at(&self) -> Option<Timestamp> {
         let began = self.request.last_attempt_at?;
@@ -44,15 +45,15 @@ impl Snapshot<'_> {
 pub struct Request {
     /// When it was created.
     pub created_at: Timestamp,
-    /// Whether a deletion has stopped it.
+    /// Whether the request was deleted, and its eviction does not continue.
     pub is_deleting: bool,
     /// `metadata.generation`.
     pub generation: i64,
     /// `status.observedGeneration`.
     pub observed_generation: i64,
-    /// How its labels are to change: they are those of the pod.
+    /// The changes that bring its labels in line with the pod's.
     pub label_changes: LabelChanges,
-    /// Annotations that it is to have and has not.
+    /// The annotations that the request should have, but lacks.
     pub missing_annotations: BTreeMap<String, String>,
     /// Whether it has requesters.
     pub has_requesters: bool,
@@ -74,7 +75,7 @@ pub struct Request {
     pub failed_evictions: u32,
     /// When the eviction API was last called, or was about to be called.
     pub last_attempt_at: Option<Timestamp>,
-    /// When it may be called again after a rejection. `None` after a call whose result is not stored.
+    /// When the eviction API may be called again after a rejection. `None` after a call whose result is not stored.
     pub next_attempt_at: Option<Timestamp>,
     /// The condition `Blocked`, if it is True.
     pub blocked: Option<StoredBlock>,
@@ -82,22 +83,27 @@ pub struct Request {
     pub suspension: Option<Suspension>,
     /// The condition `InterceptorBlocked`, if it is True.
     pub interceptor_blocked: Option<StoredBlock>,
-    /// From when interceptors are skipped.
+    /// The earliest deadline among the requesters, after which the remaining interceptors are skipped.
     pub deadline: Option<Timestamp>,
-    /// From when the pod is deleted instead of evicted.
+    /// `ignoreBudgetsAfter`: the time after which the pod is deleted directly, bypassing its PDBs.
     pub ignore_budgets_after: Option<Timestamp>,
-    /// What is left to the caller of the eviction bridge.
+    /// Which steps must wait for the program whose eviction the bridge has rejected.
     pub caller: Caller,
 }
 
-/// If nobody is asking, nothing is given up: after a failure, a request that only the bridge has made needs its caller.
+/// What a request leaves to its *caller*: the program, such as `kubectl drain`, whose eviction the bridge has turned into the
+/// request.
+///
+/// The caller may have stopped, and the pod must not lose its protection for an eviction that nobody wants. So after an
+/// interceptor has failed, a request that only the bridge has made continues only when the caller retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     /// Whether the next interceptor has to wait for the caller's next attempt.
     pub is_awaited: bool,
-    /// Whether only the caller may evict the pod.
+    /// Whether only the caller's next attempt may evict the pod, so that the controller must not.
     pub evicts: bool,
-    /// The value of the annotation that records the failure of the active interceptor, if it matters and lacks that one.
+    /// The new value of the annotation `gave-up`, should the active interceptor fail. `None` if the request has no caller that
+    /// retries, or if the annotation already names that interceptor.
     pub give_up: Option<String>,
 }
 
@@ -120,7 +126,8 @@ impl Request {
 pub enum Suspension {
     /// It comes from a backup and is not confirmed.
     Restored,
-    /// Its node was released by force or is no longer being drained, and the only requester is about to withdraw.
+    /// The reason for the eviction is gone: the node was released by force, has lost its taint, or is no longer being drained.
+    /// The only requester is about to withdraw.
     Released,
 }
 
@@ -178,13 +185,13 @@ pub struct TargetPod {
     pub is_terminal: bool,
     /// Set while it is being deleted.
     pub deletion: Option<PodDeletion>,
-    /// How this request may disrupt it.
+    /// Whether this request may evict the pod alone, or the pod's group must be disrupted together.
     pub disruption: Disruption,
     /// Why it is exempt from the eviction API.
     pub exemption: Option<EvictionExemption>,
     /// The budgets that select it.
     pub budgets: Vec<Budget>,
-    /// Why budgets are not known, so that none is listed.
+    /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty.
     pub unwatched_budgets: Option<String>,
 }
 
@@ -204,7 +211,7 @@ impl TargetPod {
 pub struct PodDeletion {
     /// When its grace period ends.
     pub ends_at: Timestamp,
-    /// What must be removed before it ends.
+    /// The finalizers that must be removed before the pod disappears.
     pub finalizers: Vec<String>,
     /// The pod's node, if it is not ready.
     pub unready_node: Option<String>,
@@ -215,14 +222,14 @@ pub struct PodDeletion {
 pub enum EvictionExemption {
     /// Its DaemonSet would create it again.
     DaemonSetPod,
-    /// The same, and a maintenance of its node leaves it alone as well: it tolerates the drain taint.
+    /// A DaemonSet pod that tolerates the drain taint, so that not even a maintenance of its node evicts it.
     TolerantDaemonSetPod,
     /// Only its node's kubelet can end it.
     StaticPod,
 }
 
 impl EvictionExemption {
-    /// The message of the request.
+    /// The message that the request's status shows for such a pod.
     #[must_use]
     pub const fn message(self) -> &'static str {
         match self {
@@ -240,7 +247,7 @@ impl EvictionExemption {
 /// The last attempt of this process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Attempt {
-    /// The budgets of the pod at that time. As long as they stay the same, so does the result.
+    /// The pod's PDBs at the time of the attempt. While they are unchanged, another attempt would have the same result.
     pub budgets: Vec<Budget>,
     /// A refusal that is not written yet.
     pub unwritten: Option<Refusal>,

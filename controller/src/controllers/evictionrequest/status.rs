@@ -28,7 +28,8 @@ const MIN_HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
 const PROGRESSING: &str = "Nothing is known to block the eviction.";
 
-/// The request as decisions see it. `rule_deadlines` are the heartbeat deadlines that rules set, by interceptor.
+/// Converts the API object to the input of a decision. `rule_deadlines` has the heartbeat deadlines that EvictionInterceptors
+/// set, by interceptor.
 #[must_use]
 pub fn model<S: std::hash::BuildHasher>(
     request: &EvictionRequest,
@@ -62,7 +63,7 @@ pub fn model<S: std::hash::BuildHasher>(
         is_deleting: request.aborted_at().is_some(),
         generation: request.metadata.generation.unwrap_or_default(),
         observed_generation: status.observed_generation.unwrap_or_default(),
-        // Known only with the pod.
+        // The observer fills in the fields that depend on the pod.
         suspension: None,
         label_changes: LabelChanges::new(),
         missing_annotations: request_labels::missing_annotations(request.metadata.annotations.as_ref()),
@@ -108,7 +109,8 @@ fn stored_block(status: &EvictionRequestStatus, type_: &str) -> Option<StoredBlo
     })
 }
 
-/// The status after the step; `None` for steps that do not write it. Where an eviction follows, it contains the intent.
+/// The status after the step; `None` for steps that do not write the status. If an eviction follows, the status also records the
+/// time of that attempt.
 #[must_use]
 pub fn after_step(request: &EvictionRequest, step: &Step, now: Timestamp) -> Option<EvictionRequestStatus> {
     let mut status = with_observed_generation(request);
@@ -166,7 +168,8 @@ fn activate(status: &mut EvictionRequestStatus, index: usize, now: Time) -> Opti
     let name = status.target_interceptors.get(index)?.name.clone();
     deactivate(status);
     status.active_interceptors.push(name.clone());
-    // The first activation begins the condition, also where the server has set the interceptors.
+    // Add the condition `Blocked` at the first activation, even if the server has set the interceptors instead of this
+    // controller.
     if !status
         .conditions
         .iter()
@@ -180,7 +183,7 @@ fn activate(status: &mut EvictionRequestStatus, index: usize, now: Time) -> Opti
     Some(())
 }
 
-/// Ends the turn of the active interceptor, and with it what that one waited for.
+/// Moves the active interceptor to the processed ones, and removes the conditions that reported what it was waiting for.
 fn deactivate(status: &mut EvictionRequestStatus) {
     status
         .processed_interceptors
@@ -191,8 +194,8 @@ fn deactivate(status: &mut EvictionRequestStatus) {
     end_hook_job(status);
 }
 
-/// Forbids cancellation for the Job of a hook. The condition records that it was the hook that forbade it, so that the
-/// decision of another interceptor is never undone.
+/// Forbids canceling the request while a hook's Job runs. A condition records that the hook set this policy, so that the end of
+/// the Job never lifts another interceptor's prohibition.
 pub fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timestamp) {
     if !status.is_cancellation_forbidden() {
         let message = format!("The request cannot be canceled while Job {job} runs.");

@@ -51,8 +51,8 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
     (!is_wanted).then_some(suspension)
 }
 
-/// Whether the first requester is a taint that the node no longer has. After an outage of the controller, its deadline may
-/// have passed, and the pod would be evicted before that requester withdraws.
+/// Whether the request was made for a `NoExecute` taint that the node no longer has. After an outage of the controller, the
+/// request's deadline may have passed, and the pod would be evicted before the taint's requester withdraws.
 fn is_for_removed_taint(request: &EvictionRequest, node: &Node) -> bool {
     let first = request.spec.requesters.first();
     first.is_some_and(|one| one.name == TAINT_REQUESTER)

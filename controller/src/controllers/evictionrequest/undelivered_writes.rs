@@ -29,7 +29,7 @@ impl Written {
 }
 
 impl UndeliveredWrites {
-    /// The request was written: `before` became `latest`, while the store has `stored`.
+    /// Records a write that turned `before` into `latest`. `stored` is the request that the cache has now.
     pub fn written(
         &self,
         key: &ObjectKey,
@@ -55,7 +55,7 @@ impl UndeliveredWrites {
         }
     }
 
-    /// The watch delivered the request. Returns whether it is as this process last wrote it.
+    /// Records that the watch has delivered the request. Returns whether that version is this process's last write.
     pub fn delivered(&self, key: &ObjectKey, request: &EvictionRequest) -> bool {
         let mut writes = lock(&self.0);
         let Some(written) = writes.get(key).filter(|written| !written.supersedes(request)) else {

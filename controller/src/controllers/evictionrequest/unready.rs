@@ -1,8 +1,8 @@
 //! Takes a surged pod out of its Services before its eviction.
 //!
 //! An application without a preStop hook stops listening at SIGTERM, while kube-proxy still sends it connections. So the
-//! pod's condition Ready is set to False first, and the eviction follows after a delay. The kubelet resets the condition
-//! within about ten seconds, which also undoes the mark after a cancellation or a crash.
+//! controller first *marks* the pod, by setting its condition Ready to False, and evicts it after a delay. The kubelet resets the
+//! condition within about ten seconds, which also undoes the mark after a cancellation or a crash.
 //!
 //! The eviction API does not charge an unready pod to its PDB. The PDB is therefore checked here, by consistent reads, before the
 //! mark and again before the eviction.
@@ -41,7 +41,7 @@ const REASON: &str = "EvictionPending";
 const MAX_MARKS: u8 = 3;
 
 impl Indexed for Service {
-    /// Each of its pods has every label of the selector, so one is enough.
+    /// Indexes a Service by one label of its selector. That is enough, since each of its pods has every label of the selector.
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
         let selector = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         if let Some((key, value)) = selector.and_then(BTreeMap::last_key_value) {
@@ -72,7 +72,7 @@ impl Cached for Service {
     }
 }
 
-/// Turns the marking on.
+/// The settings for marking pods unready. Without them, no pod is marked.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The time between the mark and the eviction.
@@ -84,18 +84,18 @@ pub struct Settings {
 /// What becomes of an eviction that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Clearance {
-    /// It may be posted now.
+    /// The eviction may be posted now.
     Now,
-    /// The pod is marked, and keeps running until then.
+    /// The pod has been marked unready, and its eviction waits until this time.
     NotBefore(Timestamp),
-    /// It would fail, or violate the PDB.
+    /// The eviction would fail, or would violate the PDB.
     Refused(Refusal),
 }
 
 /// A pod that this process has marked, or is about to mark.
 #[derive(Debug, Clone, Copy, Default)]
 struct Mark {
-    /// Pods with a lower number count as gone when the PDB is checked for this one.
+    /// A sequence number. When the PDB is checked for this pod, pods with a lower number count as gone.
     order: u64,
     count: u8,
     /// The end of the delay, once the pod is marked.
@@ -106,13 +106,13 @@ struct Mark {
 enum Readiness {
     Ready,
     Marked,
-    /// The kubelet says so, or the pod is terminating.
+    /// The kubelet reports the pod as unready, or the pod is terminating.
     Unready,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// The eviction API judges the pod correctly by itself.
+    /// Evict without checking the PDB here. The pod is not marked, so the eviction API sees its true readiness.
     Evict,
     Mark,
     Wait(Timestamp),
@@ -144,13 +144,13 @@ impl Marker {
             .is_some_and(|mark| mark.until.is_some())
     }
 
-    /// The eviction was posted, or is not due any more.
+    /// Forgets the pod's mark, once its eviction was posted or is no longer due.
     pub(super) fn forget(&self, key: &ObjectKey) {
         lock(&self.marks).remove(key);
     }
 
-    /// Takes the next step towards an eviction that is due. A pod that needs no mark costs no call, unless it is surged and
-    /// behind a Service.
+    /// Decides whether a due eviction may be posted now, and first marks the pod unready if needed. Makes API calls only for a
+    /// surged pod behind a Service.
     pub(super) async fn clear(
         &self,
         key: &ObjectKey,
@@ -191,7 +191,8 @@ impl Marker {
         }
     }
 
-    /// Whether a mark takes the pod out of a Service, and cuts off none.
+    /// Whether marking the pod unready removes it from at least one Service, and leaves no node-local Service without an endpoint
+    /// on the pod's node.
     fn helps(&self, services: &Store<Service>, pod: &Pod) -> bool {
         let labels: Vec<_> = pod
             .labels()
@@ -229,7 +230,7 @@ impl Marker {
             }]},
         });
         let patch = Patch::Strategic(patch);
-        // This write is optional and delays the eviction, so it has the short deadline.
+        // This write is optional and delays the eviction, so it uses the short timeout of `call`, not the longer one for writes.
         if let Err(error) = call(pods.patch_status(pod.name(), &PatchParams::default(), &patch)).await {
             // A plain eviction is no worse than kubectl drain, and a missing permission must not stop the drain.
             tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot mark the pod unready; evicting it at once");
@@ -244,7 +245,7 @@ impl Marker {
         Clearance::NotBefore(until)
     }
 
-    /// Enters the pod among those that are about to go, and returns the refusal if one of its PDBs cannot spare it.
+    /// Records that the pod is about to be evicted, and returns a refusal if one of its PDBs cannot spare the pod.
     async fn check_budgets(&self, key: &ObjectKey, pod: &core::Pod) -> Result<Option<Refusal>, Error> {
         // This comes before the reads, so a pod that is evicted meanwhile is either in this set or terminating in the list.
         let leaving = self.leaving_up_to(key);
@@ -262,7 +263,8 @@ impl Marker {
         Ok(None)
     }
 
-    /// The UIDs of this pod, and of those in its namespace that were entered before it.
+    /// Records that this pod is about to be evicted. Returns its UID, and those of the pods in its namespace that were recorded
+    /// earlier.
     fn leaving_up_to(&self, key: &ObjectKey) -> HashSet<String> {
         let mut marks = lock(&self.marks);
         let own = marks.entry(key.clone()).or_insert_with(|| Mark {
@@ -323,7 +325,7 @@ fn is_node_local(service: &Service) -> bool {
 /// The PDB's numbers, if it cannot be met by the selected pods that are not `leaving`.
 fn shortfall(budget: &PodDisruptionBudget, selected: &[Pod], leaving: &HashSet<String>) -> Option<Budget> {
     let status = budget.status.clone().unwrap_or_default();
-    // The eviction API has admitted the evictions of these, which may not be terminating yet.
+    // The eviction API has already admitted the evictions of these pods, although they may not be terminating yet.
     let disrupted = status.disrupted_pods.unwrap_or_default();
     let staying = selected.iter().filter(|pod| {
         pod.is_ready()

@@ -1,4 +1,5 @@
-//! When the order of a request's interceptors is written. It cannot change afterwards, so a doubt holds the request.
+//! Decides when to write the order of a request's interceptors. The order cannot change afterwards, so the request waits while
+//! any input to the order is unknown.
 
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use super::super::snapshot::{Request, Snapshot, TargetPod};
 use super::{Decision, FinishReason, RequestWarning, Step, Supervision, after, evictor, may_evict};
 use crate::cache::pod_groups::Disruption;
 
-/// How often it is tried again whether a rule can be evaluated, or a group was read.
+/// How often a blocked request rechecks whether an EvictionInterceptor can be evaluated, or whether the pod's `PodGroup` has been
+/// read.
 const RETRY: Duration = Duration::from_mins(1);
 /// How long a new request waits for its pod's group to be read before it is `Blocked`.
 const GROUP_LAG: Duration = Duration::from_secs(30);
-/// How often it checks meanwhile.
+/// How often a new request checks whether its pod's group has been read.
 const GROUP_RETRY: Duration = Duration::from_secs(1);
-/// How often it is checked whether a watch has delivered the owner of the pod.
+/// How often a request checks whether a watch has delivered the pod's owner.
 const OWNER_RETRY: Duration = Duration::from_secs(2);
 
 pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
@@ -67,7 +69,8 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
     }
 }
 
-/// An unreadable declaration holds the pod as long as a silent interceptor would.
+/// Writes the order, unless one of the pod's declarations of interceptors cannot be parsed. Such a declaration blocks the
+/// eviction for one heartbeat deadline, as an unresponsive interceptor would.
 fn start_if_readable(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &InterceptorOrder) -> Decision {
     let (request, now) = (snapshot.request, snapshot.now);
     let since = request.blocked.as_ref().map_or(now, |stored| stored.since);
