@@ -1,4 +1,7 @@
-//! The calls that a hook makes: to the API for its Jobs and requests, and to pods.
+//! A hook's side effects: API calls for its Jobs and requests, and HTTP calls to pods.
+//!
+//! A *slot* is a pod's entry in the hook's status. The hook's *turn* is the time in which the hook is the active interceptor of
+//! the pod's request.
 
 use std::sync::{Arc, Mutex};
 
@@ -52,7 +55,7 @@ pub(super) fn is_permanent(error: &Error) -> bool {
         .is_some_and(|status| matches!(status.code, 400 | 403 | 404 | 422))
 }
 
-/// The message about a CronJob that cannot be used, unless the cause is a transient failure of a call.
+/// The message that explains why the hook's CronJob cannot be used. A transient API error is returned as `Err` instead.
 pub(super) fn explain(cause: Unusable, hook: &EvictionHook) -> Result<String, Error> {
     match cause {
         Unusable::Unreadable(error) | Unusable::Rejected(error) if !is_permanent(&error) => Err(error),
@@ -69,7 +72,8 @@ pub(super) fn namespace(hook: &EvictionHook) -> &str {
 }
 
 impl Actor {
-    /// The complete pod, by a consistent read; `None` if it is gone. Another pod may have its name and address then.
+    /// Reads the complete pod from kube-apiserver. `None` if the pod is gone, even if another pod now has its name and perhaps
+    /// its address.
     pub(super) async fn pod(&self, namespace: &str, name: &str, uid: &str) -> Result<Option<Value>, Error> {
         let pods = complete_pods(&self.context.clients.host, Some(namespace));
         let pod = Box::pin(find(&pods, name)).await?;
@@ -81,7 +85,7 @@ impl Actor {
         Api::namespaced(self.context.clients.drydock.clone(), namespace)
     }
 
-    /// Where the pod is called.
+    /// The address at which the hook calls the pod.
     pub(super) fn target(&self, pod: &Value, port: &str) -> Result<std::net::SocketAddr, target::Refusal> {
         target::of(pod, port, |ip| self.context.stores.is_node_address(ip))
     }
@@ -121,7 +125,8 @@ impl Actor {
         Ok(progress)
     }
 
-    /// Creates the slot's Job, if it is still the hook's turn. Returns the message if that cannot succeed.
+    /// Forbids canceling the request and creates the slot's Job, if the hook is still the request's active interceptor. Returns a
+    /// message if the Job cannot be created and an immediate retry would not help.
     pub(super) async fn start_job(
         &self,
         hook: &EvictionHook,
@@ -203,8 +208,8 @@ impl Actor {
         Ok(true)
     }
 
-    /// Calls the slot's pod until there is a result: POST during a turn, and otherwise DELETE. `changed` is called after
-    /// each change of `progress`.
+    /// Calls the slot's pod until there is a result. With a `turn` it sends POST, and without one DELETE, which tells the pod
+    /// that its eviction was canceled. `changed` is called after each change of `progress`.
     pub(super) async fn call_pod(
         &self,
         (namespace, hook): (&str, &str),
@@ -263,7 +268,7 @@ impl Actor {
                     Some(delay),
                 ),
                 Some(Ok(Answer::Rejected(status))) => (failed(format!("status {}", status.as_u16())), None),
-                // No later attempt would repeat DELETE.
+                // Retry a failed DELETE here. Unlike POST, it has no later attempt that would repeat it.
                 Some(Err(cause)) if turn.is_none() => (Progress::Running(cause), Some(ASK_AGAIN_AFTER)),
                 Some(Err(cause)) => (failed(cause), None),
             };
@@ -276,7 +281,8 @@ impl Actor {
     }
 }
 
-/// `deadline` is when the hook stops waiting: at its timeout, or at a requester's deadline.
+/// The JSON body of the call. Its `deadline` is when the hook stops waiting: at the hook's timeout, or at a requester's deadline
+/// if that is earlier.
 fn body(hook: &str, namespace: &str, slot: &Slot, turn: Option<&Turn>) -> String {
     let request = turn.map(Turn::request);
     let requesters: Vec<_> = request

@@ -1,4 +1,5 @@
-//! The conditions of a hook: whether it can work, whether a PDB backs its group, and whether its order holds.
+//! Computes a hook's conditions: `Accepted` (its action can work), `Protected` (a PDB selects each pod of its group) and
+//! `Ordered` (no other hook contradicts its order).
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::runtime::conditions::whole_seconds;
 /// Why a hook cannot work.
 pub(super) type Fault = (AcceptedReason, String);
 
-/// Finds what would make the action fail, before a drain does.
+/// Looks for a misconfiguration that would make the hook's action fail, so that it is reported before a drain.
 pub(super) async fn check(
     actor: &Actor,
     hook: &EvictionHook,
@@ -65,7 +66,7 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
     let mut slot = Slot::default();
     "dry-run".clone_into(&mut slot.pod);
     slot.job = job::name(hook, &slot, 0);
-    // The role for the Jobs of rollouts passes all other checks, but lacks `get`.
+    // Try to read a Job. The role that is meant for the Jobs of NodeRollouts passes all other checks here, but lacks `get`.
     let nodes = job::Nodes::default();
     if let Progress::Unreadable(message) =
         Box::pin(actor.job_progress(namespace(hook), &slot, &[], &nodes)).await?
@@ -85,13 +86,14 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
         return Ok(Some((AcceptedReason::InvalidJobTemplate, message)));
     }
     match jobs::dry_run(context, &job).await {
-        // The hook's own Jobs may use up a quota for a while.
+        // An exceeded quota is not a fault, since the hook's own Jobs may use up the quota for a while.
         Err(cause) if !cause.exceeds_quota() => fault(cause),
         _ => Ok(None),
     }
 }
 
-/// Which selector of the application matches these labels. One that matches any pod says nothing about them.
+/// Names the selector, the hook's or a PDB's, that would take a Job's pod with these labels for a pod of the application. A
+/// selector that also matches a pod without labels is ignored, since the labels are not at fault then.
 fn mistaken_for_member(
     hook: &EvictionHook,
     observed: &Observed,
@@ -123,7 +125,7 @@ pub(super) fn accepted(hook: &EvictionHook, fault: Option<&Fault>, now: Timestam
     condition(hook, (ACCEPTED, fault.is_none()), reason, message, now)
 }
 
-/// `None` for a hook without a group or without pods.
+/// The condition `Protected`. `None` for a hook without a group or without pods.
 pub(super) fn protected(hook: &EvictionHook, observed: &Observed, now: Timestamp) -> Option<Condition> {
     if hook.spec.effective_group().is_none() || observed.selected.is_empty() {
         return None;
@@ -149,7 +151,7 @@ pub(super) fn protected(hook: &EvictionHook, observed: &Observed, now: Timestamp
     Some(condition(hook, (PROTECTED, is_protected), reason, message, now))
 }
 
-/// `None` unless another hook wants other pods last.
+/// The condition `Ordered`, which exists only while another hook disagrees about which pods are evicted last.
 pub(super) fn ordered(hook: &EvictionHook, observed: &Observed, now: Timestamp) -> Option<Condition> {
     if observed.ranking.is_empty() {
         return None;

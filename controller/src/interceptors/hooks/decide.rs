@@ -9,9 +9,12 @@
 //!                            └─▶ Replacing ─▶ no slot
 //! ```
 //!
-//! [`attempt`] advances the pods that have a slot, with [`actions`] for what differs between a wait, a call and a Job.
-//! [`admit`] hands out slots, and [`budgets`] holds an action back until the pod's PDB has room.
-//! With a [`reservation`], a slot is Pending before it is Running.
+//! A *slot* is a pod's entry in the hook's status. The slots limit how many pods of the hook's group are out of service at once.
+//! A pod's *turn* is the time in which the hook is the active interceptor of the pod's request.
+//!
+//! [`attempt`] advances the pods that have a slot, with [`actions`] for what differs between a wait, an HTTP call and a Job.
+//! [`admit`] assigns slots, and [`budgets`] delays an action until the pod's PDB allows a disruption. With a [`reservation`], a
+//! slot is Pending before it is Running.
 
 mod actions;
 mod admit;
@@ -60,7 +63,8 @@ pub(super) fn decide(view: View<'_>) -> Decision {
 }
 
 impl<'a> Round<'a> {
-    /// Allows cancellation again where no Job runs. The end of a turn does so by itself.
+    /// Allows canceling a waiting pod's request again once the pod has no running Job. A turn that ends needs no such step, since
+    /// activating the next interceptor lifts the prohibition.
     fn unlock(&mut self) {
         let running = self
             .decision
@@ -79,7 +83,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Whether a Job that is being deleted has left its pod unready, and the eviction is about to follow. A Job has no undo.
+    /// Whether a Job that is being deleted has left its pod unready, and the eviction is about to follow. A Job cannot be undone,
+    /// so canceling the request now would leave the pod unready.
     fn would_strand(&self, slot: &Slot) -> bool {
         slot.phase == Phase::Canceling
             && slot.hand_over_time.is_some()
@@ -116,7 +121,7 @@ impl<'a> Round<'a> {
         at > self.view.now
     }
 
-    /// Has the hook decided again at that time, if it is still to come.
+    /// Schedules another decision about the hook at this time, if the time is in the future.
     fn wake_at(&mut self, at: Option<Timestamp>) {
         let at = at.filter(|at| self.is_future(*at));
         self.decision.next = self.decision.next.into_iter().chain(at).min();

@@ -24,7 +24,7 @@ const LONGEST_DELAY: Duration = Duration::from_mins(1);
 const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// How many calls are in flight at most.
 const CONCURRENT_CALLS: usize = 128;
-/// How many of them one namespace may have, so that pods that never answer delay only their own tenant.
+/// How many concurrent calls one namespace may have, so that pods that never answer delay only their own tenant.
 const CALLS_PER_NAMESPACE: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Answer {
     Rejected(StatusCode),
 }
 
-/// Why a call has no answer. No text comes from the pod.
+/// Why a call got no response. The messages never include text from the pod.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("the path is not valid")]
@@ -65,7 +65,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Waits until the namespace may make a call, which it may as long as it keeps the result.
+    /// Waits until the namespace may make a call. Hold the returned permits for the duration of the call.
     pub(super) async fn acquire(&self, namespace: &str) -> [Option<OwnedSemaphorePermit>; 2] {
         let own = {
             let mut namespaces = lock(&self.namespaces);
@@ -108,7 +108,7 @@ pub(super) async fn send(
             .max_buf_size(MAX_HEADER_BYTES)
             .handshake(TokioIo::new(stream));
         let (mut sender, connection) = handshake.await.map_err(|_| Error::Protocol)?;
-        // The connection can end in the poll in which it delivers the response.
+        // The connection can end in the same poll that delivers the response, so its end must not win the `select!`.
         let driven = async {
             connection.await.ok();
             std::future::pending().await

@@ -1,4 +1,4 @@
-//! The Job of an attempt, and what its state means. Pure functions.
+//! Builds the Job for one attempt of a hook, and interprets the Job's state. Pure functions.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -40,23 +40,23 @@ const MAX_QUOTE_BYTES: usize = 600;
 /// The nodes of the cluster, as the Jobs of one hook may use them.
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
-    /// A Job may use all others.
+    /// The nodes that are unready, cordoned or being drained. A Job may use all other nodes.
     pub(super) out_of_service: Vec<Arc<Node>>,
-    /// The names of those with a pod of the hook that is not terminating.
+    /// The names of the nodes that have a pod which the hook selects and which is not terminating.
     pub(super) hosts: HashSet<String>,
-    /// Whether the hook has a DaemonSet's pod or a static one. Those are evicted while their node has the drain taint.
+    /// Whether the hook selects a DaemonSet pod or a static pod. Such pods are evicted while their node has the drain taint.
     pub(super) has_node_pods: bool,
 }
 
 impl Nodes {
-    /// A drained node may be shut down at any moment. One that is being drained can be reported so at the very moment when the
-    /// scheduler finds room on it, unless a pod of the hook has to leave first.
+    /// Whether a Job must not run on the node. A drained node may be shut down at any moment. A node that is being drained can be
+    /// reported as drained just as the scheduler places the Job there, unless one of the hook's pods must still leave that node.
     fn is_ruled_out(&self, node: &Node) -> bool {
         is_drained(node) || (is_draining(node) && !self.hosts.contains(&node.name_any()))
     }
 
-    /// Whether a pod of the hook may be evicted from a node with the drain taint. If not, the Job does not tolerate it. The
-    /// scheduler then keeps the Job off a node that is drained before the Job can be replaced.
+    /// Whether the Job must tolerate the drain taint, because one of the hook's pods may be evicted from a tainted node. Without
+    /// the toleration, the scheduler keeps the Job off a node that gets drained before the controller can replace the Job.
     fn needs_drain_taint(&self) -> bool {
         let is_tainted = |node: &Node| {
             let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -67,7 +67,8 @@ impl Nodes {
     }
 }
 
-/// The name of the Job of an attempt. The pod's name alone would return with the replacement.
+/// The name of an attempt's Job. The name also depends on the request's UID, because the pod's replacement may reuse the pod's
+/// name.
 pub(super) fn name(hook: &EvictionHook, slot: &Slot, attempt: i32) -> String {
     let uid = hook.metadata.uid.as_deref().unwrap_or_default();
     let identity = format!("{uid}/{}/{attempt}", slot.request_uid);
@@ -120,7 +121,7 @@ pub(super) fn of(
     {
         let mut own = container.env.take().unwrap_or_default();
         own.retain(|one| variables.iter().all(|(name, _)| one.name != *name));
-        // First, so that the template's variables can refer to them.
+        // Put these variables first, so that the template's variables can refer to them.
         let given = variables.iter().map(|(name, value)| EnvVar {
             name: (*name).to_owned(),
             value: Some((*value).to_owned()),
@@ -141,7 +142,8 @@ fn tolerate(pod: &mut PodSpec, key: &str) {
     });
 }
 
-/// All nodes may be cordoned, so the Job can run on those too. It avoids them, and never goes to one that is ruled out.
+/// Sets the Job's tolerations and node affinity. All nodes may be cordoned, so the Job tolerates a cordon. It prefers other
+/// nodes, and never runs on a node that `Nodes::is_ruled_out` excludes.
 fn place(pod: &mut PodSpec, own_node: &str, nodes: &Nodes) {
     tolerate(pod, UNSCHEDULABLE_TAINT);
     if nodes.needs_drain_taint() {
@@ -157,7 +159,7 @@ fn place(pod: &mut PodSpec, own_node: &str, nodes: &Nodes) {
         }
     }
     cordoned.truncate(MAX_AVOIDED_NODES);
-    // A requirement on a field takes one value.
+    // A `matchFields` requirement takes only one value, so each node needs its own requirement.
     let not_in = |names: Vec<String>| -> Vec<_> {
         let requirements = names.into_iter().map(|name| NodeSelectorRequirement {
             key: "metadata.name".to_owned(),
@@ -246,7 +248,7 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
         .iter()
         .map(Arc::as_ref)
         .filter(|node| nodes.is_ruled_out(node));
-    // A drain may lift its taint, so the Job must avoid those nodes without it too.
+    // A drain may remove its taint, so check that the Job avoids those nodes even without the taint.
     let may_use_drained = |pod: &PodSpec| {
         let mut pod = pod.clone();
         tolerate(&mut pod, DRAIN_TAINT);

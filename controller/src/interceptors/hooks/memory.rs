@@ -23,23 +23,24 @@ const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 pub(super) struct Memory {
     /// The hook as last read or written, which may be newer than the cached one.
     latest: Option<Arc<EvictionHook>>,
-    /// When its status was last written, or first differed.
+    /// When the hook's status was last written or, before the first write, when a write was first needed.
     pub(super) written_at: Option<Timestamp>,
     pub(super) of_generation: Generation,
     /// Calls of pods, and Jobs that could not be created, by the UID of the pod.
     pub(super) attempts: HashMap<String, Attempt>,
-    /// The UIDs of the pods that may have a stored slot, but whose PDB has not confirmed it. Nothing was started for them.
+    /// The UIDs of the pods whose slot may be stored, but whose PDB was not confirmed to allow the disruption after that write.
+    /// No call or Job was started for these pods.
     pub(super) unconfirmed: HashSet<String>,
-    /// Since when each reserved slot is known to be stored, by the UID of its request. The slot's own time precedes a write that
-    /// may have been slow, so a new leader counts anew.
+    /// Since when each reserved slot is known to be stored, by the UID of its request. The slot's own timestamp is from before
+    /// its write, which may have been slow, so a new leader restarts the delay.
     pub(super) reserved_at: HashMap<String, Timestamp>,
 }
 
-/// What depends on the hook's spec.
+/// The state that is discarded when the hook's spec changes.
 #[derive(Debug, Default)]
 pub(super) struct Generation {
     pub(super) conditions: Option<Arc<Result<Conditions, InvalidHook>>>,
-    /// By the UID of the pod, with the resource version that its cached copy had.
+    /// The results of the hook's expressions, by the pod's UID, each with the resource version of the cached pod at that time.
     pub(super) evaluations: HashMap<String, (Option<String>, Evaluation)>,
     pub(super) check: Option<Check>,
 }

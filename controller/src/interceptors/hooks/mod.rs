@@ -1,8 +1,11 @@
 //! The interceptor behind every EvictionHook.
 //!
-//! The pods of a hook share its slots, so they are decided together: `reconciler` collects their turns under the hook's
-//! key, `observe` turns the caches into the input of `decide`, the slots are stored in the hook's status, and only then
-//! does `act` create Jobs and call pods. Start at `decide`.
+//! A *slot* is a pod's entry in the hook's status, and a *turn* is the time in which the hook is the active interceptor of one
+//! request.
+//!
+//! The pods of a hook share its slots, so they are decided together. `reconciler` collects their turns under the hook's key, and
+//! `observe` builds the input of `decide` from the caches. The slots are then stored, and only after that does `act` create Jobs
+//! and call pods. Start at `decide`.
 
 mod act;
 mod conditions;

@@ -1,4 +1,7 @@
-//! What the decision about one hook takes and returns.
+//! The input and output of the decision about one hook.
+//!
+//! A *slot* is a pod's entry in the hook's status. The hook's *turn* is the time in which the hook is the active interceptor of
+//! the pod's request.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -16,21 +19,22 @@ use crate::last_checks::Stay;
 /// The input of a decision.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct View<'a> {
-    /// Its status has the slots.
+    /// The hook. Its status has the stored slots.
     pub(super) hook: &'a EvictionHook,
-    /// The UIDs of the pods whose slots are void, since their [`Need`] was not confirmed.
+    /// The UIDs of the pods whose stored slots are ignored, because their PDB was not confirmed to meet their [`Need`].
     pub(super) unconfirmed: &'a HashSet<String>,
     /// Since when each reserved slot is known to be stored, by the UID of its request.
     pub(super) reserved_at: &'a HashMap<String, Timestamp>,
     pub(super) selection: &'a Selection,
     pub(super) members: &'a [Member],
-    /// Those of the other acting hooks of the namespace.
+    /// The PDB reservations of the namespace's other hooks that make a call or run a Job.
     pub(super) claims: &'a [Claim],
     /// How many pods each owner wants without a surge, by UID, where that is known.
     pub(super) replicas: &'a HashMap<String, usize>,
-    /// By the pod's UID. The decision asks for those that it needs.
+    /// The results of the hook's expressions, by the pod's UID. The decision lists the missing results that it needs in
+    /// `unevaluated`.
     pub(super) evaluations: &'a HashMap<String, Evaluation>,
-    /// Of the Job or call of each slot, by the pod's UID. Absent if nothing is known.
+    /// The progress of each slot's Job or call, by the pod's UID. A slot has no entry if its progress is unknown.
     pub(super) progress: &'a HashMap<String, Progress>,
     pub(super) now: Timestamp,
 }
@@ -52,15 +56,15 @@ pub(super) struct Member {
     pub(super) is_stuck: bool,
     pub(super) is_selected: bool,
     pub(super) rank: Rank,
-    /// Whether a surge adds a pod for it.
+    /// Whether a surge is adding an extra pod to replace this pod.
     pub(super) is_surged: bool,
     /// Whether that surge has succeeded.
     pub(super) is_replaced: bool,
-    /// Whether it counts as unavailable only with a slot.
+    /// Whether the pod is a task, such as a Job's pod. A task counts as unavailable only while it has a slot.
     pub(super) is_task: bool,
     /// See [`group::is_ungrouped_replica`].
     pub(super) is_ungrouped_replica: bool,
-    /// The Job of this hook that it claims to belong to.
+    /// The name of this hook's Job that the pod says it belongs to.
     pub(super) job: Option<String>,
     /// The PDBs that protect it.
     pub(super) budgets: Vec<Budget>,
@@ -92,7 +96,7 @@ pub(super) fn is_reserved(slot: &Slot) -> bool {
     slot.phase == Phase::Pending && slot.attempt.is_none()
 }
 
-/// One disruption of a PDB, which a pod will use once its hook is done.
+/// A reservation of one of a PDB's allowed disruptions, which a pod will use once its hook is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Claim {
     /// The name of the PDB.
@@ -101,11 +105,12 @@ pub(super) struct Claim {
     pub(super) pod: String,
 }
 
-/// What a PDB must still allow once a new slot is stored. Only from then on do other evictions respect the pod's [`Claim`].
+/// How many disruptions a PDB must still allow after a new slot is stored. This is checked after the write, because other
+/// evictions respect the pod's [`Claim`] only from then on.
 #[derive(Debug)]
 pub(super) struct Need {
     pub(super) claim: Claim,
-    /// The pod's own disruption, and those of the claims ahead of it.
+    /// The pod's own disruption, plus those that other pods reserved earlier.
     pub(super) disruptions: usize,
 }
 
@@ -120,19 +125,22 @@ pub(super) struct Request {
     pub(super) passed: Vec<String>,
     /// The active interceptor.
     pub(super) active: String,
-    /// Until when that interceptor is not suspected of holding the pod back for another one.
+    /// Until when the request is expected to get past its active interceptor unaided. After that, the interceptor may be making
+    /// this pod wait for another pod.
     pub(super) moves_until: Timestamp,
     /// Whether all interceptors are done.
     pub(super) is_evicting: bool,
     /// Whether `ignoreBudgetsAfter` has passed.
     pub(super) is_escalated: bool,
-    /// For a pod that ends whatever Drydock does: from when it no longer waits for other members.
+    /// Set for a pod that is terminated whatever Drydock does, as in a node's shutdown: the time halfway to its deadline. From
+    /// then on, the pod no longer waits for other members of the group.
     pub(super) half_time: Option<Timestamp>,
-    /// From when its calls and Jobs need the time that is left until its deadline.
+    /// The time from which the pod's calls and Jobs need all the time that is left until the request's deadline.
     pub(super) hook_time: Option<Timestamp>,
-    /// An earlier wait that has begun again. No action starts meanwhile.
+    /// Why a pre-eviction check keeps the pod, for example because an earlier `wait` hook is waiting again. No action starts
+    /// meanwhile.
     pub(super) unfinished: Option<Stay>,
-    /// Whether the room in the PDB comes only after the hook, from a replacement.
+    /// Whether the PDB will allow the disruption only after this hook, once a surge's replacement is ready.
     pub(super) will_surge: bool,
     /// Whether the pod is a DaemonSet's, which nothing evicts until its node is drained.
     pub(super) awaits_drain: bool,
@@ -148,7 +156,7 @@ pub(super) enum Stage {
     Unrequested,
     /// The hook's turn is still to come or to be resumed.
     Before,
-    /// It has been active since then.
+    /// The hook has been the active interceptor since this time.
     Active(Timestamp),
     /// The hook has completed or was skipped.
     Past,
@@ -163,18 +171,19 @@ pub(super) enum Progress {
     StillAbsent,
     /// The Job has no running pod yet, or none between two of them.
     Starting,
-    /// The same, and for this reason that is not about to change.
+    /// The Job has no running pod, for this reason, which is unlikely to change soon.
     Stuck(String),
-    /// The same, and its next pod could start on a node whose drain has begun, or come to an end, since its creation.
+    /// The Job has no running pod, and its next pod could start on a node whose drain began or finished after the Job was
+    /// created.
     Misplaced,
-    /// With what there is to say about it.
+    /// The Job or call is in progress. The text adds to the status message, and may be empty.
     Running(String),
     Succeeded,
-    /// The Job ran and failed. With a whole sentence.
+    /// The Job ran and failed. The text is a complete sentence.
     JobFailed(String),
-    /// The controller may not read the Job, which may have any result. With a whole sentence.
+    /// The controller may not read the Job, so its result is unknown. The text is a complete sentence.
     Unreadable(String),
-    /// Any other failure, with a whole sentence.
+    /// Any other failure. The text is a complete sentence.
     Failed(String),
 }
 
@@ -198,7 +207,7 @@ pub(super) enum Verdict {
     Complete(String),
 }
 
-/// What is to be done once the slots are stored. Each can be repeated.
+/// An action to take once the slots are stored. Each is safe to repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Effect {
     /// Forbid the cancellation of the request, and create the slot's Job.
@@ -207,9 +216,9 @@ pub(super) enum Effect {
     StopJob,
     /// Allow the cancellation of the request again.
     Unlock,
-    /// Send POST until there is a result. It ends with the first decision that lacks this effect.
+    /// Send POST until there is a result. The call is aborted by the first decision that lacks this effect.
     Post,
-    /// The same with DELETE.
+    /// Send DELETE until there is a result. The call is aborted in the same way as a POST.
     Delete,
 }
 
@@ -223,7 +232,7 @@ pub(super) enum Happening {
     TimedOut,
 }
 
-/// The output of a decision. Maps and lists have the UIDs of pods.
+/// The output of a decision. Unless a field says otherwise, its maps and lists identify pods by UID.
 #[derive(Debug, Default)]
 pub(super) struct Decision {
     /// The pods whose [`Evaluation`] is missing. The decision is valid without them, and leaves these pods as they are.
@@ -231,16 +240,16 @@ pub(super) struct Decision {
     /// The names of Jobs to delete before the slots are stored, since the new slots no longer name them.
     pub(super) obsolete_jobs: Vec<String>,
     pub(super) slots: Vec<Slot>,
-    /// Of the pods that have these slots.
+    /// The PDB reservations of the pods that have these slots.
     pub(super) claims: Vec<Claim>,
-    /// Of the pods whose first call or Job is among the effects.
+    /// What the PDBs must allow for the pods whose first call or Job is in `effects`.
     pub(super) needs: Vec<Need>,
     /// How many pods wait for a slot.
     pub(super) waiting: usize,
-    /// These and all that follows hold only once the slots are stored.
+    /// The verdicts, like the fields below, apply only once the slots are stored.
     pub(super) verdicts: BTreeMap<String, Verdict>,
     pub(super) effects: Vec<(String, Effect)>,
     pub(super) happenings: Vec<(String, Happening, String)>,
-    /// When the decision changes by itself.
+    /// When to decide again even if no object changes.
     pub(super) next: Option<Timestamp>,
 }

@@ -1,4 +1,5 @@
-//! Turns cached objects into the members of a hook.
+//! Builds the input of a hook's decision from the caches. The hook's *turn* is the time in which the hook is the active
+//! interceptor of a pod's request.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -43,7 +44,7 @@ pub(super) struct Observed {
     pub(super) requests: HashMap<String, Arc<EvictionRequest>>,
     /// The UIDs of the pods that the hook selects and that have not ended.
     pub(super) selected: HashSet<String>,
-    /// The PDBs that select any of those.
+    /// The PDBs that select any pod in `selected`.
     pub(super) budgets: Vec<(Arc<PodDisruptionBudget>, Arc<Selector>)>,
     /// Which pods of the namespace go last.
     pub(super) ranking: Ranking,
@@ -167,7 +168,8 @@ impl Observed {
             .pods
             .values()
             .filter(|pod| !pod.is_terminal() && !pod.spec.gates.has_ours && !is_evicted(pod.uid()));
-        // A gated pod counts for nothing, but its turn needs an answer.
+        // A pod behind Drydock's scheduling gate is normally left out, but it needs a verdict if the hook is active for its
+        // request.
         let gated = turns
             .keys()
             .filter_map(|uid| self.pods.get(uid))
@@ -176,7 +178,8 @@ impl Observed {
             .chain(gated)
             .map(|pod| observer.member(pod, turns.contains_key(pod.uid())));
         let mut members: Vec<_> = members.collect();
-        // The pod cache may lack a pod that exists. A request finishes only after a consistent read.
+        // The pod cache may lack a pod that exists, so treat a slot's uncached pod as terminating until its request finishes. A
+        // request reports its pod as gone only after a consistent read or a deletion event.
         let is_uncached = |slot: &&Slot| {
             let request = self.requests.get(&slot.uid);
             !self.pods.contains_key(&slot.uid) && request.is_some_and(|request| !request.is_finished())
@@ -199,13 +202,14 @@ struct Observer<'a> {
     replicas: &'a Replicas,
     hook: &'a EvictionHook,
     interceptor: String,
-    /// The healthy pods of each of [`Observed::budgets`], by the pods themselves. Its status follows them with a delay.
+    /// The number of healthy pods of each PDB in [`Observed::budgets`]. It is counted from the cached pods, because a PDB's
+    /// status lags.
     healthy: Vec<OnceCell<i32>>,
-    /// Whether each of them has healthy pods that the hook does not select.
+    /// Whether each of those PDBs has healthy pods that the hook does not select.
     shared: Vec<OnceCell<bool>>,
-    /// Whether any pod is at the hook.
+    /// Whether the hook is the active interceptor for any pod.
     has_turns: bool,
-    /// The UIDs of the pods for which an autoscaler adds one.
+    /// The UIDs of the pods for which a surge has raised an HPA's `minReplicas`.
     raised: HashSet<String>,
     /// Whether an interceptor would surge a pod. It is the same for the pods of one owner on one node.
     surges: HashMap<(&'static str, String, Option<String>, bool), bool>,
@@ -250,7 +254,8 @@ impl Observer<'_> {
         }
     }
 
-    /// It compares numbers, since a PDB may have many more pods than the hook.
+    /// Whether one of the pod's PDBs has healthy pods that the hook does not select. This compares counts instead of checking
+    /// each pod, since a PDB may select many more pods than the hook.
     fn shares_budget(&self, pod: &Pod) -> bool {
         let Observed {
             budgets,
@@ -359,7 +364,8 @@ impl Observer<'_> {
         Request { active, ..seen }
     }
 
-    /// Whether the hook goes ahead of the room in the PDB. The hand-over may be what the replacement needs to become ready.
+    /// Whether a surge will add a ready pod after this hook, so that the hook need not wait for the PDB. The replacement may need
+    /// the hook's call or Job in order to become ready.
     fn will_surge(&mut self, pod: &Arc<Pod>, to_come: &[&str]) -> bool {
         if Detachment::of(&pod.metadata).is_some_and(|detachment| detachment.lease.is_some()) {
             return true;
@@ -380,7 +386,8 @@ impl Observer<'_> {
     }
 }
 
-/// An interceptor of the application's own may end a DaemonSet's pod without a drain.
+/// Whether this is a DaemonSet pod that nothing evicts until its node is drained. That is not so if an application's own
+/// interceptor is still to come, which may terminate the pod without a drain.
 fn awaits_drain(request: &EvictionRequest, pod: &Pod, to_come: &[&str]) -> bool {
     let is_built_in = |name: &&str| {
         hook_name(name).is_some() || [DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION].contains(name)

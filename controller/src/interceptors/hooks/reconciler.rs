@@ -1,4 +1,7 @@
 //! One reconcile of a hook: observe, decide, store the slots, act, report.
+//!
+//! A *slot* is a pod's entry in the hook's status. A *turn* is the time in which the hook is the active interceptor of one
+//! request.
 
 mod effects;
 mod evaluations;
@@ -48,7 +51,7 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 
 /// A hook with turns or slots is reconciled at this interval for what no handler reports, such as a scale-down.
 const BUSY_POLL: SignedDuration = SignedDuration::from_secs(5);
-/// Jobs cannot be watched, since the permission is granted per namespace. One without a running pod is read at this interval.
+/// How often a Job without a running pod is read. Jobs cannot be watched, since the permission is granted per namespace.
 const JOB_POLL: SignedDuration = SignedDuration::from_secs(1);
 /// The shortest interval between writes that change only the numbers of pods.
 const COUNT_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
@@ -66,7 +69,8 @@ pub(super) struct Reconciler {
     pub(super) memories: Mutex<HashMap<ObjectKey, Arc<tokio::sync::Mutex<Memory>>>>,
     /// The names of the PDBs of each hook's pods.
     pub(super) budgets: Mutex<HashMap<ObjectKey, BTreeSet<String>>>,
-    /// The claims of the hooks that act. They are here before their slots are stored, since hooks are decided concurrently.
+    /// The PDB reservations of the hooks that make a call or run a Job. They are recorded here before their slots are stored,
+    /// since hooks are decided concurrently.
     pub(super) claims: Mutex<BTreeMap<ObjectKey, Vec<Claim>>>,
 }
 
@@ -110,7 +114,7 @@ impl Reconciler {
         }
     }
 
-    /// The SDK's function: waits for the final verdict, and returns its message.
+    /// The callback that the interceptor SDK runs for each turn. Waits for the final verdict, and returns its message.
     pub(super) async fn intercept(&self, turn: Turn) -> Result<String, BoxError> {
         let name = hook_name(&turn.interceptor()).unwrap_or_default().to_owned();
         let key = (turn.namespace().to_owned(), name);
@@ -141,7 +145,8 @@ impl Reconciler {
         let turns = self.tickets.open(key);
         let exists = |hook: &Arc<EvictionHook>| hook.metadata.deletion_timestamp.is_none();
         let hook = match self.actor.context.stores.hooks.get(&key.0, &key.1).filter(exists) {
-            // Releasing pods cannot be undone, and the cache may be behind.
+            // Confirm by a direct read that the hook is gone. The cache may be behind, and letting the evictions proceed cannot
+            // be undone.
             None if !turns.is_empty() => match call(self.hooks(key).get(&key.1)).await {
                 Err(error) if error.is_not_found() => None,
                 read => Some(cached(read?)).filter(exists),
@@ -178,7 +183,8 @@ impl Reconciler {
         let is_idle = pass.turns.is_empty() && slots(&pass.hook).is_empty();
         match pass.failure {
             Some(error) if is_idle || error.is_conflict() => return Err(error),
-            // A backoff would delay the timeouts and escalations of all its pods.
+            // Report the error, but do not back off: that would delay the timeouts and `ignoreBudgetsAfter` for all of the hook's
+            // pods.
             Some(error) => {
                 tracing::warn!(namespace = key.0, name = key.1, %error, cause = error.cause(), "a call for an eviction hook failed");
                 let warning = EventContent::warning("CallFailed", "Intercept", format!("Retrying: {error}."));
@@ -196,7 +202,8 @@ impl Reconciler {
         ))
     }
 
-    /// Decides with the claims of the other hooks of the namespace, and records those of this one.
+    /// Runs `decide` with the PDB reservations of the namespace's other hooks, and records this hook's reservations under the
+    /// same lock.
     fn claiming(
         &self,
         key: &ObjectKey,
@@ -358,7 +365,8 @@ impl Pass<'_> {
         self.memory.of_generation.conditions.clone()
     }
 
-    /// A pod that has returned after its eviction is a member again. The cache may only lag, so a consistent read decides.
+    /// Makes a pod a member again if it exists long after its request reported it evicted, as after a restore of the cluster. The
+    /// cache may merely lag, so a consistent read decides.
     async fn confirm_returns(&self, observed: &mut Observed) -> Result<(), Error> {
         let context = &self.of.actor.context;
         let now = context.clock.now();
@@ -373,7 +381,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// A slot that is freed while its pod is being evicted would exceed the limit, so the caches are not trusted for that.
+    /// Rereads the request and the pod of each slot whose eviction seems canceled. The caches are not trusted here, because
+    /// freeing the slot of a pod that is in fact being evicted would exceed the group's limit.
     async fn confirm_withdrawals(&self, observed: &mut Observed) -> Result<(), Error> {
         let actor = &self.of.actor;
         for slot in slots(&self.hook) {
@@ -403,7 +412,7 @@ impl Pass<'_> {
         let owners: HashSet<_> = owners
             .chain(members.iter().map(|one| one.owner.as_str()))
             .collect();
-        // A slot awaits a ready pod, which may get the hook's labels only then.
+        // A slot waits for a ready replacement, which may get the labels that the hook selects only once it is ready.
         let is_awaited =
             |pod: &Pod| selection.selects(pod.labels()) || (!slots(&hook).is_empty() && !pod.is_ready());
         let replicas = of
@@ -414,7 +423,7 @@ impl Pass<'_> {
             .values()
             .filter_map(|turn| turn.request().spec.ignore_budgets_after());
         self.next.extend(escalations.filter(|at| *at > now));
-        // A wait is evaluated again when its pod changes. Any other action starts only on a fresh read.
+        // For a `wait`, keep an evaluation until its pod changes. Any other action starts only after a fresh read of the pod.
         let version = |uid: &str| observed.pods.get(uid).and_then(|pod| pod.resource_version());
         self.memory.of_generation.evaluations.retain(|uid, (known, _)| {
             hook.spec.wait.is_some() && self.turns.contains_key(uid) && *known == version(uid)
@@ -495,7 +504,7 @@ impl Pass<'_> {
         all
     }
 
-    /// Writes the status, on condition that the hook is as it was decided on.
+    /// Writes the status, on condition that the hook has not changed since the decision.
     async fn store(&mut self, mut status: EvictionHookStatus) -> Result<(), Error> {
         let (context, hook) = (&self.of.actor.context, Arc::clone(&self.hook));
         let now = context.clock.now();
@@ -511,7 +520,8 @@ impl Pass<'_> {
             return Ok(());
         };
         let stored = hook.status.clone().unwrap_or_default();
-        // A new leader waits too: it counts no waiting pod until it has resumed the turns.
+        // Delay a write that changes only counts. A new leader delays it too, because it counts no waiting pods until it has
+        // resumed the turns.
         let written_at = *self.memory.written_at.get_or_insert(now);
         let due = written_at
             .checked_add(self.of.tickets.stretched(COUNT_INTERVAL))

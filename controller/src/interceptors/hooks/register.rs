@@ -113,7 +113,7 @@ fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
     let [before, after] =
         [&change.old, &change.new].map(|hook| hook.as_ref().map(|hook| hook.metadata.generation));
     if before != after && change.states().any(|hook| Ranking::includes(hook)) {
-        // The others may now agree with its order, or no longer.
+        // This hook's `group.last` may have begun or ceased to conflict with that of other hooks, so reconcile those too.
         let all = reconciler.actor.context.stores.ranking_hooks(&key.0);
         for other in &all {
             reconciler.queue.add(key_of(&**other));
@@ -122,7 +122,7 @@ fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
     reconciler.queue.add(key);
 }
 
-/// A Job that has no pod yet must not get one on a node that is being drained now, or is drained.
+/// Queues the hooks with Jobs when a node's drain begins or finishes. A Job that has no pod yet must not get one on that node.
 fn node_changed(reconciler: &Reconciler, change: &Change<Node>) {
     let progress = |node: &Node| (is_drained(node), is_draining(node));
     let [before, after] =
@@ -136,7 +136,8 @@ fn node_changed(reconciler: &Reconciler, change: &Change<Node>) {
     }
 }
 
-/// A finished request has lost its interceptors in the cache, so both states count.
+/// Queues the hooks among the request's interceptors. The cache drops the interceptors of a finished request, so the old state is
+/// read too.
 fn request_changed(reconciler: &Reconciler, change: &Change<EvictionRequest>) {
     for request in change.states() {
         let order = request
@@ -162,7 +163,7 @@ fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
         if !is_concerned {
             continue;
         }
-        // An idle hook only counts its pods.
+        // An idle hook only counts its pods, so it needs a reconcile only if that count can change.
         let changes_count = match (&change.old, &change.new) {
             (Some(old), Some(new)) => old.labels() != new.labels() || old.is_terminal() != new.is_terminal(),
             _ => true,

@@ -1,4 +1,5 @@
-//! The turns of the SDK that wait for the verdict of their hook's reconciler.
+//! The pending decisions of hooks. A *turn* is the time in which a hook is a request's active interceptor. A `Ticket` keeps one
+//! turn in memory until the hook's reconciler has given its final verdict.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -13,7 +14,7 @@ use crate::interceptors::turns::Messages;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::sync::lock;
 
-/// Up to how many hooks with turns do periodic work at its full rate.
+/// Periodic work runs at its full rate while at most this many hooks have turns.
 const HOOKS_AT_FULL_RATE: i32 = 100;
 
 #[derive(Debug)]
@@ -24,12 +25,12 @@ struct Ticket {
     until: Option<Timestamp>,
 }
 
-/// By hook, then by the UID of the pod.
+/// The pending decisions by hook, and then by the pod's UID.
 #[derive(Debug, Default)]
 pub(super) struct Tickets(Mutex<HashMap<ObjectKey, HashMap<String, Ticket>>>);
 
 impl Tickets {
-    /// Adds a turn. Its final message arrives at the receiver.
+    /// Adds a turn. The returned receiver gets the turn's final message.
     pub(super) fn add(&self, hook: &ObjectKey, turn: &Turn) -> oneshot::Receiver<String> {
         let (done, message) = oneshot::channel();
         let ticket = Ticket {
@@ -49,8 +50,8 @@ impl Tickets {
         lock(&self.0).contains_key(hook)
     }
 
-    /// The interval of periodic work of a hook with turns. It grows with their number, since a drain of ten times the hooks
-    /// also lasts ten times as long, and would cost a hundred times as much.
+    /// Stretches the interval of periodic work in proportion to the number of hooks with turns. A drain with ten times the hooks
+    /// also lasts ten times as long, so it would otherwise cost a hundred times as much.
     pub(super) fn stretched(&self, interval: SignedDuration) -> SignedDuration {
         let hooks = i32::try_from(lock(&self.0).len()).unwrap_or(i32::MAX);
         interval.saturating_mul(hooks.max(HOOKS_AT_FULL_RATE)) / HOOKS_AT_FULL_RATE
@@ -100,11 +101,11 @@ impl Tickets {
                 message,
                 until,
             } => {
-                // The hook is skipped at the deadline.
+                // The hook is skipped at the request's deadline, so report no later finish time.
                 let deadline = terms::deadline(&ticket.turn.request());
                 let until = until.map(|at| deadline.map_or(at, |deadline| at.min(deadline)));
                 if std::mem::replace(&mut ticket.until, until) != until {
-                    // A time that has passed removes the estimate.
+                    // Setting a time in the past removes the expected finish time from the status.
                     ticket.turn.expect_finish(until.unwrap_or_default());
                 }
                 ticket.messages.report(&ticket.turn, reason, message)

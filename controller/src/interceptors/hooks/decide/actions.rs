@@ -1,4 +1,4 @@
-//! How a wait, a Job and a call go on once they have started.
+//! Advances a hook's action, which is a wait, a Job or an HTTP call, once the action has started.
 
 use drydock_client::evictionhook::{Phase, Slot, SlotCause};
 use drydock_client::reason::Reason;
@@ -12,7 +12,7 @@ use super::{NOT_APPLICABLE, Round};
 use crate::interceptors::hooks::model::{Effect, Evaluation, Happening, Member, Progress};
 
 impl<'a> Round<'a> {
-    /// The action `wait`, from `since` on. Returns the final message once the pod may go.
+    /// Advances the action `wait`, which began at `since`. Returns the final message once the eviction may proceed.
     pub(super) fn await_pod(&mut self, member: &Member, since: Timestamp) -> Option<String> {
         let spec = &self.view.hook.spec;
         if spec.wait.is_none() {
@@ -44,7 +44,8 @@ impl<'a> Round<'a> {
         Some(message)
     }
 
-    /// The timeout begins again if it has run out while Drydock was unavailable, and the call or Job may never have started.
+    /// Sets and returns the slot's deadline. The timeout restarts if it expired while Drydock was unavailable, and the call or
+    /// Job may never have started.
     fn set_deadline(&self, slot: &mut Slot, state: EvictionState<'a>) -> Timestamp {
         let is_untried = self.view.progress.get(&slot.uid) == Some(&Progress::Absent);
         if is_untried && state.needs_hook() && !self.is_future(self.deadline(since(slot))) {
@@ -56,8 +57,11 @@ impl<'a> Round<'a> {
         deadline
     }
 
-    /// A pod of the Job runs to its end or the timeout whatever happens: it may hold a lock that nothing else releases. But
-    /// none starts after the evicted pod has left, when its name and address may be another's, or on a drained node.
+    /// Advances a slot whose Job is running or about to be created.
+    ///
+    /// Once a pod of the Job is running, only the timeout stops it, because it may hold a lock that nothing else releases. But no
+    /// pod of the Job may start on a drained node, or after the evicted pod has left, when another pod may have that pod's name
+    /// and address.
     pub(super) fn follow_job(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         let (deadline, job) = (self.set_deadline(&mut slot, state), slot.job.clone());
         let progress = self.view.progress.get(&slot.uid);
@@ -106,8 +110,8 @@ impl<'a> Round<'a> {
         Some(slot)
     }
 
-    /// A Job that cannot be read may still run, or may have succeeded, so no further attempt starts. The timeout ends this wait
-    /// only if no retry would follow it.
+    /// Waits while the controller may not read the Job. The Job may still be running, or may have succeeded, so no further
+    /// attempt starts. The timeout ends this wait only if no retry would follow the timeout.
     fn await_read_permission(
         &mut self,
         mut slot: Slot,
@@ -143,7 +147,8 @@ impl<'a> Round<'a> {
         self.stop_job(slot, state)
     }
 
-    /// Nothing follows a deleted Job until its pod has used its grace period.
+    /// Deletes the slot's Job, and waits until the Job's pod has terminated or used up its grace period. Only then does the slot
+    /// move on.
     pub(super) fn stop_job(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         let message = slot.message.clone();
         let has_timed_out = slot.cause != Some(SlotCause::Error);
@@ -208,7 +213,8 @@ impl<'a> Round<'a> {
 
     /// Sends DELETE until it has a result or the slot's deadline has passed, and at least once.
     pub(super) fn cancel_call(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
-        // The progress is that of the stored slot, which may still be about POST.
+        // The progress belongs to the stored slot. Unless that slot is already Canceling, the progress describes the POST, not
+        // the DELETE.
         let mut stored = slots(self.view.hook).iter();
         let was_sent = stored.any(|one| one.uid == slot.uid && one.phase == Phase::Canceling);
         let deadline = slot.deadline.as_ref().map(|time| time.0);

@@ -1,7 +1,8 @@
-//! Which pods get a slot, and in which order. [`Group`] says how many.
+//! Decides which pods get a slot, and in which order. A pod needs a slot, an entry in the hook's status, before the hook acts on
+//! it. [`Group`] limits how many pods have one.
 //!
-//! Groups cannot deadlock. A pod that goes last never waits for one that an earlier interceptor may be holding back for it,
-//! and two requests that meet their interceptors in opposite orders do not wait for each other.
+//! Two rules prevent deadlocks. A pod that is evicted last never waits for another pod that an earlier interceptor may be
+//! blocking on its account. And two requests that have their interceptors in opposite orders do not wait for each other.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -23,18 +24,18 @@ use crate::runtime::conditions::whole_seconds;
 /// How long a pod waits for a slot at least, however short its hook's timeout is.
 const MIN_SLOT_WAIT: SignedDuration = SignedDuration::from_secs(30);
 
-/// A pod at the hook that needs a slot, and since when.
+/// A pod that needs a slot, and the time at which the hook was activated for its request.
 type Candidate<'a> = (&'a Member, Timestamp);
 
 /// What keeps a pod from its slot.
 enum Obstacle<'a> {
-    /// This pod goes before it.
+    /// This other pod must be evicted first.
     Order(&'a Member),
-    /// Such a pod may yet be requested, until then.
+    /// A pod that must be evicted first has no request yet. Wait for its request until this time.
     Gathering(Timestamp),
-    /// A clause about the group, and when the pod stops waiting for it.
+    /// The group has no free slot. Has the cause, as part of a sentence, and the time at which the pod stops waiting.
     Slot(String, Option<Timestamp>),
-    /// An earlier wait has begun again.
+    /// A pre-eviction check has stopped the action, for example because an earlier `wait` hook is waiting for the pod again.
     Work(Stay),
     Budget(Reason, String),
 }
@@ -43,7 +44,7 @@ enum Obstacle<'a> {
 struct Admission<'a> {
     group: Group,
     claims: Claims,
-    /// The selected pods that are not at the hook yet, whether requested or not.
+    /// The selected pods, with or without a request, for which the hook has not been activated yet.
     absent: Vec<&'a Member>,
     /// The pods that have got no slot in this round, and whether that is due to their PDB.
     passed_over: Vec<(&'a Member, bool)>,
@@ -90,7 +91,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The pods that need a slot now, and those that may need one later.
+    /// Returns the pods that need a slot now, and those that may need one later. Also decides about the active pods that need no
+    /// slot.
     fn without_slot(&mut self) -> (Vec<Candidate<'a>>, Vec<&'a Member>) {
         let holders: HashSet<_> = self.decision.slots.iter().map(|slot| slot.uid.clone()).collect();
         let (mut queue, mut absent) = (Vec::new(), Vec::new());
@@ -123,7 +125,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The pod of one of the hook's Jobs is evicted only after that Job.
+    /// Decides about a pod that belongs to one of the hook's own Jobs. Its eviction waits until that Job has ended.
     fn await_own_job(&mut self, member: &Member, job: &str) {
         let mut slots = self.decision.slots.iter();
         match slots.find(|slot| slot.job == job && attempt::is_acting(slot)) {
@@ -142,8 +144,11 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The UIDs of the queued pods that have passed an interceptor at which a holder of a slot is stuck, and of those holders.
-    /// Each would wait for the other. Orders differ if a hook got another action, or Drydock was upgraded, between two requests.
+    /// Finds deadlocks between two requests. A queued pod has passed the interceptor at which a slot's holder is stuck, so each
+    /// pod would wait for the other. Returns the UIDs of those queued pods, and of those holders.
+    ///
+    /// Two requests can have their interceptors in different orders if, between the two, a hook's action was changed or Drydock
+    /// was upgraded.
     fn crossings(&self, queue: &[Candidate<'a>]) -> (HashSet<&'a str>, HashSet<&'a str>) {
         let holders = self.decision.slots.iter().filter_map(|slot| self.member(slot));
         let stuck = holders.filter(|one| {
@@ -153,7 +158,8 @@ impl<'a> Round<'a> {
         });
         let crossings = stuck.filter_map(|holder| {
             let active = &holder.request.active;
-            // Another hook sees the same crossing, and only one of the two may give way.
+            // If the other interceptor is a hook, it sees the same deadlock. Only one of the two hooks may yield, so the UIDs
+            // break the tie.
             let gives_way = |to: &Member| hook_name(active).is_none() || to.uid < holder.uid;
             let (queued, _) = queue
                 .iter()
@@ -200,7 +206,7 @@ impl<'a> Round<'a> {
         slots.iter().any(|slot| self.member(slot).is_some()) || self.view.members.iter().any(is_starting)
     }
 
-    /// If the status is full, frees a slot that only waits for a replacement.
+    /// If the hook's status has the maximum number of slots, frees a slot that only waits for a replacement.
     fn make_room(&mut self) {
         let slots = &mut self.decision.slots;
         if slots.len() >= MAX_SLOTS
@@ -211,15 +217,16 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// When a pod that has been at the hook `since` then stops waiting for the other members of a group that is only implied.
-    /// That is once no slot has moved for the hook's timeout, or when the action needs the time left until a deadline.
+    /// When a pod that has waited from `since` on stops waiting for a slot. The wait is unlimited if the hook declares a `group`,
+    /// or blocks on failure. Otherwise it ends once no slot has progressed for the hook's timeout, or when the action needs all
+    /// the time that is left until the request's deadline.
     fn slot_limit(&self, admission: &Admission<'a>, member: &Member, since: Timestamp) -> Option<Timestamp> {
         if waits_for_slot_without_limit(&self.view.hook.spec) {
             return None;
         }
         let slots = &self.decision.slots;
         let last_move = slots.iter().map(attempt::since).max();
-        // An action has its own timeout.
+        // A running action does not count as a stall, since it has its own timeout.
         let stalled = (!slots.iter().any(attempt::is_acting)).then(|| {
             let end = after(
                 last_move.map_or(since, |at| at.max(since)),
@@ -265,7 +272,8 @@ impl<'a> Round<'a> {
         Some(Obstacle::Budget(reason, message))
     }
 
-    /// Whom a pod that goes last waits for. One that is not ready has nothing to keep up meanwhile.
+    /// What a pod that is to be evicted last must wait for. An unready pod does not wait, since it provides no service in the
+    /// meantime.
     fn order(&self, admission: &Admission<'a>, member: &Member, since: Timestamp) -> Option<Obstacle<'a>> {
         if member.rank == Rank::FIRST || member.health != Health::Ready {
             return None;
@@ -287,7 +295,7 @@ impl<'a> Round<'a> {
         (may_be_requested && self.is_future(gathered)).then_some(Obstacle::Gathering(gathered))
     }
 
-    /// Whether `other` reaches the hook although `member` stays where it is.
+    /// Whether the request of `other` will reach this hook even while `member` keeps waiting here.
     fn will_arrive(&self, other: &Member, member: &Member) -> bool {
         let holds_nothing = member.request.passed.is_empty();
         other.request.stage == Stage::Before
@@ -295,13 +303,15 @@ impl<'a> Round<'a> {
     }
 
     fn hold(&mut self, admission: &mut Admission<'a>, member: &'a Member, obstacle: Obstacle<'a>) {
-        // A pod that waits for another one is not waited for in turn: the pods after it judge that one themselves.
+        // Later pods do not wait for a pod that is itself waiting for an earlier pod. They decide for themselves whether to wait
+        // for that earlier pod.
         if !matches!(obstacle, Obstacle::Order(_)) {
             admission
                 .passed_over
                 .push((member, matches!(obstacle, Obstacle::Budget(..))));
         }
-        // Behind an update it keeps its turn, since all other pods would get the same answer.
+        // A pod that waits for a rolling update keeps its share of the group and of the PDB, since all other pods would be
+        // stopped too.
         if matches!(&obstacle, Obstacle::Work(stay) if stay.cause == Cause::RollingUpdate) {
             admission.group.take(&member.of_group(), "goes next");
             admission.claims.add(claims_of(member));
@@ -339,7 +349,8 @@ impl<'a> Round<'a> {
 
     fn grant(&mut self, admission: &mut Admission<'a>, member: &'a Member) {
         let need = self.need(member, &admission.claims);
-        // The slot is counted even while the pod is unevaluated, so that no pod behind it is evaluated in vain.
+        // Count the slot even if the hook's expressions are not yet evaluated for this pod, so that no later pod is evaluated
+        // needlessly.
         admission.group.take(&member.of_group(), "has a slot");
         admission.claims.add(claims_of(member));
         let slot = self.new_slot(&admission.group, member);
@@ -383,8 +394,9 @@ impl<'a> Round<'a> {
         slot
     }
 
-    /// How many ready pods the member's ReplicaSet has, without those that a surge has made redundant. Once the member's own
-    /// surge has succeeded, the others may have too, although their requests do not show it yet.
+    /// How many ready pods the member's ReplicaSet has, not counting pods that a surge has already replaced. Once the member's
+    /// own surge has succeeded, all surged pods count as replaced: their surges may have succeeded too, although their requests
+    /// do not show it yet.
     fn ready_replicas(&self, member: &Member) -> usize {
         let is_redundant = |one: &Member| one.is_replaced || (member.is_replaced && one.is_surged);
         let family = self.view.members.iter().filter(|one| one.owner == member.owner);

@@ -1,4 +1,4 @@
-//! What happens to a pod that has a slot: its action starts, ends, fails, is retried or is canceled.
+//! Advances a pod that has a slot in the hook's status: its action starts, ends, fails, is retried or is canceled.
 
 use std::time::Duration;
 
@@ -20,17 +20,18 @@ const FIRST_RETRY: Duration = Duration::from_secs(5);
 const LONGEST_RETRY: Duration = Duration::from_mins(5);
 /// How long DELETE is repeated after a cancellation.
 const CANCEL_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
-/// How long an owner whose desired replicas are unknown may take to create a replacement. After that it has scaled down.
+/// How long a slot waits for a replacement if the owner's desired replicas are unknown. After that, the owner is assumed to have
+/// scaled down.
 const REPLACEMENT_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
-/// How the eviction stands for which a slot was taken.
+/// The state of the eviction for which a slot was taken.
 #[derive(Clone, Copy)]
 pub(super) enum EvictionState<'a> {
-    /// It is the hook's turn.
+    /// The hook is the active interceptor of the pod's request.
     Active(&'a Member),
-    /// The turn is still to be resumed, as after a restart.
+    /// This process has not yet resumed its work on the request, as after a restart.
     Paused,
-    /// The pod is on its way out.
+    /// The pod is terminating, or its request has moved past this hook.
     Leaving,
     /// The request was canceled, and the pod stays.
     Withdrawn,
@@ -49,12 +50,13 @@ pub(super) fn is_acting(slot: &Slot) -> bool {
     matches!(slot.phase, Phase::Running | Phase::Canceling)
 }
 
-/// A Job that cannot be read loses its deadline at the timeout, and from then on no longer forbids a cancellation.
+/// Whether the slot's Job forbids canceling the request. A Job that cannot be read loses its deadline at the timeout, and no
+/// longer forbids a cancellation from then on.
 pub(super) fn runs_job(slot: &Slot) -> bool {
     slot.phase == Phase::Running && !slot.job.is_empty() && slot.deadline.is_some()
 }
 
-/// Whether the hook has let the pod go.
+/// Whether the hook has allowed the pod's eviction to proceed.
 fn has_passed(slot: &Slot) -> bool {
     matches!(slot.phase, Phase::Evicting | Phase::Replacing)
 }
@@ -92,7 +94,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Answers the turn of a terminating pod, or of a new request. If the slot is freed, that turn is decided once more.
+    /// Gives a verdict if the hook is active for the slot's pod, but the pod is terminating or has a newer request than the slot.
+    /// If this round frees the slot, `admit` decides about the pod again.
     fn answer_other_turn(&mut self, slot: &Slot) {
         let has_turn = |member: &&Member| matches!(member.request.stage, Stage::Active(_));
         let Some(member) = self.member(slot).filter(has_turn) else {
@@ -146,7 +149,8 @@ impl<'a> Round<'a> {
         Some(slot)
     }
 
-    /// The slot keeps its time, which tells the replacement from pods that were unready before.
+    /// Moves the slot to Replacing. `slot.since` stays unchanged, because that time distinguishes the replacement from pods that
+    /// were unready before.
     fn await_replacement(&self, slot: &mut Slot) {
         slot.phase = Phase::Replacing;
         "Waiting for the pod's replacement to be ready.".clone_into(&mut slot.message);
@@ -156,7 +160,7 @@ impl<'a> Round<'a> {
             are_replicas_unknown.then(|| whole_seconds(after(self.view.now, REPLACEMENT_TIMEOUT)));
     }
 
-    /// Advances an active pod that waits for itself or for a retry.
+    /// Advances the slot of an active pod that is in a `wait` action, or is waiting for a retry.
     fn resume(&mut self, mut slot: Slot, member: &'a Member) -> Slot {
         if !member.is_selected {
             return self.let_go(slot, member, NOT_SELECTED);
@@ -178,7 +182,7 @@ impl<'a> Round<'a> {
 
     fn retry(&mut self, mut slot: Slot, member: &'a Member) -> Slot {
         let hook = self.view.hook;
-        // Whoever has corrected the hook does not wait for the backoff.
+        // A change of the hook's spec may have fixed the failure, so skip the backoff.
         let observed = hook.status.as_ref().and_then(|status| status.observed_generation);
         if observed != hook.metadata.generation {
             slot.next_attempt_time = None;
@@ -218,7 +222,7 @@ impl<'a> Round<'a> {
             return Some(self.let_go(slot, member, NOT_APPLICABLE));
         }
         let attempt = slot.attempt.unwrap_or_default().saturating_add(1);
-        // The Job of the last attempt stays for its log.
+        // Keep the previous attempt's Job for its log, and delete the Job before that.
         if !slot.job.is_empty() && attempt > 2 {
             self.decision
                 .obsolete_jobs
@@ -307,19 +311,20 @@ impl<'a> Round<'a> {
         Some(slot)
     }
 
-    /// The final message, if the pod goes despite this failure.
+    /// The final message, if the eviction proceeds despite this failure.
     pub(super) fn continues_after_failure(&self, member: &Member, failure: &str) -> Option<String> {
         hooks::continuing(&self.view.hook.spec, member.request.is_escalated, failure)
     }
 
-    /// Ends the pod's turn without a successful Job or call.
+    /// Completes the hook for this pod without a successful Job or call, so that the eviction proceeds.
     fn let_go(&mut self, mut slot: Slot, member: &Member, message: &str) -> Slot {
         self.give_up(&mut slot, message);
         self.complete(member, message);
         slot
     }
 
-    /// The slot forgets a failed Job, which therefore keeps its log.
+    /// Moves the slot to Evicting, and clears its Job's name. A failed Job is therefore not deleted with the slot, and keeps its
+    /// log.
     fn give_up(&self, slot: &mut Slot, message: &str) {
         self.enter(slot, Phase::Evicting, message);
         slot.job.clear();
@@ -345,7 +350,8 @@ impl<'a> Round<'a> {
             .push((pod_uid.to_owned(), happening, message.to_owned()));
     }
 
-    /// What the expressions say about the pod. If that is unknown, it is asked for.
+    /// The result of the hook's expressions for the pod. If it is missing, returns `None` and asks the reconciler to evaluate
+    /// them.
     pub(super) fn evaluation(&mut self, member: &Member) -> Option<Evaluation> {
         let spec = &self.view.hook.spec;
         if spec.when.is_empty() && spec.wait.as_ref().is_none_or(|wait| wait.until.is_empty()) {

@@ -1,7 +1,8 @@
-//! An action starts only if the pod's PDB would allow its eviction, so that no pod hands over and then has to stay.
+//! A hook's action starts only if the pod's PDB would allow the eviction. Otherwise the action could take the pod out of service,
+//! and the PDB would then keep the pod from being evicted.
 //!
-//! A PDB counts a pod as healthy until its action has an effect. Meanwhile the pod has a claim on one disruption, which all
-//! hooks of the namespace respect.
+//! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`Claim`) of one
+//! disruption, which all hooks of the namespace respect.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +13,7 @@ use super::Round;
 use crate::controllers::evictionrequest::budget::Budget;
 use crate::interceptors::hooks::model::{Claim, Health, Member, Need};
 
-/// The UIDs of the pods that have a claim, by the name of the PDB.
+/// The UIDs of the pods that have reserved a disruption, by the name of the PDB.
 #[derive(Default)]
 pub(super) struct Claims(HashMap<String, HashSet<String>>);
 
@@ -31,7 +32,7 @@ impl Claims {
         claimed.any(|pods| pods.contains(&member.uid))
     }
 
-    /// How many disruptions the pod has to leave to others. One that has a claim of its own has had its turn.
+    /// How many of the PDB's disruptions the pod must leave to other pods. Zero if the pod already has a reservation of its own.
     fn ahead_of(&self, member: &Member, budget: &str) -> usize {
         if self.includes(member) {
             return 0;
@@ -40,7 +41,8 @@ impl Claims {
     }
 }
 
-/// The claims of a pod with a slot. One that is still to be surged brings its own disruption.
+/// The PDB reservations of a pod that has a slot. A pod that will be surged needs none, since its replacement adds an allowed
+/// disruption.
 pub(super) fn claims_of(member: &Member) -> Vec<Claim> {
     if member.health != Health::Ready || member.request.will_surge {
         return Vec::new();
@@ -53,7 +55,7 @@ pub(super) fn claims_of(member: &Member) -> Vec<Claim> {
 }
 
 impl Round<'_> {
-    /// The claims of the pods that have a slot of this hook.
+    /// The PDB reservations of the pods that have a slot of this hook.
     pub(super) fn own_claims(&self) -> Vec<Claim> {
         let holders = self.decision.slots.iter().filter_map(|slot| self.member(slot));
         holders.flat_map(claims_of).collect()
@@ -65,7 +67,7 @@ impl Round<'_> {
         self.view.hook.spec.action_name().is_some() && !request.will_surge && !goes_regardless
     }
 
-    /// What the pod's call or Job needs of its PDB, beside these claims.
+    /// How many disruptions the PDB must allow for the pod's call or Job to start, given the reservations in `claims`.
     pub(super) fn need(&self, member: &Member, claims: &Claims) -> Option<Need> {
         let claim = claims_of(member).pop()?;
         (acts(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| Need {
@@ -74,7 +76,8 @@ impl Round<'_> {
         })
     }
 
-    /// Why the action must not start yet. That goes for a wait too: at a closed PDB, the pod could get new work afterwards.
+    /// Why the action must not start yet. This also applies to a `wait`: if the PDB blocked the eviction after the wait, the pod
+    /// could take on new work.
     pub(super) fn closed_budget(&self, member: &Member, claims: &Claims) -> Option<(Reason, String)> {
         if !self.waits_for_budget(member) {
             return None;
@@ -98,7 +101,7 @@ impl Round<'_> {
     }
 }
 
-/// Why the PDB has no disruption left after those that other pods have claimed.
+/// Why the PDB has no disruption left after the `claimed` ones, which other pods have reserved. `None` if one is left.
 fn closed(budget: &Budget, claimed: usize) -> Option<(Reason, String)> {
     let allowed = usize::try_from(budget.places()).unwrap_or_default();
     let (reason, detail) = match &budget.sync_failure {

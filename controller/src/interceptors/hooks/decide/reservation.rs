@@ -1,7 +1,9 @@
-//! A slot is stored some time before its call or Job starts, if other pods of the PDB are evicted without the hook.
+//! If the PDB also selects ready pods that the hook does not, a pod's slot is *reserved*: it is stored a few seconds before its
+//! call or Job starts.
 //!
-//! Their evictions respect a slot only once it is stored. One that was admitted before may not show in the PDB yet: after a
-//! conflict, kube-apiserver repeats its write every half second, and does not ask the webhook again.
+//! Evictions of those other pods respect a slot only once it is stored. An eviction that was admitted earlier may not show in the
+//! PDB yet: after a conflict, kube-apiserver retries its update of the PDB every half second, without calling the webhook again.
+//! See `EvictionsRetry` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
 //!
 //! A reserved slot grants nothing. Its pod is admitted anew in each round, ahead of the others, and loses the slot at any obstacle.
 

@@ -47,7 +47,8 @@ impl Pass<'_> {
                     .and_then(|pod| pod.spec.node_name.as_deref())
                     .or(holder.map(|slot| slot.node.as_str()));
                 let text = format!("Hook {}: {message}", name(&self.hook));
-                // Each attempt has a Job of another name, which alone is no news.
+                // Each attempt's Job has a new name. Remove the name from the key, so that an otherwise identical line is not
+                // logged again.
                 let decided = decision.slots.iter().find(|slot| slot.uid == *uid);
                 let key = text.replace(decided.map_or("", |slot| slot.job.as_str()), "");
                 context.log_step_on(

@@ -1,4 +1,5 @@
-//! The reads that a decision needs: the hook's own expressions, and before an action starts, earlier waits and the PDB.
+//! The API reads that a hook's decision needs: the pods for the hook's expressions and, before an action starts, the pre-eviction
+//! checks and the PDB.
 
 use std::collections::{HashMap, HashSet};
 
@@ -76,8 +77,8 @@ impl Pass<'_> {
             .collect()
     }
 
-    /// Checks the earlier waits and the PDBs of the pods with these UIDs, unless they are among the `checked`. Returns whether a
-    /// wait has begun again, or a PDB allows less.
+    /// Runs the pre-eviction checks and rereads the PDB for each pod in `uids` that is not yet in `checked`. Returns whether the
+    /// decision must be repeated: a check keeps a pod, or a PDB allows fewer disruptions than the cache says.
     pub(super) async fn recheck(
         &self,
         observed: &Observed,
@@ -107,8 +108,9 @@ impl Pass<'_> {
         has_found
     }
 
-    /// Returns whether the pod's PDB allows less than the cache says, as just after an eviction by another program. No eviction API
-    /// guards a hand-over. If the read fails, the cache decides.
+    /// Rereads the pod's PDB, and returns whether it allows fewer disruptions than the cache says, as just after another
+    /// program's eviction. The read is needed because a hook's call or Job, unlike an eviction, is not checked by the eviction
+    /// API. If the read fails, the cached PDB applies.
     async fn reread_budget(&self, member: &mut Member, pod: &Pod) -> bool {
         let [cached] = member.budgets.as_mut_slice() else {
             return false;
@@ -121,8 +123,8 @@ impl Pass<'_> {
         true
     }
 
-    /// Stores the slots, and keeps a pod from starting if another eviction has taken its disruption meanwhile. The next decision
-    /// frees that slot.
+    /// Stores the slots, and then rereads the PDBs. If another eviction has meanwhile used the disruption that a pod needs, that
+    /// pod's action does not start, and the next decision frees its slot.
     pub(super) async fn store_and_confirm(
         &mut self,
         status: EvictionHookStatus,
@@ -132,7 +134,7 @@ impl Pass<'_> {
         let stored = reserved_requests(slots(&self.hook));
         self.memory.reserved_at.retain(|uid, _| stored.contains(uid));
         if let Err(error) = self.store(status).await {
-            // After any other error, the slots may be stored all the same.
+            // Only a conflict proves that the write failed. After any other error, the slots may have been stored.
             if !error.is_conflict() {
                 let pods = decision.needs.iter().map(|need| need.claim.pod.clone());
                 self.memory.unconfirmed.extend(pods);
@@ -156,7 +158,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// The UIDs of the pods whose PDB allows too little by now. If a read fails, the one before the write decides.
+    /// The UIDs of the pods whose PDB now allows fewer disruptions than they need. If a read fails, the check before the write
+    /// stands.
     async fn unmet(&self, needs: &[Need], observed: &Observed) -> HashSet<String> {
         let (mut allowed, mut lost) = (HashMap::new(), HashSet::new());
         for Need { claim, disruptions } in needs {
@@ -179,7 +182,7 @@ impl Pass<'_> {
     async fn read_budget(&self, name: &str, pod: &Pod) -> Option<Budget> {
         let host = self.of.actor.context.clients.host.clone();
         let api: Api<PodDisruptionBudget> = Api::namespaced(host, pod.namespace());
-        // The controller has no permission to get one.
+        // List by name, because the controller has no permission to `get` a PDB.
         let named = ListParams::default().fields(&format!("metadata.name={name}"));
         let listed = call(api.list(&named)).await.ok()?;
         Some(budget_of(listed.items.first()?, pod))
