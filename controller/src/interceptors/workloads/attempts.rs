@@ -4,14 +4,14 @@ use jiff::{SignedDuration, Timestamp};
 
 /// The first and the longest pause after a denied write.
 const AFTER_DENIAL: [SignedDuration; 2] = [SignedDuration::from_secs(2), SignedDuration::from_secs(15)];
-/// The same after a timeout. Each attempt creates a pod.
+/// The first and the longest pause after a timeout. These are longer, because each such attempt creates a pod.
 const AFTER_TIMEOUT: [SignedDuration; 2] = [SignedDuration::from_secs(30), SignedDuration::from_mins(5)];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The write that begins the surge has failed, with this clause.
+    /// The write that begins the surge has failed. The text is the cause, as part of a sentence.
     Denied(String),
-    /// The surge has timed out, with this sentence.
+    /// The surge has timed out. The text is a complete sentence.
     TimedOut(String),
 }
 
@@ -25,7 +25,7 @@ pub(super) struct Setback {
 }
 
 impl Setback {
-    /// `earlier` counts the failures of this kind before it.
+    /// `earlier` is the number of previous failures of the same kind. Each doubles the pause.
     pub(super) fn new(failure: Failure, earlier: u32, since: Timestamp, now: Timestamp) -> Self {
         let [first, longest] = match failure {
             Failure::Denied(_) => AFTER_DENIAL,

@@ -23,7 +23,7 @@ use crate::runtime::informer::Store;
 /// The longest chain of controllers above a pod: a ReplicaSet, a Deployment, a custom resource.
 const MAX_OWNERS: usize = 3;
 
-/// A kind that is watched unless the mode is off.
+/// The cache of one kind of object. The kind is not watched with `--surge=off`.
 #[derive(Debug, Default)]
 pub(super) struct Watched<F> {
     store: Option<Store<Slim<F>>>,
@@ -62,7 +62,8 @@ impl<F: Facts> Watched<F> {
         self.get(&Key::of_controller(pod)?)
     }
 
-    /// Why its objects were never listed, as a clause. A later outage of the watch is no reason to evict without a replacement.
+    /// Why the kind has never been listed, as part of a sentence. Once it has been listed this is `None`, because a later outage
+    /// of the watch is no reason to evict without a replacement.
     pub(super) fn unavailable(&self) -> Option<String> {
         let cause = self
             .store
@@ -97,10 +98,10 @@ pub(super) struct Cluster {
     pub(super) rollouts: Watched<Rollout>,
     pub(super) replica_sets: Watched<ReplicaSet>,
     pub(super) stateful_sets: Watched<StatefulSet>,
-    /// Indexed by target; the others by controller.
+    /// HPAs are indexed by their scale target. The other kinds are indexed by their controller.
     pub(super) autoscalers: Watched<Autoscaler>,
     pub(super) claims: Store<PersistentVolumeClaim>,
-    /// Whether every review since the start has denied the permission to patch pods.
+    /// Whether every access review since the controller started has denied the permission to patch pods.
     pub(super) is_patch_withheld: AtomicBool,
     timeout: Duration,
     pods: Index<Pod>,
@@ -128,7 +129,7 @@ impl Cluster {
             replica_sets: Watched::new(registry, mode, Key::of_controller),
             stateful_sets: Watched::new(registry, mode, Key::of_controller),
             autoscalers: Watched::<Autoscaler>::new(registry, mode, |hpa| hpa.facts.target.clone()),
-            // Maintenances watch them in every mode.
+            // The maintenance controller watches PVCs in every mode, so this adds no watch.
             claims: registry.watch().store(),
             is_patch_withheld: AtomicBool::new(false),
             timeout,
@@ -155,7 +156,8 @@ impl Cluster {
         owners.take(MAX_OWNERS)
     }
 
-    /// The Deployment or the Rollout of this key. Events about it need the object of its own kind.
+    /// The Deployment or Argo Rollout with this key, both typed as a Deployment. An Event about the result would name the wrong
+    /// kind for a Rollout, so Events need the object from its own cache.
     pub(super) fn owner(&self, key: &Key) -> Option<Arc<Slim<Deployment>>> {
         self.deployments.get(key).or_else(|| {
             let rollout = self.rollouts.get(key)?;
@@ -166,7 +168,7 @@ impl Cluster {
         })
     }
 
-    /// The ReplicaSet that replaces the pod, also while that is detached.
+    /// The ReplicaSet that creates the pod's replacement, even while the pod is detached from that ReplicaSet.
     pub(super) fn replica_set(&self, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
         let owner = surge::controller_of(&pod.metadata)?;
         self.replica_sets
@@ -192,7 +194,7 @@ impl Cluster {
         self.context.stores.budgets_of(pod)
     }
 
-    /// One of the template's claims that pods on two nodes cannot share.
+    /// The name of a PVC in the template that pods on two nodes cannot share, if there is one.
     pub(super) fn exclusive_claim<'a>(&self, namespace: &str, template: &'a Template) -> Option<&'a str> {
         let is_exclusive = |name: &&str| {
             self.claims
@@ -202,14 +204,15 @@ impl Cluster {
         template.claims.iter().map(String::as_str).find(is_exclusive)
     }
 
-    /// What the other pods mean for a replacement of this one, if the rules of its ReplicaSet are known.
+    /// How the cluster's other pods constrain where this pod's replacement can be scheduled. `None` if the scheduling constraints
+    /// of the pod's ReplicaSet are unknown.
     pub(super) fn topology(&self, pod: &Arc<Pod>) -> Option<Topology> {
         let set = self.replica_sets.of(pod)?;
         let constraints = set.facts.constraints.as_deref()?;
         Some(self.context.stores.topology(constraints, pod, [pod]))
     }
 
-    /// The time, and the timeout of a workload or autoscaler.
+    /// A timer with the current time, and the surge timeout of this workload or HPA: its annotation, or else `--surge-timeout`.
     pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> Timer {
         let own = object.and_then(|object| surge::timeout(object).ok()?);
         Timer {

@@ -23,7 +23,7 @@ use crate::last_checks::hand_over::HandOver;
 use crate::runtime::api::{Error, call};
 
 pub(super) static INTERCEPTOR: Interceptor = Interceptor {
-    // After the Deployment's interceptor, which makes this one unnecessary.
+    // Runs after the Deployment interceptor, whose surge makes this interceptor unnecessary.
     declaration: RuleSource {
         name: HPA_INTERCEPTOR,
         priority: 9_000,
@@ -50,7 +50,7 @@ fn autoscaler(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Autoscaler>>> {
     cluster.autoscalers.get(&key(cluster, pod)?)
 }
 
-/// Why no extra pod can be added, or would let this one go.
+/// Why no extra pod can be added, or why an extra pod would not allow this pod's eviction.
 fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<Skip> {
     let (set, budgets, unknown) = (
         cluster.replica_set(pod),
@@ -67,7 +67,7 @@ fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<Skip> {
     .or_else(|| surge::rules_out_raise(&autoscaler(cluster, pod)?.metadata))
 }
 
-/// Whether the interceptor can add a pod for this one while that is ready.
+/// Whether the interceptor could add an extra pod for this pod, provided that this pod is ready.
 pub(super) fn can_raise(cluster: &Cluster, pod: &Pod) -> bool {
     let has_room = |hpa: &Slim<Autoscaler>| {
         let unraised = Raise::of(&hpa.metadata).map(|raise| raise.replicas);
@@ -76,7 +76,7 @@ pub(super) fn can_raise(cluster: &Cluster, pod: &Pod) -> bool {
     autoscaler(cluster, pod).is_some_and(|hpa| has_room(&hpa)) && obstacle(cluster, pod).is_none()
 }
 
-/// Whether the interceptor would add a pod for this one.
+/// Whether the interceptor would add an extra pod to replace this pod.
 pub(super) fn would_surge(cluster: &Cluster, pod: &Pod) -> bool {
     (pod.is_ready() || HandOver::of(&cluster.context.stores, pod).has_ended_readiness())
         && can_raise(cluster, pod)
@@ -123,7 +123,8 @@ fn undo(hpa: &Slim<Autoscaler>) -> Option<Write> {
     })
 }
 
-/// Restores every raised autoscaler, for a controller that does not watch them. Returns whether that is the end of it.
+/// Restores `minReplicas` on every HPA that a surge has raised. Used with `--surge=off`, when HPAs are not watched. Returns
+/// `false` if the call should be retried.
 pub(super) async fn undo_all(host: Client) -> bool {
     let Err(error) = Box::pin(try_undo_all(&host)).await else {
         return true;
@@ -142,14 +143,14 @@ async fn try_undo_all(host: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// A surge that has raised the autoscaler for the pod can no longer be skipped, only fail.
+/// Once the HPA has been raised for the pod, turns any completion without the extra pod into a failure instead of a skip.
 fn judged(before: Option<&Raise>, member: &Member, verdict: Verdict) -> Verdict {
     let has_begun =
         member.detachment.is_none() && before.is_some_and(|raise| raise.pods.contains(&member.uid));
     if has_begun { verdict.once_begun() } else { verdict }
 }
 
-/// The verdicts once the autoscaler no longer has the minimum that the surge set.
+/// The verdicts after somebody else has changed the `minReplicas` that the surge set.
 fn overruled(before: Option<&Raise>, members: &[Member]) -> Verdicts {
     let verdict = Verdict::skipped("somebody else has changed minReplicas");
     active(members)
@@ -158,7 +159,7 @@ fn overruled(before: Option<&Raise>, members: &[Member]) -> Verdicts {
         .collect()
 }
 
-/// The record that the autoscaler is to have, and the verdicts.
+/// Returns the raise that the HPA should have, or `None` to restore the HPA, and the verdict for each waiting pod.
 fn decide(
     hpa: &Autoscaler,
     before: Option<&Raise>,

@@ -1,7 +1,8 @@
 //! The interceptors for Deployments, StatefulSets, autoscalers and ReplicaSets.
 //!
-//! The requests of one workload depend on each other, so they are decided together: `reconciler` collects their turns under
-//! one queue key, shows the workload's pods to an interceptor, and carries out its plan.
+//! The requests of one workload depend on each other, so they are decided together. A *turn* is the time in which an interceptor
+//! is active for one request. `reconciler` collects a workload's turns under one queue key, passes the workload's pods to the
+//! interceptor, and carries out the plan that the interceptor returns.
 
 mod attempts;
 mod cluster;

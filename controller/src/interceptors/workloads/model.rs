@@ -1,4 +1,7 @@
-//! What the decisions of all workload interceptors take and return.
+//! The input and output of the decisions of all workload interceptors.
+//!
+//! A pod's *turn* is the time in which the interceptor is active for the pod's request. A pod is *detached* while a surge has
+//! taken it from its ReplicaSet, so that the ReplicaSet creates a replacement.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -18,20 +21,20 @@ use crate::cache::pod::Pod;
 
 /// How long a replacement may take before the request is `Blocked`.
 const BLOCKED_AFTER: SignedDuration = SignedDuration::from_secs(30);
-/// How long a replacement may take before the request says until when it waits.
+/// How long a replacement may take before the request's message also says when the wait ends.
 pub(super) const SLOW_AFTER: SignedDuration = SignedDuration::from_secs(2);
 
 /// Where a pod's request is, seen from one interceptor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// There is no request, it has ended, or it waits for a caller who has stopped.
+    /// The pod has no request, its request has ended, or its request waits for a drainer that has stopped retrying.
     #[default]
     Unrequested,
     /// The interceptor has not had its turn.
     Before,
-    /// It has been active since then.
+    /// The interceptor has been active since this time.
     Active(Timestamp),
-    /// It is done, and another interceptor follows.
+    /// The interceptor has completed, and another interceptor must run before the eviction.
     Later,
     /// The pod can be evicted at any moment.
     Evicting,
@@ -40,7 +43,8 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    /// The stage outside the turn of `name`. `has_completed` covers a completion that the request does not show yet.
+    /// The request's stage for the interceptor `name`, when that interceptor is not working on the request. `has_completed`
+    /// covers a completion that the cached request does not show yet.
     pub(super) fn of(request: &EvictionRequest, name: &str, has_completed: bool) -> Self {
         let status = match &request.status {
             _ if request.is_finished() => return Self::Unrequested,
@@ -79,7 +83,7 @@ impl Stage {
         }
     }
 
-    /// Whether the interceptor has let the pod go.
+    /// Whether the interceptor has completed for this pod, so that the eviction can proceed.
     pub(super) const fn is_past(self) -> bool {
         matches!(self, Self::Later | Self::Evicting | Self::Rejected)
     }
@@ -89,7 +93,7 @@ impl Stage {
 #[derive(Debug, Clone)]
 pub(super) struct AwaitedLease {
     pub(super) name: String,
-    /// Whether a slow start is ruled out.
+    /// Whether the replacement has been unready for so long that a slow start is ruled out as the cause.
     pub(super) is_certain: bool,
 }
 
@@ -110,45 +114,47 @@ pub(super) struct Member {
     pub(super) unschedulable: Option<String>,
     /// Whether it has no node yet.
     pub(super) is_unbound: bool,
-    /// Whether preemption or a node autoscaler is making room for it.
+    /// Whether preemption or a node autoscaler is providing capacity for the pod.
     pub(super) is_room_coming: bool,
     /// Whether a container has failed to start.
     pub(super) is_failing: bool,
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub(super) stuck_reason: Option<String>,
-    /// Whether Drydock has marked it unready. It then counts as terminating.
+    /// Whether Drydock has set the pod's condition Ready to False ahead of its eviction. The pod then counts as terminating.
     pub(super) has_left_services: bool,
     /// Whether an aborted surge has left it as the last available replica.
     pub(super) is_deferred: bool,
-    /// Whether a hook is its active interceptor, or has begun to wait again. The hook may be waiting for another pod of the
-    /// workload to go.
+    /// Whether a hook is the pod's active interceptor, or an earlier `wait` hook is waiting for the pod again. The hook may be
+    /// waiting for the eviction of another pod of the workload.
     pub(super) is_at_hook: bool,
     /// Whether it was ready until its hook acted, and is not ready now.
     pub(super) is_handed_over: bool,
     /// Whether a hook has acted on it, also if it is still ready.
     pub(super) has_handed_over: bool,
-    /// Whether it had no do-not-evict mark when its turn began.
+    /// Whether the pod had no do-not-evict annotation when its turn began.
     pub(super) was_unmarked: bool,
-    /// The PDB that rejects its eviction, unless ending the turn would get it past that.
+    /// The PDB that would reject the pod's eviction now. `None` also if ending the turn could get the pod past the PDB, through a
+    /// later interceptor or `ignoreBudgetsAfter`.
     pub(super) hold: Option<Hold>,
-    /// When it last kept its turn for that PDB.
+    /// When the pod's turn was last kept open only because of that PDB.
     pub(super) kept_at: Timestamp,
     pub(super) setback: Option<Setback>,
-    /// When its wait ends whatever the timeout is.
+    /// The deadline at which the pod's wait ends, even before the timeout.
     pub(super) deadline: Option<Timestamp>,
-    /// Whether it has its turn, and somebody still waits for its eviction.
+    /// Whether it is the pod's turn, and a requester or drainer still wants the eviction.
     pub(super) is_wanted: bool,
-    /// Whether the program that wants it gone may fail if that takes long.
+    /// Whether the program that is evicting the pod through the bridge may fail if the eviction takes long.
     pub(super) has_impatient_caller: bool,
-    /// Whether another workload is down until a rollout returns its node.
+    /// Whether another workload is down for lack of capacity until a NodeRollout returns this pod's node to service.
     pub(super) prolongs_outage: bool,
-    /// Its place in the order of its hooks.
+    /// The pod's position in the eviction order that hooks set with `group.last`. Lower ranks are evicted first.
     pub(super) rank: Rank,
-    /// Until when an earlier interceptor is not suspected of holding it back for another pod.
+    /// Until when the pod's request is expected to get past an earlier interceptor unaided. After that, the interceptor may be
+    /// making this pod wait for another pod.
     pub(super) moves_until: Timestamp,
-    /// When a pod ahead of it last [paused the queue](Self::pauses_queue). Its wait for its turn counts from then.
+    /// When a pod of the workload last [paused the queue](Self::pauses_queue). This pod's timeout in the queue counts from then.
     pub(super) paused_at: Timestamp,
-    /// How it started, if that has been read.
+    /// How long the pod took to start and what its startup probes allow, if the pod has been read for that.
     pub(super) startup: Option<Startup>,
     pub(super) lease: Option<AwaitedLease>,
     pub(super) detachment: Option<Detachment>,
@@ -219,23 +225,24 @@ impl Member {
             .any(|detachment| self.stage == Stage::Unrequested || detachment.request_uid != self.request_uid)
     }
 
-    /// Whether the pods behind it wait for something that has a limit of its own, so that their timeouts do not run.
+    /// Whether this pod is at a step that has its own time limit, such as a hook. The timeouts of the pods queued behind it do
+    /// not run meanwhile.
     pub(super) const fn pauses_queue(&self) -> bool {
         match self.stage {
             Stage::Later | Stage::Rejected => self.is_at_hook,
             Stage::Evicting => true,
-            // After a restart, its turn is about to be resumed.
+            // After a restart of the controller, a detached pod is at this stage until its turn is resumed.
             Stage::Before => self.detachment.is_some(),
             Stage::Unrequested | Stage::Active(_) => false,
         }
     }
 
-    /// From when the timeout of its wait for other pods counts, if its turn began at `since`.
+    /// The time from which the timeout of a queued pod counts, given that its turn began at `since`.
     pub(super) fn queued_since(&self, since: Timestamp) -> Timestamp {
         since.max(self.paused_at).max(self.kept_at)
     }
 
-    /// Whether it is ready, or would be without its hook.
+    /// Whether the pod is ready, or is unready only because its hook has acted.
     pub(super) const fn needs_replacement(&self) -> bool {
         self.ready_since.is_some() || self.is_handed_over
     }
@@ -261,7 +268,7 @@ pub(super) fn active(members: &[Member]) -> Vec<(&Member, Timestamp)> {
 pub(super) enum Verdict {
     /// With a reason, the request is `Blocked`.
     Wait(Option<Reason>, String),
-    /// The end matters only for the interceptors that surge.
+    /// Completes the turn. The `End` matters only for the interceptors that surge.
     Complete(End, String),
     /// Completes without success: the surge had begun, and the pod goes without its replacement.
     Unreplaced(End, String),
@@ -296,7 +303,8 @@ impl Verdict {
             .collect()
     }
 
-    /// The verdict of a surge for a pod that it has detached, or raised an autoscaler for. Whatever else ends it then, only a replacement is a success.
+    /// Adjusts the verdict for a pod whose surge has begun, by a detach or by raising an HPA. From then on only a replacement is
+    /// a success, so any other completion becomes `Unreplaced`.
     pub(super) fn once_begun(self) -> Self {
         match self {
             Self::Complete(end, message) if end != End::Surged => Self::Unreplaced(end, message),
@@ -304,7 +312,7 @@ impl Verdict {
         }
     }
 
-    /// Whether it ends the turn without success, so that the pod goes only if somebody still wants that.
+    /// Whether this final verdict is a failure. The pod is then evicted only if somebody still wants the eviction.
     pub(super) const fn gives_up(&self) -> bool {
         match self {
             Self::Complete(end, _) => matches!(end, End::TimedOut | End::Aborted),
@@ -312,7 +320,7 @@ impl Verdict {
         }
     }
 
-    /// Whether the turn is only kept for a PDB. Such a pod delays no other.
+    /// Whether the turn stays open only because a PDB would reject the eviction. Such a pod delays no other pod.
     pub(super) fn is_kept(&self) -> bool {
         matches!(self, Self::Wait(Some(reason), _) if Reason::is_by_budget(reason.as_str()))
     }
@@ -322,12 +330,12 @@ impl Verdict {
     }
 }
 
-/// What a turn waits for: the reason if it takes long, and the words after "Waiting for".
+/// What a turn waits for: the reason for the condition `Blocked` if the wait gets long, and the words after "Waiting for".
 #[derive(Debug, Clone)]
 pub(super) struct Awaited(pub(super) Option<Reason>, pub(super) String);
 
 impl Awaited {
-    /// A pod that is not available, or one that does not exist yet.
+    /// Describes the wait for this unavailable replacement or, with `None`, for a replacement to be created.
     pub(super) fn replacement(pod: Option<&Member>) -> Self {
         let what = match pod {
             None => "a replacement to be created".to_owned(),
@@ -359,10 +367,10 @@ impl Awaited {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timer {
     pub(super) now: Timestamp,
-    /// The workload's own timeout, or else the flag.
+    /// The timeout from the workload's annotation, or else from `--surge-timeout`.
     pub(super) timeout: Duration,
     pub(super) is_own: bool,
-    /// What a running replacement gets. `None` for a wait that has nothing to do with one.
+    /// The timeout for a replacement that is running but not yet available. `None` if the wait is not for a replacement.
     pub(super) running: Option<Running>,
     /// The [`Member::deadline`] of the pod that waits.
     pub(super) deadline: Option<Timestamp>,
@@ -380,7 +388,7 @@ fn signed(duration: Duration) -> SignedDuration {
 }
 
 impl Timer {
-    /// Gives a running replacement the time that these pods show it to need.
+    /// Extends the timeout for a running replacement according to how long these pods took to start.
     pub(super) fn for_starts(self, members: &[Member]) -> Self {
         let startups = members.iter().filter_map(|member| member.startup);
         let timeouts = startups.map(|startup| self.timeout_after(Some(startup)));
@@ -430,7 +438,8 @@ impl Timer {
             since: Some(started),
         }) = self.running
         {
-            // The wait for a node does not use up the time for the start. The bound ends a series of replacements.
+            // The time spent waiting for a node does not count against the start. That credit is capped at the usual timeout, so
+            // that a series of new replacements cannot extend the wait forever.
             let delay = SignedDuration::from_secs(started.duration_since(since).as_secs()).min(usual);
             let extended = delay.saturating_add(signed(timeout.length));
             if timeout.is_extended() && extended > usual {
@@ -440,7 +449,7 @@ impl Timer {
         (usual, self.timeout_after(Some(Startup::default())))
     }
 
-    /// Waits until the timeout has passed.
+    /// The verdict for a wait that began at `since`: `Wait`, or `TimedOut` once the timeout has passed.
     pub(super) fn wait(self, since: Timestamp, Awaited(reason, what): &Awaited) -> Verdict {
         let (waited, what) = (self.now.duration_since(since), what.trim_end_matches('.'));
         let (limit, why) = self.limit(since);
@@ -464,8 +473,11 @@ impl Timer {
         )
     }
 
-    /// Shortens the `usual` wait of a pod to [`ROOM_WAIT`] after `since`, if its caller may give up or another workload is down
-    /// meanwhile. `cause` is a clause on why no room is coming. A PDB and the workload's own timeout are its owner's wish.
+    /// Shortens the `usual` wait to [`ROOM_WAIT`] after `since`, if the drainer may give up or another workload is down
+    /// meanwhile. `cause` says why no capacity for the replacement is coming.
+    ///
+    /// The wait stays unchanged if a PDB rejects the eviction or the workload sets its own timeout, since both express its
+    /// owner's wish.
     pub(super) fn for_lack_of_room(
         self,
         member: &Member,

@@ -1,8 +1,8 @@
-//! Whether a node is on its way for an unschedulable pod.
+//! Finds out whether a node autoscaler is adding a node for an unschedulable pod.
 //!
-//! Autoscalers say so only in Events, and not for every pod: Karpenter limits their rate, and Cluster Autoscaler is silent about a
-//! pod that fits on a node that it has ordered. So where an autoscaler is at work, only its refusal means that no node comes.
-//! Events are read when a surge is about to be aborted, and are not watched.
+//! Autoscalers report that only in Events, and not for every pod: Karpenter rate-limits its Events, and Cluster Autoscaler
+//! publishes none for a pod that fits on a node that it has already ordered. So where an autoscaler is active, a node is assumed
+//! to come unless the autoscaler has refused the pod. Events are not watched, but listed when a surge is about to be aborted.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -25,12 +25,14 @@ use crate::runtime::sync::lock;
 const JOIN_TIME: SignedDuration = SignedDuration::from_mins(15);
 /// How long all workloads share one list of Events. kube-apiserver scans all Events for it.
 const SHARED_FOR: SignedDuration = SignedDuration::from_secs(5);
-/// After this, the Events are read again, since an autoscaler may have given up.
+/// How long a detected scale-up is trusted. The Events are then read again, since the autoscaler may have given up.
 const TRUSTED_FOR: SignedDuration = SignedDuration::from_secs(30);
-/// Leaves out most Events. A field selector cannot name several reasons.
+/// A field selector that excludes most Events. It filters by source, because a field selector cannot match one of several
+/// reasons.
 const SELECTOR: &str = "involvedObject.kind=Pod,source!=kubelet,source!=default-scheduler";
 
-/// What an autoscaler says about a pod. Of two in the same second the greater counts: when unsure, a pod waits.
+/// What an autoscaler says about a pod. Of two Events in the same second, `ScaleUp` wins, so that an uncertain surge keeps
+/// waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Decision {
     Refusal,
@@ -39,7 +41,8 @@ enum Decision {
 
 impl Decision {
     fn of(event: &Event) -> Option<Self> {
-        // Schedulers use the same reason as Karpenter. Managed offerings run it under other names, with the same message.
+        // Schedulers use the reason `FailedScheduling` too, so check the source. Managed offerings run Karpenter under other
+        // names, but with the same message.
         let is_by_karpenter = || {
             let source = event
                 .source
@@ -51,7 +54,8 @@ impl Decision {
                     .as_ref()
                     .is_some_and(|text| text.starts_with("Failed to schedule pod,"))
         };
-        // Karpenter also reports the errors of the simulation for a disruption. This one says that the pod's node is starting.
+        // Karpenter also reports errors from its simulation of a disruption. This particular error means that the pod's node is
+        // starting.
         let has_a_node = || {
             let mut message = event.message.iter();
             message.any(|text| text.contains("would schedule against uninitialized"))
@@ -107,7 +111,8 @@ impl Decisions {
         }
     }
 
-    /// `is_expected` says whether the nodes suggest that one comes.
+    /// Whether a node is coming for the pod with this UID. `is_expected` says whether the cluster's nodes suggest so, which
+    /// matters only if no Event names the pod.
     fn bring_a_node(&self, uid: &str, is_expected: bool, now: Timestamp) -> bool {
         match self.latest.get(uid) {
             Some((_, decision)) => *decision == Decision::ScaleUp,
@@ -138,18 +143,18 @@ impl ScaleUps {
     }
 }
 
-/// A list of Events, finished or not. It has `None` if they cannot be read.
+/// A shared list call for Events, which may still be in progress. Its result is `None` if the Events cannot be read.
 type Listing = Arc<OnceCell<Option<Decisions>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct NodeAutoscalers {
-    /// With the time at which it began.
+    /// The latest list call, with the time at which it began.
     listing: Mutex<(Timestamp, Listing)>,
 }
 
 impl NodeAutoscalers {
-    /// Judges the pods of one workload. If Events cannot be read, a node is assumed to come: when unsure, a pod waits for its
-    /// replacement.
+    /// Finds the workload's unschedulable pods for which a node is coming. If Events cannot be read, a node is assumed to come
+    /// for each, so that the surge keeps waiting for the replacement.
     pub(super) async fn scale_ups(&self, context: &Context, pods: &HashMap<String, Arc<Pod>>) -> ScaleUps {
         let unschedulable = pods.values().filter(|pod| pod.unschedulable().is_some());
         let mut uids: HashSet<_> = unschedulable.map(|pod| pod.uid().to_owned()).collect();

@@ -1,4 +1,4 @@
-//! What is kept of workloads and autoscalers. Pod templates are dropped while an object is decoded.
+//! The parts of workloads and HPAs that the caches keep. Pod templates are dropped while an object is decoded.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -23,13 +23,13 @@ use crate::cache::index::Key;
 use crate::cache::stores::Cached;
 use crate::runtime::store_index::{Indexed, Term};
 
-/// What is read of a kind.
+/// The fields of one kind that the interceptors read.
 pub(crate) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
     type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
     /// See [`Cached::IS_CUSTOM`].
     const IS_CUSTOM: bool = false;
 
-    /// It may skip the fields that [`Self::of`] does not read.
+    /// Decodes the object. An implementation may skip the fields that [`Self::of`] does not read.
     fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
         Self::Full::deserialize(object)
     }
@@ -149,13 +149,14 @@ impl Facts for Rollout {
 pub(crate) struct ReplicaSet {
     pub(crate) replicas: usize,
     pub(super) min_ready_seconds: i32,
-    /// The highest revision of a Deployment has its current template.
+    /// Its Deployment revision. The ReplicaSet with the highest revision has the Deployment's current template.
     pub(super) revision: Option<u64>,
     /// Why it cannot create a pod.
     pub(super) failure: Option<String>,
-    /// Where its pods can run. It is not kept for the many old ReplicaSets that have no replicas.
+    /// The scheduling constraints of its pods. They are not kept for the many old ReplicaSets that have no replicas.
     pub(super) constraints: Option<Box<Constraints>>,
-    /// A Rollout may have no template of its own, and has several in use during an update.
+    /// The facts of its pod template. They are kept for each ReplicaSet, because an Argo Rollout may have no template of its own,
+    /// and has several in use during an update.
     pub(super) template: Template,
     /// The node label by which its pods are spread.
     pub(crate) topology_key: Option<Box<str>>,

@@ -1,12 +1,14 @@
-//! Pods that a hook takes last also go last in a workload interceptor, which would otherwise decide the order before the hook.
+//! Makes the workload interceptors respect a hook's `group.last`. They may run before the hook, and would otherwise fix the order
+//! of the evictions before the hook has a say.
 
 use drydock_drain::hooks::{GATHER, Rank};
 use jiff::Timestamp;
 
 use super::model::{Member, Stage, Verdict};
 
-/// The wait of a pod whose turn began at `since`, if another one goes before it. `is_queued` says whether an active pod is
-/// still to get its replacement. No timeout runs, since the other pod has its own.
+/// A `Wait` verdict if another pod must be evicted before this one, whose request has been at the interceptor from `since` on.
+/// `is_queued` says whether an active pod has yet to get its replacement. This wait has no timeout, since the other pod has its
+/// own.
 pub(super) fn yield_to_others(
     (member, since): (&Member, Timestamp),
     members: &[Member],

@@ -10,12 +10,12 @@ use crate::runtime::api::{Error, apply, delete};
 #[derive(Debug)]
 pub(super) struct OwnRequest {
     pub(super) pod: ObjectMeta,
-    /// The UID of the pod's canceled request, which has the same name.
+    /// The UID of the pod's canceled request. It is deleted first, since both requests are named after the pod's UID.
     pub(super) replaces: Option<String>,
 }
 
 impl OwnRequest {
-    /// Returns `false` if it is to be retried with backoff.
+    /// Creates the request. Returns `false` if the call should be retried with backoff.
     pub(super) async fn send(&self, drydock: &Client, requester: &str) -> bool {
         match Box::pin(self.create(drydock, requester)).await {
             Err(error) if !error.is_conflict() && !error.is_not_found() => {

@@ -1,4 +1,7 @@
-//! Runs one interceptor: observes a workload with all its turns, asks for a plan, writes, and hands out the verdicts.
+//! Runs one workload interceptor: observes a workload, asks the interceptor for a plan, sends the plan's writes, and reports its
+//! verdicts.
+//!
+//! A *turn* is the time in which the interceptor is active for one request. A `Ticket` is a turn's pending decision.
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +52,7 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 const POLL: Duration = Duration::from_secs(1);
 /// The delay between two reconciles of a workload, per pod. It batches the changes of a large one.
 const DELAY_PER_POD: Duration = Duration::from_micros(100);
-/// Per workload.
+/// How many writes of one workload are in flight at a time.
 const CONCURRENT_WRITES: usize = 8;
 
 /// What differs between the workload interceptors.
@@ -58,17 +61,18 @@ pub(super) struct Interceptor {
     pub(super) declaration: RuleSource<'static>,
     /// The name of its queue in metrics.
     pub(super) queue: &'static str,
-    /// Why it cannot work, as a clause.
+    /// Why the interceptor cannot work, as part of a sentence.
     pub(super) unavailable: fn(&Cluster) -> Option<String>,
-    /// The workload of a pod. A pod without one is decided by itself.
+    /// The workload of a pod. A pod without a workload is decided on its own.
     pub(super) key: fn(&Cluster, &Pod) -> Option<Key>,
-    /// Whether a pod has the interceptor without naming it.
+    /// Whether the interceptor applies to a pod that does not name it.
     pub(super) applies: fn(&Cluster, &Pod) -> bool,
     /// Publishes an Event for each invalid annotation that the interceptor would read for a pod.
     pub(super) report_annotations: fn(&Cluster, &Pod),
     /// Whether a pod or autoscaler has a change that may have to be undone.
     pub(super) is_marked: fn(&ObjectMeta) -> bool,
-    /// For one that adds pods, and so can open a PDB: whether a later built-in interceptor of this name can add one too.
+    /// Set only for an interceptor that adds pods, and so can make a PDB allow an eviction. Says whether the later built-in
+    /// interceptor of the given name could add a pod too.
     pub(super) yields_to: Option<fn(&Cluster, &str, &Pod) -> bool>,
     pub(super) plan: fn(&Cluster, &Workload) -> Plan,
 }
@@ -84,7 +88,7 @@ pub(super) struct Workload {
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) writes: Vec<Write>,
-    /// They hold only if all writes succeed.
+    /// The final verdicts apply only if all writes succeed.
     pub(super) verdicts: Verdicts,
     /// The UIDs of the pods that become [`Member::is_deferred`].
     pub(super) deferred: Vec<String>,
@@ -102,20 +106,23 @@ impl Plan {
     }
 }
 
-/// What is remembered of a workload while it has turns or marks.
+/// What the reconciler remembers about a workload while it has turns, or changes that may have to be undone.
 #[derive(Debug, Clone, Default)]
 struct Busy {
-    /// By the pod's UID.
+    /// The pending decisions, by the pod's UID.
     tickets: HashMap<String, Arc<Ticket>>,
-    /// The resource versions that writes have replaced, by UID.
+    /// The resource versions that this reconciler's writes have superseded, by the object's UID. A cached object with such a
+    /// version is stale.
     replaced: HashMap<Option<String>, Option<String>>,
     scale_ups: ScaleUps,
     startups: Startups,
     /// When a pod last [paused the queue](Member::pauses_queue).
     paused_at: Timestamp,
-    /// The UIDs of the detached pods that have handed over. A cancellation frees the slot that shows it.
+    /// The UIDs of the detached pods on which a hook has acted. They are remembered here, because a cancellation frees the hook's
+    /// slot that records the action.
     handed_over: HashSet<String>,
-    /// The UIDs of the pods that have been seen ready. An unready pod does not show whether it is still starting.
+    /// The UIDs of the pods that have been seen ready. An unready pod's status does not say whether it is still starting or has
+    /// failed since.
     once_ready: HashSet<String>,
     /// When each denied undo is tried again, by the UID of its object.
     denied_undos: HashMap<Option<String>, Timestamp>,
@@ -159,7 +166,7 @@ impl Reconciler {
         }
     }
 
-    /// The SDK's function: waits for the final verdict, and returns its message.
+    /// The callback that the interceptor SDK runs for each turn. Waits for the final verdict, and returns its message.
     pub(super) async fn intercept(&self, turn: Turn) -> String {
         let is_preempted = || Preemption::of(&turn.request()).is_some_and(|one| !one.is_withdrawn);
         let preempted = async {
@@ -211,7 +218,8 @@ impl Reconciler {
         message
     }
 
-    /// Whether the pod ends whatever Drydock does, half of its time has passed, and a hook is still to come.
+    /// Whether the turn must end to leave time for a later hook: the pod is terminated at its deadline whatever Drydock does, as
+    /// in a node's shutdown, and half of the time until then has passed.
     fn owes_time_to_hook(&self, turn: &Turn) -> bool {
         let (context, request) = (&self.cluster.context, turn.request());
         let order = request
@@ -225,7 +233,8 @@ impl Reconciler {
                 .is_some_and(|at| at <= context.clock.now())
     }
 
-    /// Each attempt at a surge names another replacement, so only a new reason is logged.
+    /// Logs a step of the surge. Repeats are detected by the Event's reason, not its text, because each attempt names another
+    /// replacement.
     fn log(&self, turn: &Turn, event: &EventContent) {
         let context = &self.cluster.context;
         if let Some(pod) = pod_of(&context.stores, turn) {
@@ -240,7 +249,8 @@ impl Reconciler {
         }
     }
 
-    /// Whether a surge that has not begun would only hold the node, while the pod that a replacement needs is down.
+    /// Whether starting a surge would only delay the drain: the replacement could run only beside a pod that cannot leave the
+    /// node being drained.
     async fn is_in_vain(&self, turn: &Turn, pod: &Pod) -> bool {
         let (checks, request) = (&self.cluster.last_checks, turn.request());
         self.interceptor.yields_to.is_some()
@@ -250,7 +260,7 @@ impl Reconciler {
                 .await
     }
 
-    /// The final verdict.
+    /// Registers the turn with the pod's workload, and waits for the final verdict.
     async fn verdict(&self, turn: &Turn) -> Verdict {
         loop {
             if let Some(pod) = pod_of(&self.cluster.context.stores, turn) {
@@ -266,7 +276,8 @@ impl Reconciler {
                     busy.tickets.insert(pod.uid().to_owned(), Arc::new(ticket))
                 });
                 self.queue.add(key);
-                // The ticket is dropped if the pod has another owner now.
+                // The reconciler drops the pending decision if the pod now has another owner. The loop then registers the turn
+                // again.
                 if let Ok(verdict) = verdict.await {
                     return verdict;
                 }
@@ -362,9 +373,12 @@ impl Reconciler {
         }
     }
 
-    /// Counts the pods that wait for a caller who has stopped as staying, while somebody waits for another one. If nobody does, their
-    /// caller may only be slow, and would find all its pods let go. A pod with an extra pod keeps that until its request is
-    /// withdrawn, as do the pods of the other interceptors.
+    /// Counts a pod as staying if its eviction waits for a drainer that has stopped retrying, provided that another pod's
+    /// eviction is still wanted. If none is, the drainer may merely be slow, and would return to find that all its pods may be
+    /// evicted at once.
+    ///
+    /// A detached pod keeps its replacement, and counts as leaving, until its request is withdrawn. The pods of the other
+    /// workload interceptors also keep their state until then.
     fn keep_abandoned(&self, pods: &[Arc<Pod>], members: &mut [Member]) {
         let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
         let may_stay = |member: &Member| member.stage.is_past() && member.detachment.is_none();
@@ -420,7 +434,7 @@ impl Reconciler {
         if member.stage == Stage::Before && !ranking.is_empty() {
             member.moves_until = moves_until(&context.stores, &request, pod);
         }
-        // Ignoring PDBs ends every wait for the order of a hook.
+        // Once `ignoreBudgetsAfter` has passed, the pod no longer waits for the order that hooks set.
         if request
             .spec
             .ignore_budgets_after()
@@ -431,7 +445,8 @@ impl Reconciler {
         member
     }
 
-    /// Whether a node is on its way for a pod of the workload, and the plan did not know that. The next plan does.
+    /// Whether a node autoscaler is adding a node for one of the workload's pods, and the plan did not know that. The result is
+    /// remembered for the next plan.
     async fn finds_scale_up(&self, workload: &Workload) -> bool {
         let context = &self.cluster.context;
         let found = self.node_autoscalers.scale_ups(context, &workload.pods).await;
@@ -475,7 +490,7 @@ impl Reconciler {
         for (uid, ticket) in busy.tickets.iter().filter(|(_, ticket)| ticket.is_open()) {
             match verdicts.remove(uid) {
                 Some(verdict) if verdict.is_final() => completions.push((ticket, verdict)),
-                // Before the writes, so that the fence carries the message.
+                // Report a wait before the writes, so that the status write of `Turn::fence` also carries the message.
                 Some(verdict) => ticket.report(verdict),
                 None if pod_of(&self.cluster.context.stores, &ticket.turn)
                     .is_some_and(|pod| pod.is_terminating()) =>
@@ -517,7 +532,8 @@ impl Reconciler {
         !results.contains(&Written::Failed)
     }
 
-    /// A do-not-evict mark that the pod gets during its surge counts also if the pod is not detached at the end, as after an abort.
+    /// Remembers a do-not-evict annotation that the pod got during its surge. The pre-eviction checks then respect the annotation
+    /// even if the pod is no longer detached, as after an abort.
     fn note_new_mark(&self, workload: &Workload, member: &Member, ticket: &Ticket) {
         let stores = &self.cluster.context.stores;
         let was_unmarked = member.was_unmarked || member.detachment.iter().any(|record| record.was_unmarked);
@@ -548,7 +564,8 @@ impl Reconciler {
                     *verdict = kept;
                 }
             }
-            // Behind a PDB that rejects the eviction, no hook would start.
+            // End the wait early if the pod's hooks need the remaining time. That would not help while a PDB rejects the
+            // eviction, since no hook would start.
             (Verdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
                 let request = ticket.turn.request();
                 let due = terms::surge_deadline(&request)

@@ -23,7 +23,7 @@ use crate::runtime::work_queue::WorkQueue;
 
 /// How many workloads each interceptor reconciles at a time.
 const WORKERS: usize = 16;
-/// The interval between attempts at what is done once after the start.
+/// The interval between retries of the one-time startup tasks, such as the access reviews.
 const RETRY: Duration = Duration::from_secs(30);
 
 /// The flags.
@@ -84,7 +84,7 @@ impl Register for Flags {
             self.surge_timeout.0,
         ));
         unreplaced::register(registry, &cluster);
-        // These two undo their changes to pods in every mode.
+        // These two are added even with `--surge=off`, so that they can undo their earlier changes to pods.
         add(registry, &cluster, &deployment::INTERCEPTOR);
         add(registry, &cluster, &replicaset::INTERCEPTOR);
         if self.surge == Mode::Off {

@@ -1,4 +1,4 @@
-//! What the workload interceptors know about the owners of pods, for hooks and rollouts.
+//! What the workload interceptors know about the owners of pods, for hooks and NodeRollouts.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -18,7 +18,7 @@ use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::controllers::noderollout::surges::Surging;
 
-/// Knows nothing while the workload interceptors are off.
+/// Answers other components' questions about workloads. It has no data while the workload interceptors are off.
 #[derive(Debug, Default)]
 pub struct Replicas(OnceLock<Arc<Cluster>>);
 
@@ -29,8 +29,9 @@ impl Replicas {
 
     /// How many pods each of these owners of a hook's pods has without a surge, by UID.
     ///
-    /// A deploy moves replicas to a ReplicaSet that may have no pod yet. If the hook has a group, they count for the largest of
-    /// the given ReplicaSets until that one is given too, or has pods that the hook does not await.
+    /// A rolling update moves replicas to a new ReplicaSet, which may have no pod yet and is then not in `owners`. If the hook
+    /// has a group, those replicas are added to the largest ReplicaSet in `owners`. That lasts until the new ReplicaSet is in
+    /// `owners` too, or has pods for which `is_awaited` is false.
     pub fn of(
         &self,
         namespace: &str,
@@ -76,7 +77,7 @@ impl Replicas {
         history::has_operator(&pod.metadata, set.as_ref().map(|set| &set.metadata))
     }
 
-    /// The UIDs of the pods for which an autoscaler adds one.
+    /// The UIDs of the pods for which a surge has raised an HPA's `minReplicas`.
     pub fn raised_pods(&self, namespace: &str) -> HashSet<String> {
         let autoscalers = self
             .0
@@ -89,8 +90,10 @@ impl Replicas {
         raises.flat_map(|raise| raise.pods).collect()
     }
 
-    /// Why the interceptor of Deployments or of autoscalers would complete at once if the pod were requested now. `None` if it
-    /// would surge, pace the pod or keep its turn, if it must know that the pod leaves, if that is not known, and for any other interceptor.
+    /// Why the Deployment or HPA interceptor would complete at once if the pod were requested now.
+    ///
+    /// Returns `None` if the interceptor would surge the pod, pace it, or wait for its PDB, or if the interceptor needs a request
+    /// to know that the pod is leaving. Also returns `None` if the answer is unknown, and for any other interceptor.
     pub(crate) fn skip(&self, interceptor: &str, pod: &Arc<Pod>) -> Option<End> {
         let cluster = self.0.get()?;
         let end = match interceptor {
@@ -109,7 +112,7 @@ impl Replicas {
         (!needs_request).then_some(end)
     }
 
-    /// Those of the pod's interceptors that can wait for a replacement.
+    /// The pod's built-in interceptors that can wait for a replacement.
     pub(crate) fn interceptors(&self, pod: &Pod) -> Vec<&'static str> {
         let Some(cluster) = self.0.get() else {
             return Vec::new();
@@ -125,7 +128,8 @@ impl Replicas {
         .collect()
     }
 
-    /// Whether this interceptor may keep the pod until a new pod is ready: its own replacement, or that of a pod ahead of it.
+    /// Whether this interceptor may block the pod's eviction until a new pod is ready: the pod's own replacement, or that of an
+    /// earlier pod.
     pub(crate) fn awaits_replacement(&self, interceptor: &str, pod: &Arc<Pod>) -> bool {
         let cluster = self.0.get();
         match interceptor {
@@ -138,12 +142,12 @@ impl Replicas {
         }
     }
 
-    /// The pods of the pod's Deployment, if a surge would keep it as the last available one of them.
+    /// All pods of this pod's Deployment, if a surge would protect this pod when it is the last available one.
     pub(crate) fn protected(&self, pod: &Arc<Pod>) -> Option<Vec<Arc<Pod>>> {
         deployment::protected_replicas(self.0.get()?, pod)
     }
 
-    /// Whether the interceptor of Deployments or of autoscalers would add a pod for this one now.
+    /// Whether the Deployment or HPA interceptor would add an extra pod to replace this pod now.
     pub fn would_surge(&self, interceptor: &str, pod: &Arc<Pod>) -> bool {
         self.0.get().is_some_and(|cluster| match interceptor {
             HPA_INTERCEPTOR => hpa::would_surge(cluster, pod),
@@ -152,8 +156,8 @@ impl Replicas {
     }
 }
 
-/// Whether another of the replicas is being evicted, and would count on this unready pod if that became ready just before its
-/// deletion. Only a request tells the leader that the pod is leaving.
+/// Whether another replica is being evicted, whose surge would count on this unready pod if the pod became ready just before its
+/// deletion. Only a request tells the leader that this pod is leaving.
 fn may_be_counted(stores: &Stores, pod: &Pod, replicas: &[Arc<Pod>]) -> bool {
     replicas.iter().any(|other| {
         let request = stores.request_of(other);

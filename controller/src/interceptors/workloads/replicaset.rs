@@ -1,4 +1,5 @@
-//! `replicaset.apps.k8s.io`: gives the pod the lowest deletion cost, so that a concurrent scale-down takes no second pod.
+//! The interceptor `replicaset.apps.k8s.io`. It gives the pod the lowest deletion cost, so that a concurrent scale-down deletes
+//! this pod instead of a second one.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 
 pub(super) static INTERCEPTOR: Interceptor = Interceptor {
-    // Late, since a scale-down does not wait for the interceptors that follow.
+    // Runs late, because a scale-down that deletes the pod does not wait for the interceptors that follow.
     declaration: RuleSource {
         name: REPLICA_SET_INTERCEPTOR,
         priority: 8_000,

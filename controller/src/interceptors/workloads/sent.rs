@@ -1,4 +1,5 @@
-//! The fields of workloads that rules read. The others are skipped: most of a cluster's bytes are the templates of old ReplicaSets.
+//! Decodes only those fields of workloads that Drydock reads. Skipping the others matters, because most of a cluster's bytes are
+//! the pod templates of old ReplicaSets.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +55,7 @@ pub(super) fn stateful_set<'de, D: Deserializer<'de>>(object: D) -> Result<apps:
     })
 }
 
-/// Of a Deployment or a ReplicaSet.
+/// The spec of a Deployment or a ReplicaSet.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Spec {

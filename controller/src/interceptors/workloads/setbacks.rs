@@ -1,5 +1,6 @@
-//! What a turn does when its surge cannot go on: it is kept while a PDB rejects the eviction anyway, and a denied write or a
-//! timeout is followed by another attempt. [`Hold`] has the rule.
+//! What happens to a pod's *turn*, the time in which the interceptor is active for its request, when the surge cannot continue.
+//! The turn stays open while a PDB would reject the eviction anyway, and a denied write or a timeout is followed by another
+//! attempt. [`Hold`] decides whether a PDB would reject the eviction.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -20,7 +21,8 @@ use super::model::{Awaited, Member, Stage, Timer, Verdict};
 use crate::cache::pod::Pod;
 
 impl Member {
-    /// The verdict that keeps the turn, if a PDB rejects the eviction. `why` is a clause on why there is no surge.
+    /// The verdict that keeps the turn open, if a PDB rejects the eviction. `why` says why there is no surge, as part of a
+    /// sentence.
     pub(super) fn keep_turn(&self, why: impl Display) -> Option<Verdict> {
         self.kept(&format!("No surge is possible yet: {why}."))
     }
@@ -30,14 +32,15 @@ impl Member {
         Some(Verdict::Wait(Some(hold.reason), hold.message(sentence)))
     }
 
-    /// Whether no pause after a failure is running.
+    /// Whether another attempt is allowed, because no backoff after a failure is running.
     pub(super) fn may_try(&self, now: Timestamp) -> bool {
         self.setback
             .as_ref()
             .is_none_or(|setback| setback.retry_at <= now)
     }
 
-    /// The verdict of a pod whose surge has timed out under a PDB; `None` when it is time for another attempt.
+    /// The verdict for a pod whose surge timed out while a PDB rejected its eviction. `None` if there was no such timeout, or if
+    /// another attempt is due.
     pub(super) fn after_timeout(&self, now: Timestamp) -> Option<Verdict> {
         let Some(Setback {
             failure: Failure::TimedOut(message),
@@ -53,7 +56,7 @@ impl Member {
         }
     }
 
-    /// Why the write that begins its surge fails, and since when.
+    /// Why the write that begins the pod's surge is being denied, and since when.
     pub(super) fn denial(&self) -> Option<(&str, Timestamp)> {
         match self.setback.as_ref()? {
             Setback {
@@ -65,19 +68,19 @@ impl Member {
         }
     }
 
-    /// Whether its denial is no longer evidence after a plan none of whose writes has failed: another pod's surge has begun, or
-    /// its own attempt was due and left out. Otherwise a denial that has long been lifted would abort the surge.
+    /// Whether to forget the pod's denied write after a plan whose writes all succeeded: another pod's surge has begun, or this
+    /// pod's retry was due and the plan did not make it. Otherwise a denial that was lifted long ago would abort the surge.
     pub(super) fn is_denial_outdated(&self, planned_at: Timestamp, has_surged: bool) -> bool {
         self.denial().is_some() && (has_surged || self.may_try(planned_at))
     }
 
-    /// The verdict while the write that begins its surge fails. Without a PDB that rejects the eviction, it is a replacement
-    /// that cannot start.
+    /// The verdict while the write that begins the pod's surge is denied. Unless a PDB rejects the eviction, the denial is
+    /// treated as a replacement that cannot start.
     pub(super) fn while_denied(&self, timer: Timer) -> Option<Verdict> {
         let (cause, since) = self.denial()?;
         Some(self.keep_turn(cause).unwrap_or_else(|| {
             if self.kept_at > since {
-                // It has waited for its PDB, which is open or ignored now.
+                // The pod was waiting only for its PDB, which now allows the eviction or is ignored.
                 return Verdict::failed(cause);
             }
             let awaited = Awaited(
@@ -93,7 +96,8 @@ impl Member {
 pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Peers) -> Option<Hold> {
     let budgets = cluster.budgets(pod);
     let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
-    // The request's controller deletes such a pod, which the eviction API would keep.
+    // No PDB blocks a pod that its hook has made unready, if the only PDB requires no healthy pod. The eviction API would reject
+    // that pod, but the EvictionRequest controller deletes it directly.
     if is_handed_over && matches!(budgets.as_slice(), [budget] if requires_no_pod(budget)) {
         return None;
     }
@@ -101,7 +105,8 @@ pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Pe
     Hold::of(health, &budgets, peers)
 }
 
-/// Sets [`Member::hold`] for the pods whose turn it is. `adds_pod` says whether a built-in interceptor of that name can.
+/// Sets [`Member::hold`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the given name could
+/// add an extra pod.
 pub(super) fn add_holds(
     cluster: &Cluster,
     interceptor: &str,
@@ -122,7 +127,7 @@ pub(super) fn add_holds(
     };
     let (stores, now) = (&cluster.context.stores, cluster.context.clock.now());
     let gains_by_going_on = |request: &EvictionRequest, pod: &Pod| {
-        // A hook does not open a PDB: it waits for that itself.
+        // A later interceptor may make the PDB allow the eviction. A hook cannot, since hooks wait for the PDB themselves.
         let may_open = |name: &str| {
             (is_application_interceptor(name) && hook_name(name).is_none()) || adds_pod(name, pod)
         };

@@ -19,7 +19,8 @@ use crate::runtime::api::call;
 pub(super) struct Source {
     interceptor: &'static Interceptor,
     cluster: Arc<Cluster>,
-    /// Without the verb `intercept` it could not even complete, and would hold each pod for a heartbeat deadline.
+    /// Whether the controller lacks the verb `intercept` for this interceptor. The interceptor could then not even complete, and
+    /// would delay each pod by a heartbeat deadline.
     is_denied: AtomicBool,
 }
 
@@ -72,7 +73,7 @@ pub(super) async fn review_patch(cluster: Arc<Cluster>, host: Client) -> bool {
     is_allowed
 }
 
-/// `None` if the review fails.
+/// Asks kube-apiserver whether the controller has this permission. `None` if the review fails.
 async fn is_allowed(host: Client, attributes: ResourceAttributes) -> Option<bool> {
     let mut review = SelfSubjectAccessReview::default();
     review.spec.resource_attributes = Some(attributes);

@@ -35,7 +35,7 @@ pub(super) struct Startups {
     running: Option<(String, Timestamp)>,
     /// No old pod is read before then.
     next_read: Timestamp,
-    /// No replacement is.
+    /// No replacement is read before then.
     next_check: Timestamp,
 }
 
@@ -54,7 +54,7 @@ impl Startups {
         }
     }
 
-    /// What is known after further reads; `None` if none is due.
+    /// Makes the reads that are due, and returns the updated state. `None` if no read is due.
     pub(super) async fn check(
         &self,
         host: &Client,
@@ -83,7 +83,7 @@ impl Startups {
             members,
             now,
         };
-        // The intervals count from the end of the calls, so that slow ones leave time for decisions.
+        // The intervals count from the end of the calls, so that slow calls still leave time for decisions.
         let after = |interval: SignedDuration| clock.now().checked_add(interval).unwrap_or(Timestamp::MAX);
         if reads && let Err(error) = Box::pin(reader.read_old_pods(&mut next)).await {
             tracing::warn!(namespace, pod = first.name, %error, "cannot read how long a pod took to start");
@@ -147,7 +147,7 @@ impl Reader<'_> {
         };
         let page = ListParams::default().limit(MAX_LEASES);
         let leases = call(self.leases.list(&page)).await?.items;
-        // A slow start can last for most of an hour.
+        // List Leases only rarely, because a slow start can last for most of an hour.
         let mut interval = LEASE_INTERVAL;
         for member in self.old {
             if !leases.iter().any(|one| lease::is_held_by(one, &member.name, now)) {
@@ -176,7 +176,7 @@ impl Reader<'_> {
     }
 }
 
-/// The waiting pods that tell how their replacements start: those that are detached, or else the first.
+/// The waiting pods whose own start predicts that of their replacements: the detached pods, or else the first pod in the queue.
 fn old_pods(members: &[Member]) -> Vec<(&Member, Timestamp)> {
     let mut turns = active(members);
     turns.sort_by_key(|(member, _)| member.detachment.is_none());

@@ -1,4 +1,5 @@
-//! `statefulset.apps.k8s.io`: lets requested pods go as a rolling update would, highest ordinal first and in batches.
+//! The interceptor `statefulset.apps.k8s.io`. It releases requested pods for eviction as a rolling update would: highest ordinal
+//! first, and in batches.
 
 use std::cmp::Reverse;
 
@@ -62,7 +63,7 @@ fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
     };
     let mut last_progress = timer.last_progress(members);
     let mut ordered: Vec<_> = members.iter().collect();
-    // Names differ only in their ordinal. The order of a hook takes precedence.
+    // Sort by the order that hooks set, and then highest ordinal first. The pods' names differ only in their ordinal.
     ordered.sort_by_key(|member| (member.rank, Reverse((member.name.len(), &member.name))));
     let mut may_be_overtaken = false;
     let mut verdicts = Verdicts::new();

@@ -1,4 +1,5 @@
-//! A turn of the SDK that waits for the verdict of its workload's reconciler.
+//! The pending decision about one pod. A *turn* is the time in which the interceptor is active for one request. A `Ticket` keeps
+//! one turn in memory while the workload's reconciler decides about the pod.
 
 use std::sync::Mutex;
 
@@ -18,7 +19,7 @@ pub(super) struct Ticket {
     /// When the turn began, also across restarts.
     pub(super) since: Timestamp,
     interceptor: &'static str,
-    /// Whether the pod had no do-not-evict mark then.
+    /// Whether the pod had no do-not-evict annotation when this process took up the turn.
     was_unmarked: bool,
     state: Mutex<State>,
 }
@@ -36,7 +37,7 @@ struct State {
 }
 
 impl Ticket {
-    /// A ticket, and where its final verdict arrives.
+    /// Creates a pending decision, and the receiver of its final verdict.
     pub(super) fn new(
         turn: Turn,
         interceptor: &'static str,
@@ -59,7 +60,8 @@ impl Ticket {
         (ticket, verdict)
     }
 
-    /// Whether the cache still shows the turn. Until it shows the completion, the ticket stands for it.
+    /// Whether the cached request still shows this turn. After the final verdict, the `Ticket` is kept as the record of the
+    /// completion until the cache shows that completion.
     pub(super) fn is_valid(&self, stores: &Stores) -> bool {
         let cached = stores.requests.get(self.turn.namespace(), self.turn.pod_uid());
         cached.is_some_and(|cached| {
@@ -67,12 +69,12 @@ impl Ticket {
         })
     }
 
-    /// Whether it has no final verdict.
+    /// Whether the final verdict is still to come.
     pub(super) fn is_open(&self) -> bool {
         lock(&self.state).done.is_some()
     }
 
-    /// Adds what is remembered of the turn. A restart forgets that, which costs one more attempt at a surge.
+    /// Copies the turn's in-memory state to `member`. A restart loses that state, which costs one more attempt at a surge.
     pub(super) fn annotate(&self, member: &mut Member) {
         let state = lock(&self.state);
         (member.is_deferred, member.kept_at) = (state.is_deferred, state.kept_at);

@@ -1,7 +1,7 @@
 //! Counts the last replicas that a surge has failed to protect.
 //!
-//! A pod is counted when its deletion begins. A surge that ends says too little: a PDB or a cancellation may still keep the pod,
-//! a deadline gives no verdict, and a replacement can be lost afterwards.
+//! A pod is counted when its deletion begins. The end of its surge would be the wrong moment: a PDB or a cancellation may still
+//! keep the pod, a deadline skips the surge without a verdict, and a replacement can be lost afterwards.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::last_checks::last_replica::Scope;
 use crate::registry::Registry;
 use crate::runtime::metrics::{MetricSet, registered};
 
-/// It has no labels, so that it starts at 0 and Prometheus sees its first increase.
+/// The counter has no labels, so that it starts at 0 and Prometheus sees its first increase.
 #[derive(Debug)]
 struct Unreplaced(Counter);
 
@@ -53,7 +53,8 @@ pub(super) fn register(registry: &mut Registry, cluster: &Arc<Cluster>) {
     });
 }
 
-/// Whether a surge has taken the pod on, and did not plan to let it go first.
+/// Whether a surging interceptor was activated for the pod, and did not deliberately allow the eviction before a replacement was
+/// ready.
 fn was_owed_replacement(request: &EvictionRequest, pod: &Pod) -> bool {
     let passes_lease = Detachment::of(&pod.metadata).is_some_and(|one| one.lease.is_some());
     let is_canceled = request.is_finished() && !request.is_evicted();
@@ -70,7 +71,7 @@ fn was_owed_replacement(request: &EvictionRequest, pod: &Pod) -> bool {
         })
 }
 
-/// Whether the pod's workload wants a pod, and has no ready one without it.
+/// Whether this pod was the last ready replica of a workload that still wants replicas.
 fn was_last(cluster: &Cluster, pod: &Pod) -> bool {
     let has_served = pod.is_ready()
         || pod.has_left_services()
@@ -99,7 +100,7 @@ fn was_last(cluster: &Cluster, pod: &Pod) -> bool {
     has_served && is_wanted && key.is_some_and(is_last)
 }
 
-/// Those of the workload's pods that can take the traffic of this one.
+/// The workload's pods that can take over this pod's traffic.
 fn with_same_traffic(pod: &Pod, mut all: Vec<Arc<Pod>>, splits_traffic: bool) -> Vec<Arc<Pod>> {
     let source = |pod: &Pod| controller_of(&pod.metadata).map(|one| one.uid.clone());
     all.retain(|other| !splits_traffic || source(other) == source(pod));

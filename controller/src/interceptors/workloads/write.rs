@@ -1,4 +1,4 @@
-//! The writes of the workload interceptors. Each is conditional on the version that was decided from.
+//! The writes of the workload interceptors. Each is conditional on the resource version on which the decision was based.
 
 use drydock_drain::karpenter::retry_unmarked;
 use drydock_drain::surge::{Detachment, reattach};
@@ -12,14 +12,14 @@ use crate::runtime::api::{self, Error, find, merge_patch};
 
 #[derive(Debug)]
 pub(super) enum Change {
-    /// A strategic merge patch.
+    /// A strategic merge patch of a pod.
     Pod(Value),
-    /// The same, for the patch that renews the mark for Karpenter.
+    /// A strategic merge patch that renews a pod's annotation `karpenter.sh/do-not-disrupt`.
     RenewMark(Value),
-    /// The same, for the deletion cost of a pod that its ReplicaSet is to delete.
+    /// A strategic merge patch that lowers the deletion cost of a pod that its ReplicaSet should delete.
     Surplus(Value),
     Reattach,
-    /// A merge patch.
+    /// A merge patch of an HPA.
     Autoscaler(Value),
 }
 
@@ -27,7 +27,7 @@ pub(super) enum Change {
 pub(super) struct Write {
     pub(super) object: ObjectMeta,
     change: Change,
-    /// The UIDs of the pods whose turns it is made for; none for an undo.
+    /// The UIDs of the waiting pods for which the write is made. Empty for an undo, and for an optional write.
     pub(super) turns: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ impl Write {
         }
     }
 
-    /// Whether the surge goes on if it fails.
+    /// Whether the surge continues even if this write fails.
     pub(super) const fn is_optional(&self) -> bool {
         matches!(self.change, Change::RenewMark(_) | Change::Surplus(_))
     }
@@ -50,7 +50,7 @@ impl Write {
         matches!(self.change, Change::Surplus(_))
     }
 
-    /// How it adds a pod for its turns, if it does.
+    /// A log message that says how this write added a pod, if it did. `after` is the object's metadata after the write.
     pub(super) fn describe_surge(&self, after: &ObjectMeta) -> Option<String> {
         match self.change {
             Change::Autoscaler(_) => Some(format!(
@@ -74,7 +74,8 @@ impl Write {
         let mut patch = match &self.change {
             Change::Pod(patch) | Change::RenewMark(patch) | Change::Surplus(patch) => patch.clone(),
             Change::Reattach => {
-                // Not from a cache: there is none with --surge=off, and a stale one could get the pod collected.
+                // Read the ReplicaSet directly. There is no cache with `--surge=off`, and a stale owner reference could make the
+                // garbage collector delete the pod.
                 let sets = Api::<Slim<ReplicaSet>>::namespaced(host.clone(), namespace);
                 let former = match Detachment::of(&self.object) {
                     Some(detachment) => find(&sets, &detachment.replica_set).await?,
@@ -105,8 +106,8 @@ pub(super) fn is_permanent(error: &Error) -> bool {
         .is_some_and(|status| matches!(status.code, 400 | 403 | 422))
 }
 
-/// Whether the controller lacks the permission for a write, by the words of `forbiddenMessage` in kube-apiserver 1.34. Admission
-/// responds with the same code.
+/// Whether the controller lacks the permission for a write. Admission also responds with 403, so this matches the words of
+/// `forbiddenMessage` in kube-apiserver 1.34.
 pub(super) fn lacks_permission(error: &Error) -> bool {
     let status = error.status();
     status.is_some_and(|status| status.code == 403 && status.message.contains("\" cannot patch resource \""))

@@ -1,5 +1,7 @@
-//! Counts the pods of a Rollout's PDBs as Kubernetes does during a surge. A PDB's status cannot be used: it lags, so it does not
-//! tell whether it has the double count already.
+//! Predicts how Kubernetes counts the pods of an Argo Rollout's PDBs during a surge. The Rollout owns its detached pods, so a PDB
+//! expects the Rollout's replicas in addition to those of its ReplicaSets.
+//!
+//! The PDB's status cannot be used for this: it lags, and does not say whether it already includes the double count.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use crate::last_checks::hand_over::HandOver;
 
 type Budget = Arc<PodDisruptionBudget>;
 
-/// By the name of the PDB. A Deployment has none.
+/// The counts by the name of the PDB. Empty for a Deployment, whose pods are not counted twice.
 #[derive(Debug, Default)]
 pub(super) struct DoubleCounts(HashMap<String, DoubleCount>);
 
@@ -51,7 +53,8 @@ impl DoubleCounts {
     }
 }
 
-/// A PDB can select several workloads, and the detached pods of other Rollouts double those too.
+/// Counts the pods of one PDB. A PDB can select several workloads, and any other Rollout with a detached pod is counted twice
+/// too.
 fn count(cluster: &Cluster, rollout: &Slim<Deployment>, budget: &PodDisruptionBudget) -> DoubleCount {
     let stores = &cluster.context.stores;
     let mut pods = stores.pods_of_budget(budget);

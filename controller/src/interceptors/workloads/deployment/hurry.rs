@@ -1,5 +1,5 @@
-//! Under a deadline, more pods are replaced at once if they would not finish in turn. At the deadline they would be evicted
-//! without a replacement, or their drainer would give up.
+//! Raises `maxSurge` if replacing the pods at the usual pace would miss a deadline. At the deadline, the remaining pods would be
+//! evicted without a replacement, or their drainer would give up.
 
 use drydock_drain::node_drain::terms;
 use drydock_drain::surge::{self, Deployment, MaxSurge};
@@ -14,7 +14,8 @@ use crate::interceptors::workloads::objects::Slim;
 use crate::interceptors::workloads::reconciler::Workload;
 use crate::last_checks::hand_over::surge_end;
 
-/// What a turn takes apart from the start of the replacement: the writes, the unready delay and the eviction.
+/// The time that one pod's surge takes in addition to the start of its replacement: the writes, the unready delay and the
+/// eviction.
 const OVERHEAD: SignedDuration = SignedDuration::from_secs(5);
 
 /// The Deployment, with the `max_surge` that applies now.
@@ -54,8 +55,8 @@ fn deadline_of(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
         .min()
 }
 
-/// The strategy's `maxSurge` was chosen for rolling updates, but a `max-surge` setting for drains. A limit of 0 can mean that an
-/// extra pod does harm.
+/// Whether `maxSurge` may be raised. The strategy's value may be, since it was chosen for rolling updates. A `max-surge` setting
+/// may not, since it was chosen for drains. Neither may a limit of 0, which can mean that an extra pod does harm.
 fn may_hurry(deployment: &Deployment, namespace: Option<&ObjectMeta>, flag: Option<MaxSurge>) -> bool {
     let is_set_on_namespace =
         namespace.is_some_and(|namespace| matches!(surge::max_surge(namespace), Ok(Some(_))));
@@ -69,7 +70,7 @@ fn at_once(deployment: &Deployment, members: &[Member], deadline: Timestamp, tim
     let turn = turn.saturating_add(SignedDuration::from_secs(deployment.min_ready_seconds.into()) + OVERHEAD);
     let mut waiting = active(members);
     waiting.retain(|(member, _)| member.needs_replacement());
-    // The round that is running has had part of its time already.
+    // The batch that is being replaced now has already used part of its time, so credit that part.
     let detached = waiting
         .iter()
         .filter_map(|(member, _)| member.detachment.as_ref());
@@ -81,7 +82,7 @@ fn at_once(deployment: &Deployment, members: &[Member], deadline: Timestamp, tim
     waiting.len().div_ceil(rounds.max(1)).max(deployment.max_surge)
 }
 
-/// If no pod shows how long it took, the worst is assumed.
+/// The longest time that any of the pods took to become ready. If no pod shows that time, the longest allowed start is assumed.
 fn slowest_start(members: &[Member], timer: Timer) -> SignedDuration {
     let starts = members
         .iter()

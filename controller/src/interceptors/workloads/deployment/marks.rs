@@ -1,4 +1,5 @@
-//! Renews the mark that keeps Karpenter away from a detached pod.
+//! Renews the annotation `karpenter.sh/do-not-disrupt` on detached pods. The annotation expires by itself, and keeps Karpenter
+//! from evicting such a pod or adding a node for it.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,7 @@ fn mark(pod: &Pod, now: Timestamp) -> Map<String, Value> {
     karpenter::mark(&pod.metadata, started(pod), now)
 }
 
-/// Adds the renewals that are due to a plan. They also mark pods that an earlier release has detached.
+/// Adds the due renewals to a plan. This also annotates pods that an earlier release of Drydock detached without the annotation.
 pub(super) fn with_renewals(mut plan: Plan, workload: &Workload, now: Timestamp) -> Plan {
     let written: HashSet<_> = plan
         .writes

@@ -1,5 +1,6 @@
-//! `deployment.apps.k8s.io`: detaches a pod from its ReplicaSet, and lets it go when the replacement is available. It also serves
-//! Argo Rollouts, which these modules call Deployments where the two do not differ.
+//! The interceptor `deployment.apps.k8s.io`. It detaches a pod from its ReplicaSet, which then creates a replacement, and lets
+//! the eviction proceed once the replacement is available. It also handles Argo Rollouts, which these modules call Deployments
+//! where the two do not differ.
 
 mod decide;
 mod double_count;
@@ -47,7 +48,7 @@ use crate::last_checks::hand_over::HandOver;
 
 /// How long a pod that has lost its owner waits for a ReplicaSet to adopt it.
 const ADOPTION_TIMEOUT: Duration = Duration::from_mins(1);
-/// How long a ReplicaSet has to delete a surplus pod, before that gets its deletion cost back.
+/// How long a ReplicaSet has to delete a surplus pod before the pod's original deletion cost is restored.
 const SURPLUS_FOR: SignedDuration = SignedDuration::from_secs(10);
 
 pub(super) static INTERCEPTOR: Interceptor = Interceptor {
@@ -67,7 +68,8 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     }),
     plan: |cluster, workload| {
         let (context, plan) = (&cluster.context, plan(cluster, workload));
-        // Without the server no surge ends, and the bridge removes the marks that would hold Karpenter in vain.
+        // Do not renew Karpenter's `do-not-disrupt` annotations while drydock-apiserver is down. No surge can finish then, so the
+        // bridge removes the annotations, which would only block Karpenter.
         if context.stores.requests.failure().is_some() {
             return plan;
         }
@@ -100,7 +102,8 @@ fn applies(cluster: &Cluster, pod: &Pod) -> bool {
     has_replica_set(pod)
         && match deployment_of(cluster, pod) {
             Some(deployment) => consent(cluster, identity(&deployment), pod).is_ok(),
-            // So that a missing permission is reported for the pods that it probably affects.
+            // If workloads cannot be watched, assume a Deployment without annotations. The missing permission is then reported
+            // for the pods that it probably affects.
             None => {
                 unavailable(cluster).is_some() && consent(cluster, identity(&Slim::default()), pod).is_ok()
             }
@@ -132,7 +135,8 @@ fn report_owner<K: Resource<DynamicType = ()>>(cluster: &Cluster, pod: &Pod, own
     }
 }
 
-/// Says why the pod of a Rollout gets no surge, if it asks for one. Argo copies the annotations of a Rollout to its ReplicaSet.
+/// Publishes a warning if a Rollout asks for a surge, but Rollouts are not or cannot be watched. The opt-in is read from the
+/// ReplicaSet, to which Argo copies the Rollout's annotations.
 fn report_unwatched_rollout(cluster: &Cluster, pod: &Pod) {
     let Some(set) = cluster.replica_set(pod) else {
         return;
@@ -153,7 +157,7 @@ fn report_unwatched_rollout(cluster: &Cluster, pod: &Pod) {
     }
 }
 
-/// The kind and the metadata, as the rules take them.
+/// The workload's kind and metadata, in the form that the surge rules take.
 const fn identity(deployment: &Slim<Deployment>) -> (Owner, &ObjectMeta) {
     (deployment.facts.kind, &deployment.metadata)
 }
@@ -161,7 +165,8 @@ const fn identity(deployment: &Slim<Deployment>) -> (Owner, &ObjectMeta) {
 fn consent(cluster: &Cluster, owner: (Owner, &ObjectMeta), pod: &Pod) -> Result<Consent, Skip> {
     let namespace = cluster.context.stores.namespaces.get("", pod.namespace());
     let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
-    // Another interceptor with the role controller displaces this one when the order is merged.
+    // Assume that no other interceptor has the role controller. If one does, it displaces this interceptor when the order is
+    // merged.
     surge::select(
         cluster.mode,
         is_named(pod, DEPLOYMENT_INTERCEPTOR),
@@ -171,7 +176,7 @@ fn consent(cluster: &Cluster, owner: (Owner, &ObjectMeta), pod: &Pod) -> Result<
     )
 }
 
-/// What [`method`] reads that is the same for all pods of a ReplicaSet.
+/// The inputs of [`method`] that are the same for all pods of a ReplicaSet.
 struct Surroundings {
     has_schedulable_node: bool,
     topology: Topology,
@@ -228,7 +233,8 @@ fn method(
         .as_ref()
         .map_or(&deployment.facts.template, |set| &set.facts.template);
     let budgets = cluster.budgets(pod);
-    // The HPA of a custom resource further up may scale another of its Deployments.
+    // Consider only an HPA that targets the Deployment itself. The HPA of a custom resource above it may scale a different
+    // Deployment of that resource.
     let autoscaler = cluster.autoscalers.index.get(key(cluster, pod).iter()).pop();
     let facts = PodFacts {
         is_ready: pod.is_ready() || HandOver::of(stores, pod).has_ended_readiness(),
@@ -259,7 +265,7 @@ fn method(
     surge::method(consent, &deployment.facts, &facts)
 }
 
-/// Whether the PDBs allow the eviction of a ready pod. The pods of a Deployment share theirs, so one is asked.
+/// Whether the PDBs allow the eviction of a ready pod. A Deployment's pods share their PDBs, so only one pod is checked.
 fn budget_allows(cluster: &Cluster, workload: &Workload) -> bool {
     let turns = active(&workload.members);
     let pod = turns
@@ -274,7 +280,7 @@ fn allows_eviction(cluster: &Cluster, pod: &Pod) -> bool {
     rejection(Health::Ready, &budgets).is_none()
 }
 
-/// What keeps the controller from knowing whether a surge is safe.
+/// Names a failing watch without which the controller cannot tell whether a surge is safe.
 fn unknown(cluster: &Cluster, deployment: &Deployment) -> Option<String> {
     let budgets = cluster.context.stores.unusable_budgets();
     let claims = cluster
@@ -297,7 +303,8 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
         Plan::new(reattach(cluster, workload, obsolete), verdicts)
     };
     let without_surge = |verdict: Verdict| reattach_all(verdict.for_all(&workload.members));
-    // Unless it names the interceptor, the pod had a Deployment when it was requested.
+    // A pod that does not name this interceptor had a Deployment when it was requested. If the pod has no owner now, wait for a
+    // ReplicaSet to adopt it.
     let is_orphan = |pod: &Pod| controller(&pod.metadata).is_none() && !is_named(pod, DEPLOYMENT_INTERCEPTOR);
     if workload.pods.values().any(|pod| is_orphan(pod)) {
         let timer = Timer {
@@ -353,7 +360,7 @@ fn without_owner(cluster: &Cluster, key: &Key) -> Verdict {
     }
 }
 
-/// `None` if the Deployment has no ReplicaSet.
+/// Plans the surges of a Deployment. `None` if the Deployment has no ReplicaSet.
 fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployment>) -> Option<Plan> {
     let mut sets = cluster.replica_sets.index.get([&workload.key]);
     sets.retain(|set| controller(&set.metadata).map(|owner| &owner.uid) == deployment.metadata.uid.as_ref());
@@ -418,7 +425,7 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
     ))
 }
 
-/// Turns a decision into writes. `set` is the name of its source.
+/// Turns a decision into writes. `set` is the name of the ReplicaSet that creates the replacements.
 fn plan_of<'a>(
     cluster: &Cluster,
     workload: &'a Workload,
@@ -432,7 +439,8 @@ fn plan_of<'a>(
     let mut reattached = decision.reattach;
     if reattached.is_empty() {
         reattached.extend(blocked_by_double_count(cluster, workload, double_counts));
-        // Only the reattachment opens their PDB, so it cannot wait for ever.
+        // Only a reattachment makes the PDB allow these pods' evictions. So after the surge's timeout, reattach them even if that
+        // puts an older, unready replica at risk.
         let withheld = view.withhold(&mut reattached);
         reattached.extend(withheld.into_iter().filter(|member| view.is_overdue(member)));
     }
@@ -469,7 +477,8 @@ fn plan_of<'a>(
     }
 }
 
-/// The detached pods that a PDB holds back, and would not without the surge. That happens if it changes, or a pod fails, after their turn.
+/// The detached pods whose eviction a PDB rejects only because it counts a Rollout's replicas twice. That happens if the PDB
+/// changes, or a pod fails, after this interceptor has completed for them.
 fn blocked_by_double_count<'a>(
     cluster: &Cluster,
     workload: &'a Workload,
@@ -488,7 +497,8 @@ fn blocked_by_double_count<'a>(
     workload.members.iter().filter(is_blocked).collect()
 }
 
-/// Tells the pod's hooks that the replacement needs their hand-over.
+/// Records in the pod's detachment which Lease the replacement needs. That tells the pod's hooks to run without waiting for the
+/// PDB, since the replacement may need their call or Job to become ready.
 fn record_lease(workload: &Workload, member: &Member, deployment: &Slim<Deployment>) -> Option<Write> {
     let pod = &workload.pods.get(&member.uid)?.metadata;
     let detachment = Detachment {
@@ -517,7 +527,8 @@ fn replicas_of(cluster: &Cluster, workload: &Workload, member: &Member) -> Optio
     )
 }
 
-/// Reattaches these pods, finished ones, and those whose record or owner somebody has changed.
+/// The writes that reattach these pods, any detached pod that has finished, and any pod whose detachment annotation or owner
+/// somebody else has changed. They also lower the deletion cost of the pods that the ReplicaSet should then delete.
 fn reattach<'a>(
     cluster: &Cluster,
     workload: &'a Workload,

@@ -1,6 +1,8 @@
-//! The replicas that are older than a surge. None of them is a replacement, and none may pay for a reattachment.
+//! Protects the replicas that existed before a surge began. None of them is a replacement, and none may be deleted because a
+//! detached pod is reattached.
 //!
-//! A ReplicaSet with a pod too many deletes an unready one, whatever its deletion cost and its PDB are.
+//! A reattachment leaves the ReplicaSet with one pod too many. The ReplicaSet then deletes an unready pod first, regardless of
+//! that pod's deletion cost and PDB.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -18,7 +20,8 @@ pub(super) fn older<'a>(members: &'a [Member], detachment: &Detachment) -> Vec<&
         .filter(is_older)
         .partition(|pod| pod.detachment.is_none());
     owned.sort_by_key(|pod| pod.created);
-    // The two times come from different clocks, but each detached pod has left room for a replacement.
+    // Creation and detachment times come from different clocks, so a replacement can look older than the detachment. Cap the list
+    // at the number of pods that the ReplicaSet had left after the detachments.
     owned.truncate(
         detachment
             .replicas
@@ -28,7 +31,8 @@ pub(super) fn older<'a>(members: &'a [Member], detachment: &Detachment) -> Vec<&
     owned
 }
 
-/// The UIDs of the older replicas that the ReplicaSet would delete first. One without a node has nothing to lose.
+/// The UIDs of the older, unready replicas, which the ReplicaSet would delete first. Unscheduled pods are left out, since
+/// deleting them loses nothing.
 pub(super) fn at_risk<'a>(members: &'a [Member], set: &str) -> HashSet<&'a str> {
     let of_set = members.iter().filter(|pod| pod.source() == set);
     let first = of_set
@@ -40,8 +44,9 @@ pub(super) fn at_risk<'a>(members: &'a [Member], set: &str) -> HashSet<&'a str> 
         .collect()
 }
 
-/// Takes the pods out of `returning` whose reattachment would delete a replica [at risk](at_risk), and returns them. `replicas`
-/// says how many pods the ReplicaSet of a detached pod wants, unless it is being scaled away.
+/// Removes from `returning`, and returns, the pods whose reattachment would make the ReplicaSet delete a replica [at
+/// risk](at_risk). `replicas` gives the desired size of a detached pod's ReplicaSet, or `None` if that ReplicaSet is being scaled
+/// to zero.
 pub(super) fn withhold<'a>(
     members: &[Member],
     returning: &mut Vec<&'a Member>,
@@ -57,7 +62,7 @@ pub(super) fn withhold<'a>(
     let mut rooms = BTreeMap::new();
     let withheld = returning.extract_if(.., |&mut pod| {
         match rooms.entry(pod.source()).or_insert_with(|| room_in(pod)) {
-            // An unready pod can be the one that is deleted.
+            // Withhold only ready pods. If the returning pod is unready, the ReplicaSet can delete that pod itself.
             Some(room) if pod.ready_since.is_some() => {
                 let is_full = *room == 0;
                 *room = room.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! What the interceptor would do with a pod that is requested now.
+//! Predicts what the Deployment interceptor would do with a pod whose eviction is requested now.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(in crate::interceptors::workloads) fn would_surge(cluster: &Cluster, pod: &A
         }
 }
 
-/// The pods of the pod's Deployment, if the interceptor would keep it as the last available one of them.
+/// All pods of this pod's Deployment, if the interceptor would protect this pod when it is the last available one.
 pub(in crate::interceptors::workloads) fn protected_replicas(
     cluster: &Cluster,
     pod: &Arc<Pod>,
@@ -44,7 +44,8 @@ pub(in crate::interceptors::workloads) fn awaits_replacement(cluster: &Cluster, 
 /// Why the interceptor would complete at once for this pod.
 pub(in crate::interceptors::workloads) fn skip(cluster: &Cluster, pod: &Arc<Pod>) -> Option<End> {
     let skip = method_now(cluster, pod, Topology::default())?.err()?;
-    // Only a person ends these. Until then the PDB rejects the caller's eviction by itself, and each attempt is judged anew.
+    // Only a person can remove these two obstacles, so the interceptor need not wait. Until then the PDB itself rejects the
+    // drainer's evictions, and the bridge evaluates each retry afresh.
     let is_lasting = matches!(skip, Skip::ClosedBudget(_) | Skip::SecondWriter(..));
     let is_kept = skip.may_pass() && !is_lasting && hold(cluster, pod, false, Peers::default()).is_some();
     (!is_kept).then(|| End::from(&skip))

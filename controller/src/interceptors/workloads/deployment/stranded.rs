@@ -1,4 +1,5 @@
-//! The writes for a pod that stays detached after a cancellation, for the sake of an [older](super::older) replica.
+//! The writes for a pod that stays detached after its eviction was canceled, because reattaching it would make the ReplicaSet
+//! delete an [older](super::older) replica.
 
 use drydock_client::evictionrequest::CANCELED;
 use drydock_drain::surge::{Detachment, Owner};
@@ -11,7 +12,7 @@ use crate::interceptors::workloads::model::Member;
 use crate::interceptors::workloads::own_request::OwnRequest;
 use crate::interceptors::workloads::write::{Change, Write};
 
-/// How long after a cancellation the pod is not requested.
+/// How long after a cancellation the interceptor waits before it requests the pod's eviction itself.
 const PAUSE_AFTER_CANCELLATION: SignedDuration = SignedDuration::from_secs(30);
 
 /// Passes the pod's surge on to its new request.
@@ -24,8 +25,8 @@ pub(super) fn resume(member: &Member, pod: &Pod, owner: (Owner, &ObjectMeta)) ->
     Some(Write::new(&pod.metadata, change, vec![member.uid.clone()]))
 }
 
-/// Requests the pod's eviction, so that its hooks and its PDB apply. Not while it is busy, and not just after a cancellation:
-/// that of a drain reaches its pods one by one.
+/// Requests the pod's eviction instead of deleting the pod, so that its hooks and its PDB apply. Returns `None` while the pod has
+/// a do-not-evict annotation, and just after a cancellation, because the cancellation of a drain reaches its pods one by one.
 pub(super) fn request(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<OwnRequest> {
     let ended = stores.request_of(pod);
     let is_due = ended.as_ref().is_none_or(|request| {

@@ -1,7 +1,8 @@
 //! Which pod a ReplicaSet is to delete after a reattachment.
 //!
-//! A ReplicaSet that gets a pod back has one too many. Among ready pods it prefers those that share a node
-//! (`ActivePodsWithRanks` in Kubernetes 1.34), which may be an original that has not handed over. A deletion cost overrides that.
+//! A ReplicaSet that gets a pod back has one too many. Among ready pods, it prefers to delete those that share a node
+//! (`ActivePodsWithRanks` in Kubernetes 1.34). That choice may hit an original pod whose hooks have not run. A lower deletion
+//! cost overrides the preference.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,9 +10,12 @@ use std::collections::BTreeMap;
 use super::older::at_risk;
 use crate::interceptors::workloads::model::Member;
 
-/// The pods that get the lowest deletion cost before the `returning` ones are reattached: for each canceled eviction the newest
-/// replacement, or else the original if that has handed over. Beside a replica [at risk](at_risk), they are the other unready
-/// pods, however the surge has ended. `replicas` says how many pods the ReplicaSet of a detached pod wants now, if that is known.
+/// The pods that get the lowest deletion cost before the `returning` pods are reattached.
+///
+/// For each canceled eviction, that is the original pod if a hook has already acted on it, and otherwise the newest replacement.
+/// If an older replica is [at risk](at_risk), the other unready pods are chosen instead, however the surge has ended.
+///
+/// `replicas` gives the current desired size of a detached pod's ReplicaSet, if that is known.
 pub(super) fn surplus<'a>(
     members: &'a [Member],
     returning: &[&'a Member],
@@ -43,9 +47,11 @@ pub(super) fn surplus<'a>(
         if spares_replica {
             owned.retain(|pod| pod.ready_since.is_none() && !at_risk.contains(pod.uid.as_str()));
         }
-        // Creation times have whole seconds, and only an original has had a request.
+        // Creation times have whole seconds. To break a tie, prefer a pod without a request, since only an original pod has had
+        // one.
         owned.sort_by_key(|pod| Reverse((pod.has_handed_over, pod.created, pod.request_uid.is_empty())));
-        // Whatever they cost, pods without a node go first. So do unready ones, but they may recover in time.
+        // Unscheduled pods need no lower cost, since the ReplicaSet deletes them first anyway. It also prefers unready pods, but
+        // those may become ready before it chooses.
         surplus.extend(owned.into_iter().take(excess).filter(|pod| !pod.is_unbound));
     }
     surplus

@@ -32,9 +32,10 @@ impl<'a> Revision<'a> {
 pub(super) enum UpdateState {
     /// The newest ReplicaSet has all replicas.
     Complete,
-    /// The Deployment controller is about to delete pods, so none is detached.
+    /// The Deployment controller is about to delete pods, so the surge detaches no pod.
     Progressing,
-    /// It is paused, makes no progress, or is Argo's, whose steps can last for days. Each ReplicaSet keeps its size, and replaces its own pods.
+    /// The update is paused, makes no progress, or belongs to an Argo Rollout, whose steps can last for days. Each ReplicaSet
+    /// keeps its size, and replaces its own pods.
     Stalled,
 }
 
@@ -74,7 +75,7 @@ pub(super) fn source<'a>(
         .filter(|set| is_stalled || set.uid == newest.uid);
     let next = || {
         let mut turns = active(members);
-        // A pod that only keeps its turn must not keep the other ReplicaSets waiting.
+        // A pod that is only waiting for its PDB must not keep the other ReplicaSets waiting, so such pods sort last.
         turns.sort_by_key(|(member, _)| member.kept_at);
         let mut ready = turns
             .into_iter()

@@ -1,4 +1,5 @@
-//! The input of [`mod@super::decide`], and what can be told from it before any verdict.
+//! The input of [`mod@super::decide`], and the facts that follow from that input before any pod is decided. The *source* is the
+//! ReplicaSet whose pods are being replaced.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,9 +20,10 @@ pub(super) struct View<'a> {
     pub(super) update: UpdateState,
     /// The sizes of the ReplicaSets that want a pod, by UID.
     pub(super) scaled_up: HashMap<String, usize>,
-    /// Whether its pods have a hard topology spread constraint.
+    /// Whether the source's pods have a `DoNotSchedule` topology spread constraint.
     pub(super) has_spread: bool,
-    /// Whether they have a soft one that is worth waiting for: it decides between domains, and there is no deadline.
+    /// Whether the pods have a `ScheduleAnyway` spread that is worth waiting for: it affects the choice of a topology domain, and
+    /// there is no deadline.
     pub(super) awaits_soft_spread: bool,
     /// Whether the PDB allows a disruption now.
     pub(super) budget_allows: bool,
@@ -29,25 +31,27 @@ pub(super) struct View<'a> {
     pub(super) timer: Timer,
 }
 
-/// Why waiting does not bring a replacement.
+/// Why no replacement will start, however long the surge waits.
 pub(super) struct DeadEnd {
-    /// A clause.
+    /// The cause, as part of a sentence.
     pub(super) cause: String,
-    /// When the ReplicaSet last tried.
+    /// When the ReplicaSet created the newest replacement. The Unix epoch if there is none.
     pub(super) since: Timestamp,
-    /// Whether only a node or quota is missing. Then an eviction costs an outage that ends, as without Drydock.
+    /// Whether the replacement lacks only a node or quota. An eviction then causes only a temporary outage, as it would without
+    /// Drydock.
     pub(super) lacks_only_room: bool,
 }
 
-/// Whether a pod is to be reattached although its ReplicaSet is unknown. That deletes a pod, which must neither bypass a later
-/// interceptor nor add to an eviction.
+/// Whether to reattach a pod when the state of its ReplicaSet is unknown. A reattachment makes the ReplicaSet delete a pod, and
+/// that deletion must neither bypass a later interceptor nor come on top of an eviction.
 pub(super) fn is_obsolete(member: &Member) -> bool {
     member.is_canceled()
         || (member.detachment.is_some() && !matches!(member.stage, Stage::Later | Stage::Evicting))
 }
 
 impl<'a> View<'a> {
-    /// Whether the turns depend on a schedulable node. A surge goes on while the scheduler places its replacements.
+    /// Whether the decision must check that a schedulable node exists. A surge that has begun skips the check, unless the
+    /// scheduler reports a pod as unschedulable.
     pub(super) fn needs_node(&self) -> bool {
         self.members.iter().all(|member| member.detachment.is_none())
             || self.members.iter().any(|member| member.unschedulable.is_some())
@@ -73,14 +77,15 @@ impl<'a> View<'a> {
         stands_in && !member.stage.is_past() && self.is_available(member)
     }
 
-    /// Whether it also counts towards the replicas of the source.
+    /// Whether the pod serves, and also counts towards the source's replicas.
     pub(super) fn is_replica(&self, member: &Member) -> bool {
         member.source() == self.source.uid && self.serves(member)
     }
 
     /// The detached pods that must return to their ReplicaSet.
     pub(super) fn obsolete(&self) -> Vec<&'a Member> {
-        // If a ReplicaSet has shrunk and lacks no available pod, the detached pod is the one too many, and is evicted.
+        // After a scale-down, a detached pod returns only if the ReplicaSet is short of available pods. Otherwise the detached
+        // pod is the surplus one, and is evicted.
         let is_short = self.owned().filter(|member| self.serves(member)).count() < self.source.replicas;
         let must_return = |member: &&Member| {
             let Some(detachment) = &member.detachment else {
@@ -89,8 +94,8 @@ impl<'a> View<'a> {
             let is_wanted = self.deployment.replicas > 0 && self.scaled_up.contains_key(member.source());
             let is_of_source = member.source() == self.source.uid;
             let has_shrunk = is_of_source && is_short && detachment.replicas > Some(self.source.replicas);
-            // Past its surge, a pod returns only to be deleted with its ReplicaSet's other pods. Otherwise the ReplicaSet
-            // would delete one past the pod's hooks, or in addition to the eviction.
+            // Once its surge is over, a pod normally returns only if the ReplicaSet is deleting all its pods. Otherwise the
+            // ReplicaSet would delete a pod without running its hooks, or in addition to the eviction.
             let is_outdated = match member.stage {
                 Stage::Later | Stage::Evicting => false,
                 Stage::Rejected => has_shrunk,
@@ -101,7 +106,8 @@ impl<'a> View<'a> {
         self.members.iter().filter(must_return).collect()
     }
 
-    /// [Withholds](withhold) pods, also of an old ReplicaSet: a rolling update may stall before it deletes any.
+    /// [Withholds](withhold) the pods whose reattachment would delete an older replica. That includes the pods of an old
+    /// ReplicaSet, because a rolling update may stall before it deletes that replica.
     pub(super) fn withhold(&self, returning: &mut Vec<&'a Member>) -> Vec<&'a Member> {
         withhold(self.members, returning, |pod| {
             let replicas = self.scaled_up.get(pod.source()).copied();
@@ -115,7 +121,7 @@ impl<'a> View<'a> {
         detachment.any(|one| self.timer.wait(one.time, &Awaited::replacement(None)).is_final())
     }
 
-    /// Whether the source is about to create a pod, or the scheduler to judge one.
+    /// Whether the source has yet to create one of its pods, or the scheduler has yet to bind or reject one.
     pub(super) fn is_placing(&self) -> bool {
         let judged = self
             .owned()
@@ -123,7 +129,8 @@ impl<'a> View<'a> {
         self.source.failure.is_none() && judged.count() < self.source.replicas
     }
 
-    /// When the newest pod was created that is about to make up for an eviction. Its PDB counts it a moment after it is ready.
+    /// The creation time of the newest pod that is about to make up for an eviction. That includes a pod that has just become
+    /// ready, since the PDB counts it only a moment later.
     pub(super) fn last_refill(&self) -> Option<Timestamp> {
         let is_uncounted = |since| !self.budget_allows && self.timer.now.duration_since(since) < BUDGET_LAG;
         let coming = self.owned().filter(|pod| {
@@ -155,8 +162,8 @@ impl<'a> View<'a> {
         pending
     }
 
-    /// Whether a pod that is not available is on its way. A slow start looks like a readiness probe that will never pass, so
-    /// both count until the pod is older than the timeout.
+    /// Whether an unavailable pod can still be expected to become available. A slow start looks like a readiness probe that will
+    /// never pass, so both count as starting until the pod is older than the timeout.
     fn is_starting(&self, pod: &Member) -> bool {
         match (pod.ready_since, &pod.unschedulable) {
             (Some(_), _) => true,
@@ -169,8 +176,9 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The unavailable pods that are no replacements: those that have failed since the detachment, have handed over, or were
-    /// unavailable before. Any other older one is still starting in place of a pod that has gone.
+    /// The older, unavailable pods that are not replacements: those that have failed since the detachment, that a hook has made
+    /// unready, or that were already unavailable before. Any other older, unavailable pod is still starting in place of a pod
+    /// that has left.
     pub(super) fn bystanders(&self, detachment: &Detachment) -> Vec<&'a Member> {
         let was_ready = |pod: &Member| pod.was_ready || pod.is_handed_over;
         let has_failed =
@@ -203,7 +211,8 @@ impl<'a> View<'a> {
         (replacements.copied().collect(), bystanders)
     }
 
-    /// `pending` is the result of [`Self::pending`], and `replacements` are among them.
+    /// Why no replacement will start, or `None` if one still may. `pending` is the result of [`Self::pending`], and includes the
+    /// `replacements`.
     pub(super) fn dead_end(&self, pending: &[&Member], replacements: &[&Member]) -> Option<DeadEnd> {
         if replacements.iter().any(|pod| self.is_starting(pod)) {
             return None;
@@ -217,7 +226,7 @@ impl<'a> View<'a> {
             },
             (None, None) => return None,
         };
-        // Kubernetes tells a full quota from a policy's denial only in these words.
+        // Only these words in the ReplicaSet's condition distinguish an exhausted quota from a policy's denial.
         let can_be_created = self
             .source
             .failure

@@ -1,4 +1,5 @@
-//! Sends the writes of a plan, and decides what a failed one means for the turns behind it.
+//! Sends the writes of a plan, and decides what a failed write means for the pods that it was made for. A *turn* is the time in
+//! which the interceptor is active for one pod's request.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -74,7 +75,7 @@ impl Reconciler {
         self.after_rejection(workload, busy, &write, rejection, &cause)
     }
 
-    /// Decides for each turn behind a failed write whether it is tried again.
+    /// Decides, for each turn that depends on a failed write, whether to retry the write or to end the turn.
     fn after_rejection(
         &self,
         workload: &Workload,
@@ -110,8 +111,8 @@ impl Reconciler {
             let Some(ticket) = busy.tickets.get(&member.uid) else {
                 continue;
             };
-            // A permission that was lost may return, as a policy may be lifted. One that the controller never had is withheld on
-            // purpose, and every drain would wait for it in vain.
+            // A lost permission may be granted again, just as a policy may be lifted. But a permission that the controller never
+            // had is withheld on purpose, and waiting for it would only delay every drain.
             let is_withheld = rejection == Rejection::Permission
                 && self.cluster.is_patch_withheld.load(Ordering::Relaxed)
                 && !ticket.turn.is_resumed();
@@ -141,7 +142,7 @@ enum Rejection {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Written {
-    /// Or it need not be waited for.
+    /// The write succeeded, or the plan can proceed without it.
     Yes,
     /// The object or the turn has changed since the plan.
     Outdated,
