@@ -1,4 +1,5 @@
-//! Adds the interceptor `kubelet.k8s.io` to the static pods that a node agent stops. The agent takes its turns.
+//! Adds the interceptor `kubelet.k8s.io` to the static pods that a node agent stops. The agent, not the controller, runs that
+//! interceptor.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Runs a built-in interceptor on the SDK, with the controller's watch of requests, its fenced client and its clock.
+//! Runs a built-in interceptor on the client's interceptor SDK, with the controller's watch of requests, its clock, and its
+//! client that writes only while this replica leads. A *turn* is the time in which one interceptor is active for one request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +28,8 @@ const GIVE_UP_PAUSES: [Duration; 3] = [
 ];
 const UNANSWERED_PAUSE: Duration = Duration::from_secs(3);
 
-/// The messages of one turn. In a large workload the awaited pod changes all the time, so the interval between messages
-/// doubles: the writes per pod do not grow with the workload.
+/// Rate-limits the status messages of one turn. In a large workload, the pod that a message names changes all the time. So the
+/// interval between messages doubles, and the writes per pod do not grow with the workload.
 #[derive(Debug, Default)]
 pub struct Messages {
     reason: Option<Reason>,
@@ -79,7 +80,8 @@ impl Turns {
         turns
     }
 
-    /// Calls `intercept` for each turn, until this future is dropped. It calls [`Turn::fence`] before it changes anything.
+    /// Calls `intercept` for each turn, until this future is dropped. `intercept` must call [`Turn::fence`] before it changes
+    /// anything.
     pub async fn run<F, Fut>(&self, context: &Context, intercept: F)
     where
         F: Fn(Turn) -> Fut + Send + Sync + 'static,
@@ -93,15 +95,17 @@ impl Turns {
     }
 }
 
-/// The cached pod of a turn. Without it, the pod is gone or the cache is behind.
+/// The cached pod of a turn. `None` if the pod is gone, or the cache is behind.
 #[must_use]
 pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
     let pod = stores.pods.get(turn.namespace(), turn.pod_name());
     pod.filter(|pod| pod.uid() == turn.pod_uid())
 }
 
-/// Records that the turn ends without success, before it completes. The pod's outcome says so, and the eviction bridge's
-/// pod is evicted only if its caller asks again.
+/// Adds the interceptor to the request's annotation `gave-up`. Call this before completing a turn that has failed.
+///
+/// The pod's outcome then reports the failure. If only the eviction bridge has requested the pod, the pod is evicted only when
+/// the bridge's caller retries.
 pub async fn give_up(context: &Context, turn: &Turn) {
     let request = turn.request();
     let names = terms::with_give_up(terms::gave_up(&request), &turn.interceptor());
@@ -114,7 +118,8 @@ pub async fn give_up(context: &Context, turn: &Turn) {
     }
 }
 
-/// Repeats a write. Only rejections use up its attempts: a turn outlasts an outage, and would then complete without it.
+/// Retries a write. Rejections are retried a few times, but outages and throttling without a limit: the turn survives an outage,
+/// and would otherwise complete without this write.
 async fn insist<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<(), Error> {
     let mut pauses = GIVE_UP_PAUSES.into_iter();
     loop {

@@ -22,7 +22,7 @@ pub(super) struct Attempt {
     pub(super) at: Timestamp,
     /// The PDBs of the pod before the call.
     pub(super) budgets: Vec<Budget>,
-    /// Whether the call bypassed them.
+    /// Whether the call was a direct deletion, which bypasses the PDBs.
     pub(super) was_escalated: bool,
     pub(super) rejection: Option<Refusal>,
     /// A random number from 0 to 1.
@@ -47,7 +47,8 @@ impl Attempt {
         escalation.map_or(due, |after| after.min(due))
     }
 
-    /// Whether a call would succeed now, or fail for another reason. A PDB that changes and stays closed causes none.
+    /// Whether the PDBs have changed so that a new call would succeed, or fail for another reason. A PDB that changes but still
+    /// allows no disruption causes no new call.
     fn is_outdated(&self, budgets: &[Budget]) -> bool {
         match (self.budgets.as_slice(), budgets) {
             ([before], [now]) => {

@@ -1,7 +1,8 @@
-//! The built-in interceptor `daemonset.apps.k8s.io`. It evicts a DaemonSet pod once a maintenance of its node has reached
-//! it: only then does the drain taint or the gate keep the DaemonSet from creating the pod again.
+//! The built-in interceptor `daemonset.apps.k8s.io`. It evicts a DaemonSet pod once the drain plan of a maintenance has reached
+//! that pod. Only then does the drain taint or the scheduling gate keep the DaemonSet from running a new pod on the node.
 //!
-//! The turns share a work queue, so a PDB that opens causes a few evictions at a time, not one on every node.
+//! A *turn* is the time in which this interceptor is active for one request. All turns share one work queue, so a PDB that begins
+//! to allow disruptions causes a few evictions at a time, not one on every node.
 
 mod decide;
 pub mod register;
@@ -37,7 +38,7 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 
 /// The grace period of pods that do not set one.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
-/// How long a request whose status cannot be written occupies a worker.
+/// How long a worker waits for the status write that must precede an eviction.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone)]
@@ -125,7 +126,7 @@ impl Interceptor {
                     "The eviction was accepted, but the pod is not being deleted.",
                 );
             }
-            // What blocked the pod, also before a restart, stands until the result is known.
+            // Keep the reported cause of the block, even one from before a restart, until the result of this attempt is known.
             Some(_) => {}
             None if request
                 .status
@@ -147,7 +148,7 @@ impl Interceptor {
         let rejection = match writer.evict(&fenced, &pod, known).await {
             EvictionOutcome::Refused(rejection) => {
                 turn.blocked(rejection.reason, &rejection.message);
-                // A time that has passed removes the estimate.
+                // Setting a time in the past removes the expected finish time from the status.
                 turn.expect_finish(at);
                 Some(rejection)
             }
@@ -247,7 +248,7 @@ fn changes_spec<K: Resource>(change: &Change<K>) -> bool {
     generation(&change.old) != generation(&change.new)
 }
 
-/// Takes the place of an eviction that a last check has stopped.
+/// Reports why a pre-eviction check has stopped the eviction, and schedules the next check.
 fn postpone(turn: &Turn, Stay { cause, next }: &Stay) -> Outcome {
     match cause.reason() {
         Some(reason) => turn.blocked(reason, cause.to_string()),
@@ -257,7 +258,8 @@ fn postpone(turn: &Turn, Stay { cause, next }: &Stay) -> Outcome {
     Outcome::Wait(Some(*next))
 }
 
-/// The request is not `Blocked` at once, since the node's record may arrive after it.
+/// Reports that no maintenance has reached the pod. The request becomes `Blocked` only after a delay, since the node's annotation
+/// with the drain's progress may arrive later than the request.
 fn wait_for_maintenance(turn: &Turn, pod: &Pod) -> Outcome {
     let blocked_from = turn
         .activated_at()
@@ -284,7 +286,7 @@ fn announce(turn: &Turn, pod: &Pod, reason: &str) {
         .spec
         .grace_period_seconds()
         .or(pod.spec.termination_grace_period_seconds);
-    // Whole seconds, so that repeating this changes nothing.
+    // Round to whole seconds, so that a repeated call in the same second changes nothing.
     let end = turn
         .now()
         .as_second()
