@@ -1,4 +1,4 @@
-//! The Rollout kind of Argo, as far as a surge reads it.
+//! The fields of an Argo Rollout that a surge reads.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use crate::owner::Owner;
 
-/// On the controller's Lease, if the leader runs with `--surge-argo-rollouts`.
+/// The annotation of the controller's Lease that shows that the leader runs with `--surge-argo-rollouts`.
 pub const ARGO_ROLLOUTS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-argo-rollouts";
 
-/// A Rollout. Its CRD does not validate every field, so each is read by itself: one faulty object must not fail the list of all.
+/// An Argo Rollout. Its CRD does not validate every field, so each field is parsed separately: one malformed Rollout must not
+/// fail the whole list.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct ArgoRollout {
@@ -26,7 +27,7 @@ impl ArgoRollout {
         T::deserialize(self.spec.pointer(pointer)?).ok()
     }
 
-    /// The name of the Deployment that has its pod template.
+    /// The name of the Deployment from which the Rollout takes its pod template (`spec.workloadRef`).
     pub(crate) fn referenced_deployment(&self) -> Option<&str> {
         match self.spec("/workloadRef/kind") {
             Some("Deployment") => self.spec("/workloadRef/name"),
@@ -42,7 +43,7 @@ impl ArgoRollout {
         self.has("/strategy/blueGreen") || self.has_router() || has_stable_service
     }
 
-    /// The template hash of the canary, while there is one and a traffic router.
+    /// The template hash of the canary ReplicaSet, if the Rollout has both a canary and a traffic router.
     pub(super) fn routed_canary(&self) -> Option<&str> {
         let hash = |field: &str| self.status.get(field)?.as_str().filter(|hash| !hash.is_empty());
         let (current, stable) = (hash("currentPodHash")?, hash("stableRS")?);

@@ -1,4 +1,4 @@
-//! What a pod template demands of a node, whatever runs there now.
+//! The scheduling constraints of a pod template. `topology.rs` evaluates them against the pods that are running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ impl Constraints {
         !self.spreads.is_empty()
     }
 
-    /// The selectors of its spreads and of its required anti-affinity.
+    /// The label selectors of the topology spread constraints and of the required anti-affinity.
     pub(crate) fn selectors(&self) -> impl Iterator<Item = &LabelSelector> {
         let of_terms = self
             .anti_affinity
@@ -68,7 +68,7 @@ impl Constraints {
         of_terms.chain(self.spread_selectors())
     }
 
-    /// The keys of the labels of other pods that its spreads and its required anti-affinity read.
+    /// The label keys that the topology spread constraints and the required anti-affinity read on other pods.
     pub(crate) fn pod_label_keys(&self) -> BTreeSet<&str> {
         let of_spreads = self
             .spreads
@@ -92,7 +92,7 @@ impl Constraints {
             .collect()
     }
 
-    /// The selectors of its hard and soft spreads.
+    /// The label selectors of the topology spread constraints, both `DoNotSchedule` and `ScheduleAnyway`.
     pub fn spread_selectors(&self) -> impl Iterator<Item = &LabelSelector> {
         let spreads = self.spreads.iter().chain(&self.soft_spreads);
         spreads.filter_map(|one| one.label_selector.as_ref())
@@ -119,7 +119,7 @@ impl Constraints {
         criteria
     }
 
-    /// Whether other pods decide where this one runs, apart from the resources that they use.
+    /// Whether other pods affect where this pod is scheduled, in any way other than by using resources.
     #[must_use]
     pub const fn depend_on_pods(&self) -> bool {
         self.has_spread()
@@ -162,8 +162,8 @@ impl Constraints {
         })
     }
 
-    /// Tests the taints of a node. Those of `hosts` count as tolerated: admission adds tolerations that the template
-    /// lacks, such as those for GPUs or a `RuntimeClass`.
+    /// Tests whether the pod tolerates a node's taints. The taints of `hosts`, where its replicas run now, count as tolerated:
+    /// admission adds tolerations that the template lacks, such as those for GPUs or a `RuntimeClass`.
     pub(super) fn taint_filter<'a>(
         &self,
         hosts: impl IntoIterator<Item = &'a Node>,
@@ -184,9 +184,10 @@ impl Constraints {
     }
 }
 
-/// The `ScheduleAnyway` constraints, except those over single nodes, where no replacement can stay in its domain.
+/// The `ScheduleAnyway` constraints, except those by hostname: a replacement can never stay in the domain of the drained node.
 ///
-/// A preferred anti-affinity is no such spread. For it the scheduler counts a terminating pod too, so evicting first gains nothing.
+/// A preferred anti-affinity is not included. The scheduler counts terminating pods for it, so evicting the pod before creating
+/// its replacement would not improve the placement.
 fn soft_spreads(template: &PodSpec) -> Vec<TopologySpreadConstraint> {
     let spreads = template.topology_spread_constraints.iter().flatten();
     spreads

@@ -1,13 +1,13 @@
-//! How many replicas stay if a pod is evicted, and whether that suffices.
+//! How many replicas remain if a pod is evicted, and whether they are enough.
 
 use jiff::Timestamp;
 
 use super::{Deployment, FullWait, Method, Obstacle};
 
-/// Whether a pod has been ready for `minReadySeconds`. Only such a replica can stand in for another.
+/// Whether a pod has been ready for `minReadySeconds`. Only an available replica counts as a replacement.
 #[must_use]
 pub fn is_available(ready_since: Option<Timestamp>, min_ready_seconds: i32, now: Timestamp) -> bool {
-    // The time is the kubelet's, which may be ahead.
+    // `ready_since` comes from the kubelet's clock, which may be ahead of ours.
     ready_since.is_some_and(|since| {
         min_ready_seconds == 0 || now.duration_since(since).as_secs() >= i64::from(min_ready_seconds)
     })
@@ -16,7 +16,7 @@ pub fn is_available(ready_since: Option<Timestamp>, min_ready_seconds: i32, now:
 /// The replicas of a Deployment, without the pod that is to be evicted and those that are leaving already.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// How many pods the pod's ReplicaSet wants.
+    /// The desired replicas of the pod's ReplicaSet.
     pub wanted: usize,
     /// The available pods of that ReplicaSet, detached ones included.
     pub available: usize,
@@ -41,9 +41,10 @@ impl Counts {
         self.serving == 0
     }
 
-    /// Whether the pod is replaced. `excused` replicas are not waited for. The surge, the bridge in an outage and the prediction
-    /// all ask this. The last check before an eviction asks only [`Self::is_last`], since a replica that fails later is not the
-    /// drain's to wait for.
+    /// Whether enough replicas are available for the pod to count as replaced. `excused` is how many may be missing.
+    ///
+    /// The surge, the bridge during an outage of drydock-apiserver, and preflight all use this rule. The last check before an
+    /// eviction uses only [`Self::is_last`], because a drain should not wait for a replica that fails after the surge.
     #[must_use]
     pub fn is_replaced(self, excused: usize) -> bool {
         self.available >= self.wanted.saturating_sub(excused).max(1)
@@ -61,7 +62,8 @@ impl Counts {
         }
     }
 
-    /// The method that applies with these counts: for a soft spread, a pod is evicted first only if it can be spared.
+    /// The method that applies with these counts. A `ScheduleAnyway` spread makes Drydock evict a pod before replacing it only if
+    /// the PDB and `maxUnavailable` allow that, and another replica serves. Otherwise the pod is surged.
     #[must_use]
     pub fn resolve(self, method: Method, budget_allows: bool, deployment: &Deployment) -> Method {
         let can_be_spared = budget_allows && self.may_go_unsurged(method, deployment);

@@ -1,4 +1,4 @@
-//! The lowest deletion cost for a requested pod, so that a scale-down of its ReplicaSet takes it first.
+//! Gives a pod whose eviction is requested the lowest deletion cost, so that a scale-down of its ReplicaSet deletes it first.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -8,9 +8,10 @@ use super::annotation;
 
 /// The annotation that the ReplicaSet controller reads.
 pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-/// The cost before Drydock lowered it; empty if the pod had none.
+/// The annotation that saves the cost from before Drydock lowered it; empty if the pod had none.
 pub const FORMER_COST: &str = "evictionrequest.coordination.k8s.io/former-deletion-cost";
-/// Until when a pod that is not requested keeps the lowest cost, since its ReplicaSet is about to get a detached pod back.
+/// The annotation that says until when a pod without an EvictionRequest keeps the lowest cost. Its ReplicaSet is about to get a
+/// detached pod back, and will then have a pod too many.
 pub const SURPLUS_UNTIL: &str = "evictionrequest.coordination.k8s.io/surplus-until";
 
 const LOWEST: &str = "-2147483648";
@@ -27,7 +28,7 @@ pub fn lower(pod: &ObjectMeta) -> Value {
     patch(pod, Some(LOWEST), Some(unlowered(pod).unwrap_or_default()), None)
 }
 
-/// As [`lower`], for a pod that is not requested.
+/// As [`lower`], but for a pod without an EvictionRequest, and only until this time.
 #[must_use]
 pub fn lower_until(pod: &ObjectMeta, until: Timestamp) -> Value {
     patch(
@@ -38,7 +39,7 @@ pub fn lower_until(pod: &ObjectMeta, until: Timestamp) -> Value {
     )
 }
 
-/// Whether the time of [`lower_until`] is still to come.
+/// Whether the time that [`lower_until`] has recorded on the pod is still in the future.
 #[must_use]
 pub fn is_surplus(pod: &ObjectMeta, now: Timestamp) -> bool {
     let until = annotation(pod, SURPLUS_UNTIL).and_then(|text| text.parse::<Timestamp>().ok());

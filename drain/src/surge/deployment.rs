@@ -17,15 +17,15 @@ use super::topology::Obstacle;
 use crate::names::word;
 use crate::owner::Owner;
 
-/// What a surge costs, for whoever is about to start one.
+/// The side effects of a surge, as a notice for a user who is about to start one.
 pub const COSTS: &str = "In a surge, a pod and its replacement run at the same time, as in a rolling update. Meanwhile a \
     Deployment with few replicas reports Available=False.";
 
-/// What the rules read of a Deployment, or of a Rollout, which stands in for one.
+/// The fields of a Deployment that the surge rules read. An Argo Rollout is converted to the same type.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Deployment {
-    /// Which of the two it is.
+    /// Whether the workload is a Deployment or an Argo Rollout.
     pub kind: Owner,
     /// `spec.replicas`.
     pub replicas: usize,
@@ -58,7 +58,7 @@ pub struct Deployment {
 pub struct Template {
     /// Whether its pods can only run on one node.
     pub is_pinned: bool,
-    /// The claims that all its pods share.
+    /// The PVCs that all pods of the template share.
     pub claims: Vec<String>,
     /// A volume that all its pods [can write to](shared_volume).
     pub shared_volume: Option<String>,
@@ -109,7 +109,7 @@ impl From<&ArgoRollout> for Deployment {
         Self {
             kind: Owner::Rollout,
             min_ready_seconds: rollout.spec("/minReadySeconds").unwrap_or_default(),
-            // A surge follows the ReplicaSets, whatever Argo is about to do to them.
+            // A surge goes by the current ReplicaSets, so it does not wait for Argo to observe the Rollout's spec.
             is_observed: true,
             template: Template::from(&template),
             splits_traffic: rollout.splits_traffic(),
@@ -127,7 +127,7 @@ impl From<&ArgoRollout> for Deployment {
 }
 
 impl Deployment {
-    /// The fields that both kinds derive in the same way.
+    /// Computes the replicas, the limits and the annotation overrides, which work alike for Deployments and Rollouts.
     fn sized(
         metadata: &ObjectMeta,
         replicas: Option<i32>,
@@ -142,7 +142,7 @@ impl Deployment {
         Self {
             replicas,
             max_surge,
-            // As in a rollout, the two are never both 0.
+            // As in a rolling update, `maxSurge` and `maxUnavailable` are never both 0.
             max_unavailable: scaled(&or_default(max_unavailable), replicas).max(usize::from(max_surge == 0)),
             has_own_timeout: matches!(settings::timeout(metadata), Ok(Some(_))),
             has_own_max_surge: own_max_surge.is_some(),
@@ -244,7 +244,7 @@ fn only_node(term: &NodeSelectorTerm) -> Option<&String> {
     })
 }
 
-/// Whether pods on two nodes cannot both mount the claim.
+/// Whether pods on two different nodes cannot both mount the PVC.
 #[must_use]
 pub fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
     let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_deref());
@@ -252,7 +252,7 @@ pub fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
     has("ReadWriteOncePod") || (has("ReadWriteOnce") && !has("ReadWriteMany"))
 }
 
-/// Whether the PDB means "never", whatever the number of replicas. A surge would open it.
+/// Whether the PDB forbids every disruption, whatever the number of replicas. A surge's extra pod would get around that.
 #[must_use]
 pub fn never_allows(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().is_some_and(|spec| {
@@ -271,7 +271,8 @@ pub fn closed_budget<'a>(budgets: impl IntoIterator<Item = &'a PodDisruptionBudg
         .map(crate::budgets::name)
 }
 
-/// Whether the PDB lets none of `replicas` pods go unless a surge adds one. `detached` pods have added theirs already.
+/// Whether the PDB allows no eviction among `replicas` pods unless a surge adds a pod. `detached` counts the pods that are being
+/// surged already, whose extra pods the PDB may count as healthy.
 #[must_use]
 pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, detached: usize) -> bool {
     budget.status.as_ref().is_some_and(|status| {
@@ -281,19 +282,20 @@ pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, detach
     })
 }
 
-/// Why the interceptor applies to a pod.
+/// How the workload has opted in to the Deployment interceptor, which does the surge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consent {
     /// By `--surge=all` alone.
     Implied,
     /// By the annotation of its Namespace.
     Inherited,
-    /// By the workload's own annotation, or by name on the pod.
+    /// By the workload's own annotation, or because the pod names the interceptor.
     Explicit,
 }
 
 impl Consent {
-    /// Whether a `ScheduleAnyway` spread may cost or delay a surge. Whoever wrote both the spread and the opt-in wants the surge.
+    /// Whether a `ScheduleAnyway` spread may prevent or delay a surge. An owner who wrote both the spread and an explicit opt-in
+    /// prefers the surge.
     #[must_use]
     pub fn keeps_soft_spread(self) -> bool {
         self != Self::Explicit
@@ -349,7 +351,7 @@ pub enum Skip {
     OverwrittenHpa(&'static str),
 }
 
-/// The message for a Rollout that opts in while the controller leaves Rollouts out.
+/// The warning for an Argo Rollout that opts in while the controller runs without `--surge-argo-rollouts`.
 #[must_use]
 pub fn ignored_opt_in() -> String {
     format!(
@@ -358,7 +360,7 @@ pub fn ignored_opt_in() -> String {
     )
 }
 
-/// Whether the interceptor is among those of a pod of this Deployment or Rollout.
+/// Decides whether the Deployment interceptor applies to a pod of this Deployment or Rollout.
 ///
 /// # Errors
 ///
@@ -388,7 +390,7 @@ pub fn select(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodFacts<'a> {
-    /// Whether the pod is ready, or was until its hook acted.
+    /// Whether the pod is ready, or was ready until its hook began a call or a Job.
     pub is_ready: bool,
     /// Whether it is being deleted.
     pub is_terminating: bool,
@@ -402,9 +404,9 @@ pub struct PodFacts<'a> {
     pub template: &'a Template,
     /// Whether it [is a canary behind a traffic router](Deployment::is_routed_canary).
     pub is_routed_canary: bool,
-    /// One of the pod's PDBs that the [`DoubleCount`](super::DoubleCount) would close.
+    /// The name of a PDB of the pod that would reject its eviction because of the [`DoubleCount`](super::DoubleCount).
     pub doubled_budget: Option<&'a str>,
-    /// One of the template's claims that [`is_exclusive`].
+    /// The name of a PVC of the template that [`is_exclusive`].
     pub exclusive_claim: Option<&'a str>,
     /// Whether its workload [allows a second writer](super::allows_second_writer).
     pub allows_second_writer: bool,
@@ -412,30 +414,31 @@ pub struct PodFacts<'a> {
     pub closed_budget: Option<&'a str>,
     /// Whether one of the pod's PDBs [`needs_every_replica`].
     pub is_needed_by_budget: bool,
-    /// What the scheduling rules have against a surge.
+    /// Why the pod's scheduling constraints favor evicting it before its replacement is created.
     pub obstacle: Option<Obstacle>,
 }
 
-/// What the interceptor does for a pod.
+/// How the Deployment interceptor handles a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// It waits for a replacement.
+    /// Starts a replacement, and waits until it is available.
     Surge,
-    /// It lets pods go `maxUnavailable` at a time.
+    /// Releases pods for eviction without a surge, `maxUnavailable` at a time.
     Paced,
-    /// It lets pods go `maxUnavailable` at a time and at least one, but never the last available replica.
+    /// Releases pods for eviction without a surge, `maxUnavailable` (at least one) at a time, but never the last available
+    /// replica.
     EvictFirst(Obstacle),
 }
 
 impl Method {
-    /// Whether a replica stays until a new one is ready. Without a surge, the strategy may let all go at once.
+    /// Whether at least one replica keeps serving until a new one is ready. Without a surge, `maxUnavailable` may cover them all.
     #[must_use]
     pub fn keeps_a_replica(self, deployment: &Deployment) -> bool {
         self != Self::Paced || deployment.replicas > deployment.max_unavailable.max(1)
     }
 }
 
-/// What the interceptor does for a pod that it was [selected](select) for.
+/// Decides how the Deployment interceptor handles a pod that it was [selected](select) for.
 ///
 /// # Errors
 ///
@@ -445,11 +448,12 @@ pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> 
     let obstacle = pod.obstacle.filter(|obstacle| match obstacle {
         // Only a surge keeps a single replica serving.
         _ if deployment.replicas == 1 => false,
-        // Whoever opted in prefers a skewed spread to a drain that the PDB blocks.
+        // An owner who opted in prefers a skewed spread to a drain that the PDB blocks.
         Obstacle::Spread => is_implied || !pod.is_needed_by_budget,
         Obstacle::SoftSpread => consent.keeps_soft_spread() && !pod.is_needed_by_budget,
         Obstacle::Occupied if pod.is_in_pool => false,
-        // Another node autoscaler may add a node, which is worth waiting for if the owner or the PDB asks for it.
+        // An autoscaler other than Karpenter may add a node. That is worth waiting for if the owner opted in or set a timeout, or
+        // if the PDB needs every replica.
         Obstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
     });
     let is_only_writer = !pod.allows_second_writer && deployment.max_surge > 0;
@@ -469,7 +473,7 @@ pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> 
         _ if deployment.max_surge == 0 => Ok(Method::Paced),
         _ if pod.is_routed_canary => Err(Skip::RoutedCanary),
         (.., Some(budget)) => Err(Skip::DoubleCount(budget.to_owned())),
-        // Whoever opted in may count on a node autoscaler.
+        // An owner who opted in may count on a node autoscaler, so only a surge by `--surge=all` is skipped.
         _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(Skip::NoNode),
         _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),
     }

@@ -14,8 +14,8 @@ use crate::karpenter;
 use crate::owner::Owner;
 use crate::pods::controller;
 
-/// The key of a detached pod's label, and of the annotation with its [`Detachment`]. The annotation also has the pod's
-/// UID, so that a copy in a pod template marks nothing.
+/// The key of a detached pod's label, and of the annotation with its [`Detachment`]. The annotation includes the pod's UID, so
+/// that pods do not count as detached when somebody copies it into a pod template.
 pub const DETACHED_MARK: &str = "evictionrequest.coordination.k8s.io/surged";
 
 /// The value of the label. It is constant, since Cilium allocates an identity for each distinct set of labels.
@@ -23,7 +23,7 @@ const LABEL_VALUE: &str = "true";
 /// The field of the annotation that has the pod's UID.
 const POD_UID: &str = "podUid";
 
-/// The longest name of an object. A Deployment's name is cut to fit those of its ReplicaSets.
+/// The maximum length of an object's name. Kubernetes truncates a Deployment's name so that its ReplicaSets' names fit.
 const MAX_NAME: usize = 253;
 
 /// The record on a detached pod. Whoever may patch the pod can forge it.
@@ -34,7 +34,7 @@ pub struct Detachment {
     pub replica_set: String,
     /// Its UID.
     pub replica_set_uid: String,
-    /// Its replicas when the pod was detached. Records of earlier releases lack them.
+    /// The ReplicaSet's replicas when the pod was detached. Records of earlier releases lack this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<usize>,
     /// The UID of the EvictionRequest.
@@ -44,16 +44,17 @@ pub struct Detachment {
     /// How many replicas were unavailable at that time.
     #[serde(default)]
     pub unavailable: usize,
-    /// The pod's Lease, once it is known that the replacement waits for it.
+    /// The name of the Lease that this pod holds, once the replacement is known to need that Lease to become ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<String>,
-    /// Whether the pod had no do-not-evict mark when its turn began, so that one that it has now is new.
+    /// Whether the pod had no do-not-evict annotation or label when the interceptor became active. If so, any that it has now was
+    /// added during the surge.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_unmarked: bool,
 }
 
 impl Detachment {
-    /// The record of a pod that a Deployment or a Rollout controls.
+    /// Reads the record from the pod's annotation. `None` unless a Deployment or a Rollout controls the pod directly.
     #[must_use]
     pub fn of(pod: &ObjectMeta) -> Option<Self> {
         owner_of(pod)?;
@@ -63,7 +64,7 @@ impl Detachment {
             .then_some(detachment)
     }
 
-    /// Whether the former owner is named as this Deployment or Rollout names its ReplicaSets.
+    /// Whether the recorded ReplicaSet has the name that the Deployment or Rollout `owner` would give it: `OWNER-HASH`.
     fn is_named_after(&self, owner: &str) -> bool {
         self.replica_set.rsplit_once('-').is_some_and(|(prefix, _)| {
             prefix == owner || (self.replica_set.len() == MAX_NAME && owner.starts_with(prefix))
@@ -79,7 +80,7 @@ impl Detachment {
             && created.is_some_and(|time| time.0.as_second() >= self.time.as_second())
     }
 
-    /// The patch that detaches the pod, unless it has changed.
+    /// The patch that detaches the pod. It fails if the pod has changed since it was read.
     #[must_use]
     pub fn patch(&self, pod: &ObjectMeta, (kind, owner): (Owner, &ObjectMeta)) -> Value {
         let owners = [
@@ -92,8 +93,8 @@ impl Detachment {
         patch(pod, &owners, Some(self))
     }
 
-    /// The [patch](Self::patch) that begins a surge. It also marks the pod for Karpenter, which must never count both the pod and
-    /// its replacement. `started` is the pod's `status.startTime`.
+    /// The [patch](Self::patch) that begins a surge. It also sets Karpenter's `do-not-disrupt` annotation, because Karpenter must
+    /// never provision for both the pod and its replacement. `started` is the pod's `status.startTime`.
     #[must_use]
     pub fn first_patch(
         &self,
@@ -116,7 +117,7 @@ impl Detachment {
     }
 }
 
-/// Whether the pod is detached, or has remains of a detachment.
+/// Whether the pod is detached, or still has the label or annotation of a detachment.
 #[must_use]
 pub fn is_marked(pod: &ObjectMeta) -> bool {
     let label = pod.labels.as_ref().and_then(|labels| labels.get(DETACHED_MARK));

@@ -1,20 +1,21 @@
-//! What a detached pod of a Rollout does to its PDB.
+//! How detaching a pod of an Argo Rollout inflates the number of pods that its PDB expects.
 //!
-//! For `maxUnavailable` and for percentages, Kubernetes adds up the replicas of the controllers of a PDB's pods. It takes a
-//! Deployment and its ReplicaSets for one controller, but not a Rollout and its ReplicaSets. So while a Rollout owns a pod, the PDB
-//! expects its replicas twice.
+//! For `maxUnavailable` and for percentages, Kubernetes adds up the replicas of the controllers of a PDB's pods. It treats a
+//! Deployment and its ReplicaSets as one controller, but not a Rollout and its ReplicaSets. So while a Rollout owns a pod
+//! directly, the PDB counts the Rollout's replicas twice. See `getExpectedScale` in
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/disruption/disruption.go>.
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::deployment::scaled_up;
 
-/// The pods of one PDB.
+/// The pod counts of one PDB.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DoubleCount {
-    /// How many it expects while none is detached.
+    /// How many pods the PDB expects while no pod is detached.
     pub expected: usize,
-    /// How many it expects on top of those during the surge.
+    /// How many more pods the PDB expects during the surge.
     pub extra: usize,
     /// How many are healthy now.
     pub healthy: usize,
@@ -27,7 +28,7 @@ impl DoubleCount {
         required(budget, 0).is_some()
     }
 
-    /// Whether the PDB would reject the eviction of a detached pod, also with its replacement.
+    /// Whether the PDB would reject the eviction of a detached pod, even once its replacement is healthy.
     #[must_use]
     pub fn would_close(self, budget: &PodDisruptionBudget) -> bool {
         required(budget, self.expected + self.extra).is_some_and(|required| required > self.healthy)

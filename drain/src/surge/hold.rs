@@ -1,7 +1,7 @@
-//! When a surge keeps its turn although it cannot replace the pod now.
+//! When the surge interceptor stays active although it cannot replace the pod now.
 //!
-//! An interceptor that has completed cannot become active again. If the pod's PDB rejects the eviction, ending the turn gains
-//! nothing, and loses the surge that may be the only way to open that PDB.
+//! An interceptor that has completed cannot become active again. If the pod's PDB rejects the eviction, completing gains nothing,
+//! and gives up the surge, which may be the only way to make that PDB allow a disruption.
 
 use drydock_client::reason::Reason;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -26,14 +26,14 @@ impl Skip {
     }
 }
 
-/// The pods of the same workload, which are more current than a PDB's status. The default knows none.
+/// Counts of the pods of the same workload, which are more current than a PDB's status. The default has no pods.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Peers {
     /// How many are not terminating, the pod itself included.
     pub all: usize,
     /// How many of those are ready.
     pub ready: usize,
-    /// The other ready ones that are detached or about to be evicted. Each will use up a disruption.
+    /// How many other ready pods are detached or about to be evicted. Each will use one of the PDB's allowed disruptions.
     pub leaving: usize,
 }
 
@@ -59,7 +59,7 @@ impl Hold {
         })
     }
 
-    /// What the request says meanwhile. `why` is a sentence on why there is no surge.
+    /// The request's message while the PDB blocks the pod. `why` is a sentence that explains why there is no surge.
     #[must_use]
     pub fn message(&self, why: &str) -> String {
         let budget = &self.budget;

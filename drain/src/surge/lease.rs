@@ -1,6 +1,7 @@
-//! A replacement that cannot become ready while the old pod holds a Lease, as when only the leader is ready.
+//! Detects a replacement that cannot become ready while the old pod holds a Lease, as when only the leader reports ready.
 //!
-//! Ending its surge evicts what may be the last replica. So wherever a slow start explains the facts too, the pod waits.
+//! Ending such a surge evicts what may be the last replica. So the old pod keeps waiting as long as a slow start could also
+//! explain why the replacement is not ready.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub fn idling_since(replacement: &Pod, first_seen_running: Timestamp, now: Times
     (!pod_fields::is_ready(replacement) && now.duration_since(since) >= SUSPECT_AFTER).then_some(since)
 }
 
-/// The Lease without which `old` may not be ready. `ready_peers` names the other ready pods of its template.
+/// The Lease that `old` holds and may need in order to be ready. `ready_peers` names the other ready pods of its template.
 #[must_use]
 pub fn needed<'a>(
     old: &Pod,
@@ -71,8 +72,9 @@ pub fn needed<'a>(
         .max_by_key(|lease| acquired(lease))
 }
 
-/// From when only the [`needed`] Lease explains that the replacement is not ready. `None` if it has crashed.
-/// `old` is the startup of the Lease's holder, and `idling_since` the result of [`idling_since`].
+/// The time from which a slow start no longer explains the unready replacement, so that it must be waiting for the [`needed`]
+/// Lease. `None` if the replacement has restarted or is not running. `old` is the startup of the Lease's holder, and
+/// `idling_since` the result of [`idling_since`].
 #[must_use]
 pub fn awaited_from(old: Startup, replacement: &Pod, idling_since: Timestamp) -> Option<Timestamp> {
     if startup::has_restarted(replacement) {
@@ -90,7 +92,8 @@ pub fn awaited_from(old: Startup, replacement: &Pod, idling_since: Timestamp) ->
     Some(after(idling_since, first_result.unwrap_or_default()).max(slow_start.max(slow_warm_up)))
 }
 
-/// Whether the pod holds the Lease. Libraries write the host name, alone or with a separator and a suffix.
+/// Whether the pod holds the Lease. Leader election libraries use the host name as `holderIdentity`, alone or followed by a
+/// separator and a suffix.
 #[must_use]
 pub fn is_held_by(lease: &Lease, pod: &str, now: Timestamp) -> bool {
     lease.spec.as_ref().is_some_and(|spec| {

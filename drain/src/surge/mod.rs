@@ -1,5 +1,5 @@
-//! Surge: a replacement first, then the eviction. Which pods get one, and the changes that Drydock makes to pods and
-//! autoscalers for it, each with its undo.
+//! A surge starts a pod's replacement before the pod is evicted. This module decides which pods are surged, and builds the
+//! patches that Drydock applies to pods and HPAs for a surge, each with the patch that undoes it.
 
 mod argo;
 mod constraints;

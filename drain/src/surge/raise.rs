@@ -1,4 +1,4 @@
-//! An autoscaler's raised `minReplicas`. The baseline is recorded in the same write.
+//! Adds a pod by raising an HPA's `minReplicas`. The same write saves the original value in an annotation.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +12,15 @@ use super::{Skip, Template, annotation};
 /// The annotation with an autoscaler's [`Raise`].
 pub const RAISE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/raised";
 
-/// The record on an autoscaler.
+/// The annotation's record of how Drydock has raised an HPA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Raise {
     /// The `minReplicas` to restore.
     pub min_replicas: usize,
-    /// The replicas before the raise. Only a minimum above them adds a pod.
+    /// The replicas before the raise. Only a `minReplicas` above this number adds a pod.
     pub replicas: usize,
-    /// The UIDs of the pods that each have an extra pod.
+    /// The UIDs of the pods to be evicted. The raise adds one extra pod for each.
     pub pods: BTreeSet<String>,
 }
 
@@ -62,8 +62,8 @@ impl Raise {
     }
 }
 
-/// Why an extra pod from an autoscaler would not let the pod go: it cannot run on another node, or the PDB then wants it too.
-/// The arguments are those of [`PodFacts`](super::PodFacts).
+/// Why an extra pod from the HPA would not help the eviction: the extra pod cannot run on another node, or the PDB would require
+/// it too. The arguments are the fields of [`PodFacts`](super::PodFacts) with the same names.
 #[must_use]
 pub fn rules_out_extra_pod(
     template: &Template,

@@ -1,4 +1,5 @@
-//! A single replica may never have shared its files, so it gets a second writer only with its owner's consent.
+//! Whether a surge may run two pods that write to the same volume. An application with one replica may never have shared its
+//! files, so its owner has to consent.
 
 use std::collections::HashSet;
 
@@ -24,7 +25,7 @@ const UNLIMITED: usize = i32::MAX as usize;
 
 pub(super) fn is_of_keda(hpa: &ObjectMeta) -> bool {
     let mut owners = hpa.owner_references.iter().flatten();
-    // A restore from a backup can drop the owner.
+    // A restore from a backup can drop the owner reference, so the name counts too.
     owners.any(|owner| owner.kind == "ScaledObject")
         || hpa
             .name
@@ -32,16 +33,17 @@ pub(super) fn is_of_keda(hpa: &ObjectMeta) -> bool {
             .is_some_and(|name| name.starts_with("keda-hpa-"))
 }
 
-/// Whether somebody has chosen to let this HPA run several replicas. A default of the program that generates it is no choice:
-/// many use KEDA only to scale between 0 and 1.
+/// Whether somebody has chosen to let this HPA run several replicas. The default `maxReplicas` of KEDA or Knative does not show
+/// such a choice: many people use KEDA only to scale between 0 and 1.
 #[must_use]
 pub fn is_meant_to_scale_out(hpa: &ObjectMeta, max_replicas: usize) -> bool {
     let is_default = max_replicas == UNLIMITED || (is_of_keda(hpa) && max_replicas == KEDA_DEFAULT_MAX);
     max_replicas > 1 && (!is_default || opt_in(hpa) == Ok(Some(true)))
 }
 
-/// Whether the workload's owner has shown that several of its pods may write at once. Its Namespace cannot know that.
-/// `is_named_on_pod` is as in [`select`](super::select), and `scales_out` says whether its HPA [`is_meant_to_scale_out`].
+/// Whether the workload's owner has shown that several of its pods may write at once. An opt-in on the Namespace does not count,
+/// since it says nothing about this workload. `is_named_on_pod` is as in [`select`](super::select), and `scales_out` says whether
+/// the workload's HPA [`is_meant_to_scale_out`].
 #[must_use]
 pub fn allows_second_writer(
     workload: &ObjectMeta,
@@ -71,7 +73,7 @@ pub fn shared_volume(pod: &PodSpec) -> Option<&str> {
         .map(|volume| volume.name.as_str())
 }
 
-/// An `ephemeral` volume is not shared: each pod gets a claim of its own.
+/// Whether two pods with this volume write to the same storage. An `ephemeral` volume is not shared: each pod gets its own PVC.
 fn is_shared_and_writable(volume: &Volume) -> bool {
     macro_rules! is_writable {
         ($($source:ident),*) => {

@@ -1,4 +1,4 @@
-//! Whether a pod loses requests when it stops.
+//! Finds pods that may drop requests when they are replaced, because they lack a preStop hook or a readiness probe.
 
 use std::collections::BTreeMap;
 
@@ -29,19 +29,19 @@ pub fn lacks_readiness_probe(pod: &Pod) -> bool {
     !has_gate && is_uncovered(pod, has_probe)
 }
 
-/// What a pod that [`lacks_pre_stop`] has: `no preStop hook in the container proxy`.
+/// Describes a pod that [`lacks_pre_stop`], for example `no preStop hook in the container proxy`.
 #[must_use]
 pub fn describe_missing_pre_stop(pod: &Pod) -> String {
     describe_missing(pod, "preStop hook", has_pre_stop)
 }
 
-/// The same for a pod that [`lacks_readiness_probe`].
+/// Describes a pod that [`lacks_readiness_probe`], for example `no readiness probe`.
 #[must_use]
 pub fn describe_missing_probe(pod: &Pod) -> String {
     describe_missing(pod, "readiness probe", has_probe)
 }
 
-/// Containers are named only if another one has it.
+/// Says that `what` is missing. Names the containers that lack it only if some other container has it.
 fn describe_missing(pod: &Pod, what: &str, has: fn(&Container) -> bool) -> String {
     if !containers(pod).any(has) {
         return format!("no {what}");
@@ -51,7 +51,7 @@ fn describe_missing(pod: &Pod, what: &str, has: fn(&Container) -> bool) -> Strin
     format!("no {what} in the container{plural} {}", names.join(", "))
 }
 
-/// Whether no container has something, or one with ports lacks it.
+/// Whether `has` is false for every container, or for any container that declares ports.
 fn is_uncovered(pod: &Pod, has: fn(&Container) -> bool) -> bool {
     !containers(pod).any(has) || listening_without(pod, has).next().is_some()
 }

@@ -10,7 +10,7 @@ use super::annotation;
 
 /// `"true"` or `"false"`, on a workload, an autoscaler or a Namespace.
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
-/// Overrides `--surge-timeout` for one workload or autoscaler. On the leader's Lease, it has the flag's value.
+/// Overrides `--surge-timeout` for one workload or HPA. The leader also publishes the flag's value under this key on its Lease.
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
 /// A [`MaxSurge`], on a Deployment or a Namespace.
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
@@ -114,7 +114,7 @@ pub struct InvalidAnnotation {
     expected: &'static str,
 }
 
-/// A message for each annotation about surge that a pod has and its workload lacks, so that it has no effect.
+/// A warning for each surge annotation that is on the pod but not on its workload. On a pod, these annotations have no effect.
 pub fn misplaced_annotations<'a>(
     pod: &'a ObjectMeta,
     workload: &'a ObjectMeta,

@@ -1,4 +1,4 @@
-//! What a pod shows of the time that its replacement needs to start.
+//! Estimates how long a replacement needs to start, from the old pod's probes and status.
 
 use std::time::Duration;
 
@@ -9,26 +9,27 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, Probe};
 use crate::pod_fields;
 use crate::times::timestamp;
 
-/// The most that the evidence of a slow start counts for. It is less than the default drain timeout of a rollout.
+/// The upper limit of an estimated startup time. It is less than the default drain timeout of a NodeRollout.
 pub(super) const MAX_STARTUP: Duration = Duration::from_mins(45);
 /// The default `periodSeconds` of a probe.
 const PERIOD: i32 = 10;
 /// The default `failureThreshold` of a probe.
 const FAILURES: i32 = 3;
 
-/// The evidence of a slow start. A time that is unknown is zero.
+/// What a pod's spec and status show about its startup time. An unknown time is zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Startup {
     /// How long the pod's startup probes may fail.
     pub probe: Duration,
     /// How long the pod took to become ready on its node, with image pulls and init containers.
     pub took: Duration,
-    /// The part of that in which its containers ran.
+    /// The part of `took` in which the pod's containers were already running.
     pub warm_up: Duration,
 }
 
 impl Startup {
-    /// `lease` is one that the pod may [need](super::lease::needed) to be ready. Its wait for that Lease does not count.
+    /// Measures the pod's startup. `lease` is a Lease that the pod may [need](super::lease::needed) to be ready. The time that
+    /// the pod spent waiting for that Lease does not count.
     #[must_use]
     pub fn of(pod: &Pod, lease: Option<&LeaseSpec>) -> Self {
         let (took, warm_up) = measured(pod, lease).unwrap_or_default();
@@ -64,7 +65,7 @@ fn measured(pod: &Pod, lease: Option<&LeaseSpec>) -> Option<(Duration, Duration)
     let ready = ready_since(pod)?;
     let accepted = accepted(pod)?;
     let running = statuses(pod).filter_map(started).max().unwrap_or(accepted);
-    // The first holder has waited for nobody. Kubernetes records readiness in whole seconds.
+    // A Lease's first holder did not have to wait for it. Kubernetes records readiness in whole seconds.
     let taken_over = lease
         .filter(|lease| lease.lease_transitions != Some(0))
         .and_then(|lease| Some(lease.acquire_time.as_ref()?.0))

@@ -9,7 +9,7 @@ use crate::times;
 /// What sets a [`Timeout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Basis {
-    /// The annotation of the workload.
+    /// The workload's `surge-timeout` annotation.
     Own,
     /// `--surge-timeout`.
     Flag,
@@ -21,12 +21,12 @@ pub enum Basis {
     Unknown,
 }
 
-/// The time that a running replacement gets. Displays as a clause that says why.
+/// How long a surge waits for a running replacement. Displays as a clause that explains the length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeout {
     /// How long.
     pub length: Duration,
-    /// Why.
+    /// What determined the length.
     pub basis: Basis,
 }
 
@@ -50,7 +50,7 @@ impl Timeout {
         Self { length, basis }
     }
 
-    /// Whether the evidence of a slow start has lengthened it.
+    /// Whether the timeout is longer than `--surge-timeout` because the pod is expected to start slowly.
     #[must_use]
     pub const fn is_extended(self) -> bool {
         !matches!(self.basis, Basis::Own | Basis::Flag)

@@ -1,5 +1,5 @@
-//! What the pods that run now mean for a replacement. The scheduler counts a detached pod until it is evicted, so a
-//! surge can place the replacement where an eviction would not, or nowhere.
+//! Predicts where the scheduler can place a replacement, given the running pods. The scheduler counts a detached pod until it is
+//! evicted. So a surge's replacement may land in a different domain than after a plain eviction, or fit nowhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,8 @@ pub enum Obstacle {
     /// The replacement could run in another topology domain, and the spread would end skewed.
     #[error("a replacement that starts first could violate the topology spread constraint")]
     Spread,
-    /// The same for a spread that is only preferred. It [gives way](super::Counts::resolve) to availability.
+    /// The same for a `ScheduleAnyway` spread. The pod is [surged anyway](super::Counts::resolve) if its workload cannot spare
+    /// it.
     #[error("a replacement that starts first could skew the preferred topology spread")]
     SoftSpread,
     /// The replacement would stay Pending.
@@ -31,12 +32,13 @@ pub enum Obstacle {
 pub struct Layout<'a> {
     /// Every node, or [enough to stand for all](crate::node_criteria), and whether it is ready and not cordoned.
     pub nodes: Vec<(&'a Node, bool)>,
-    /// The pods that are neither terminating nor finished, each with its node. Only the replicas matter, and those that
-    /// a rule selects.
+    /// The pods that are neither terminating nor finished, each with its node. Only the workload's replicas and the pods that a
+    /// scheduling rule selects have to be included.
     pub pods: Vec<(&'a ObjectMeta, &'a Node)>,
     /// Their namespaces, by name.
     pub namespaces: BTreeMap<&'a str, &'a Namespace>,
-    /// By the name of a node, the nodes that are left out because they and their pods are like it: one of them, and their number.
+    /// The nodes that were left out of `nodes` because they and their pods are equivalent to a listed node. Maps the listed
+    /// node's name to one omitted node and the number of omitted nodes.
     pub omitted: BTreeMap<&'a str, (&'a Node, usize)>,
 }
 
@@ -56,7 +58,7 @@ pub struct Topology {
     is_occupied: bool,
 }
 
-/// A spread by which the scheduler only ranks nodes.
+/// A `ScheduleAnyway` constraint, which the scheduler uses only to score nodes.
 #[derive(Debug)]
 struct SoftSpread {
     spread: Spread,
@@ -73,11 +75,11 @@ struct Spread {
     is_selected: bool,
     /// The matching pods in each eligible domain.
     counts: BTreeMap<String, usize>,
-    /// The scheduler's global minimum.
+    /// The lowest count of any eligible domain, or 0 if there are fewer domains than `minDomains`.
     minimum: usize,
     /// The names of the nodes whose pods are counted.
     eligible: BTreeSet<String>,
-    /// The domains with a node for the replacement in which one more pod reaches `max_skew`.
+    /// The domains that have a usable node for the replacement, and in which one more pod brings the skew to `max_skew`.
     at_limit: BTreeSet<String>,
 }
 
@@ -85,7 +87,7 @@ struct Spread {
 struct Candidate<'a> {
     node: &'a Node,
     passes_labels: bool,
-    /// A node that is cordoned or not ready has a taint.
+    /// False also for a node that is cordoned or not ready, since Kubernetes taints such a node.
     passes_taints: bool,
 }
 
@@ -149,7 +151,7 @@ impl Topology {
         topology
     }
 
-    /// What speaks against surging the pod that runs on `host`.
+    /// Why the pod that runs on `host` should be evicted before its replacement is created, if there is a reason.
     #[must_use]
     pub fn obstacle(&self, host: &Node) -> Option<Obstacle> {
         if self.spreads.iter().any(|spread| spread.can_break(host)) {
@@ -161,7 +163,8 @@ impl Topology {
         self.is_occupied.then_some(Obstacle::Occupied)
     }
 
-    /// Whether a soft spread decides between the domain of `host` and another one.
+    /// Whether a `ScheduleAnyway` constraint influences whether the replacement lands in the domain of `host` or in another
+    /// domain.
     #[must_use]
     pub fn has_soft_spread(&self, host: &Node) -> bool {
         self.soft_spreads.iter().any(|soft| soft.has_choice(host))
@@ -183,7 +186,8 @@ impl Candidate<'_> {
 }
 
 impl SoftSpread {
-    /// Whether the pod counts, and its replacement fits both on another node of its domain and in another domain.
+    /// Whether the constraint counts the pod on `host`, and its replacement fits both on another node of the same domain and in
+    /// another domain.
     fn has_choice(&self, host: &Node) -> bool {
         let own = label(&host.metadata, &self.spread.key).and_then(|own| self.fitting.get(own));
         self.spread.is_selected
@@ -192,7 +196,8 @@ impl SoftSpread {
             && own.is_some_and(|nodes| nodes.iter().any(|node| node != name(host)))
     }
 
-    /// Whether the pod makes another domain tie with its own for the fewest pods, and losing that tie exceeds `max_skew`.
+    /// Whether a surge can leave the skew above `max_skew`. While the old pod still counts, another domain may tie with its
+    /// domain for the fewest pods, and the scheduler may put the replacement there.
     fn can_skew(&self, host: &Node) -> bool {
         let Spread {
             key,
@@ -238,7 +243,7 @@ impl Spread {
             .unzip();
         for (other, node) in layout.pods_in_namespace_of(pod) {
             if eligible.contains(name(node)) && selects(other) {
-                // Like nodes either share a domain, or have one each, with the same count.
+                // Equivalent nodes either all share one domain, or each have a domain of their own with the same count.
                 let omitted = layout
                     .omitted
                     .get(name(node))
@@ -271,7 +276,8 @@ impl Spread {
         (count + usize::from(self.is_selected)).saturating_sub(self.minimum)
     }
 
-    /// Whether the pod's eviction lowers the minimum after the replacement has used up the skew in another domain.
+    /// Whether a surge can violate the constraint: the replacement brings another domain to `max_skew`, and evicting the old pod
+    /// then lowers the global minimum.
     fn can_break(&self, host: &Node) -> bool {
         let own = label(&host.metadata, &self.key).unwrap_or_default();
         self.is_selected

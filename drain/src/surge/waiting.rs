@@ -1,17 +1,18 @@
-//! How long a pod waits for a replacement that does not come.
+//! How long a surge waits for a replacement that does not become available.
 
 use jiff::{SignedDuration, Timestamp};
 
 /// How long a replacement may make no progress before the surge is aborted.
 pub const ABORT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 
-/// How long a last replica waits for room that is not coming, if its caller [may give up soon](crate::node_drain::terms::has_impatient_caller).
+/// How long a last replica waits for an unschedulable replacement when no capacity is on its way, if the program that evicts it
+/// [may give up soon](crate::node_drain::terms::has_impatient_caller).
 pub const ROOM_WAIT: SignedDuration = SignedDuration::from_secs(60);
 
-/// The words before the end of the wait, in the message of a surge.
+/// The words in a surge's message that precede the time at which its wait ends.
 pub const WAITS_UNTIL: &str = "It waits until";
 
-/// The time after [`WAITS_UNTIL`]. Only the controller knows all that a surge's timeout depends on.
+/// Parses the time after [`WAITS_UNTIL`] in a surge's message. Only the controller has all the facts to compute that time.
 #[must_use]
 pub fn announced_end(message: &str) -> Option<Timestamp> {
     message
