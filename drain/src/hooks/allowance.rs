@@ -1,4 +1,5 @@
-//! How much a report spends on the expressions of one namespace, so that a tenant cannot keep the plugin busy.
+//! Limits the time that the plugin spends on the CEL expressions of one namespace's hooks, so that a tenant cannot stall a
+//! report.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,13 +8,14 @@ use std::time::Duration;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
 
-/// It suffices for tens of thousands of usual evaluations.
+/// The time allowed for each namespace. It suffices for tens of thousands of typical evaluations.
 const LIMIT: Duration = Duration::from_millis(250);
 
-/// What compiling takes for each byte of an expression, at most. An estimate, so that a busy machine changes no report.
+/// An upper estimate of the compile time for each byte of an expression. The time is not measured, so that a report is the same
+/// on a busy machine.
 const COMPILE_PER_BYTE: Duration = Duration::from_micros(10);
 
-/// By namespace.
+/// The time spent so far and the compiled expressions, by namespace.
 #[derive(Debug, Default)]
 pub struct Allowance(RefCell<BTreeMap<String, Account>>);
 

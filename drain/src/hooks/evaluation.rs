@@ -17,7 +17,7 @@ pub enum Evaluation {
 }
 
 impl Evaluation {
-    /// Evaluates the expressions for a complete pod. It may block for milliseconds.
+    /// Evaluates the expressions for a pod, given as its full JSON. May block the thread for milliseconds.
     #[must_use]
     pub fn of(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> Self {
         let evaluation = conditions.as_ref().map_err(Clone::clone).and_then(|conditions| {

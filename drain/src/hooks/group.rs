@@ -1,7 +1,8 @@
-//! Who gets a slot of a hook's group: which members are unavailable, and which slots a ready replacement has freed.
+//! Limits how many of a hook's pods are unavailable at once. A pod takes a slot of the hook's group before it is disrupted. This
+//! module counts the unavailable members, and finds the slots that can be freed because a replacement is ready.
 //!
-//! A pod that has gone and the replacement that is not ready yet are one unavailable member. Replacements cannot be told
-//! apart, so they are matched with slots by their number, for each owner.
+//! A deleted pod and its unready replacement count as one unavailable member. Nothing links a replacement to the pod that it
+//! replaces, so each owner's replacements are matched with its slots by count.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -19,7 +20,8 @@ use crate::surge::controller_of;
 pub(crate) const NOT_READY: &str = "is not ready";
 /// How many unavailable members a message names.
 const NAMED: usize = 3;
-/// Controllers that owe no replacement: a Job may be done, and the pods of the others return only with their node.
+/// Controllers for whose pods no replacement is awaited. A Job may be done, and DaemonSet and static pods return only with their
+/// node.
 const NOT_REPLACING: [&str; 3] = ["Job", "DaemonSet", "Node"];
 
 /// The state of a member.
@@ -52,8 +54,8 @@ impl Health {
     }
 }
 
-/// A pod that the hook selects, or that has the same owner as such a pod. Pods that have ended are no members. Neither are
-/// those with Drydock's scheduling gate, which start only after the drain that would wait for them.
+/// A pod that the hook selects, or that has the same owner as such a pod. Pods that have ended are not members. Neither are pods
+/// with Drydock's scheduling gate: they start only after the drain, so the drain must not wait for them.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Member<'a> {
@@ -61,7 +63,7 @@ pub struct Member<'a> {
     pub name: &'a str,
     /// Its UID.
     pub uid: &'a str,
-    /// Its [`owner`], or nothing.
+    /// The UID of its [`owner`]; empty if no controller replaces the pod.
     pub owner: Cow<'a, str>,
     /// Its [`zone`]; `None` without a node.
     pub zone: Option<&'a str>,
@@ -82,22 +84,24 @@ pub struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// Whether the others wait for its replacement. That of a stuck deploy's pod would be stuck too.
+    /// Whether the group waits for this pod's replacement. It does not for an unready ungrouped replica: if a stuck deployment
+    /// made the pod unready, its replacement would be stuck too.
     #[must_use]
     pub fn needs_replacement(&self) -> bool {
         !self.is_ungrouped_replica || self.health == Health::Ready
     }
 }
 
-/// Whether the pod is a ReplicaSet's, and the hook asks for no `group`. Like a task, it then counts as unavailable only with a
-/// slot: a deploy can be stuck for days, and would block every drain.
+/// Whether a ReplicaSet controls the pod, and the hook has no explicit `group`. Like a task, such a pod counts as unavailable
+/// only while it has a slot. Otherwise a deployment that is stuck for days would block every drain.
 #[must_use]
 pub fn is_ungrouped_replica(spec: &EvictionHookSpec, pod: &ObjectMeta) -> bool {
     spec.group.is_none() && controller_of(pod).is_some_and(|owner| owner.kind == "ReplicaSet")
 }
 
-/// Whether the pod counts as unavailable only with a slot. A task may be queued for hours, or for the very node that is being
-/// drained. Only a Job's pod is one for certain, so any other counts in a `group` that the hook asks for.
+/// Whether the pod is a task, which counts as unavailable only while it has a slot: a task may be queued for hours, or for the
+/// very node that is being drained. A Job's pod is always a task. Any other pod that can finish and has no probe may be a server,
+/// so it is a task only if the hook has no explicit `group`.
 #[must_use]
 pub fn is_task(spec: &EvictionHookSpec, pod: &ObjectMeta, can_finish: bool, is_probed: bool) -> bool {
     controller_of(pod).is_some_and(|owner| owner.kind == "Job")
@@ -125,7 +129,7 @@ pub fn zone<'a>(spec: &EvictionHookSpec, node: &'a Node) -> &'a str {
     value().map_or("", String::as_str)
 }
 
-/// What a group is counted from.
+/// The input of [`Group::count`].
 #[derive(Debug, Clone, Copy)]
 pub struct Census<'a> {
     /// The hook.
@@ -145,13 +149,13 @@ pub struct Census<'a> {
 pub struct Group {
     /// A clause for each unavailable member, by zone. The zone of a member without a node is unknown.
     unavailable: BTreeMap<Option<String>, Vec<String>>,
-    /// The UIDs of the pods among them.
+    /// The UIDs of the pods that are counted as unavailable.
     counted: HashSet<String>,
     /// How many members each zone has, unavailable ones included.
     sizes: HashMap<Option<String>, usize>,
     /// How many pods each owner has when none is missing.
     owner_pods: HashMap<String, usize>,
-    /// The UIDs of the slots that can be freed.
+    /// The pod UIDs of the slots that can be freed.
     replaced: HashSet<String>,
     has_zones: bool,
 }
@@ -164,20 +168,21 @@ struct Family<'a> {
     slots: Vec<&'a Slot>,
 }
 
-/// What an owner lacks, as far as no slot explains it yet.
+/// The unready and missing pods of an owner that are not yet matched with a slot.
 struct Shortfall<'a> {
     /// Its pods that are not ready and have no slot, the newest last.
     unready: Vec<&'a Member<'a>>,
     /// How many pods do not exist.
     missing: usize,
-    /// Of ungrouped replicas, unready pods count as missing. These are the ones that no clause has named yet.
+    /// For ungrouped replicas, unready pods count as `missing`. This lists those that no message has named yet.
     unnamed: Vec<&'a Member<'a>>,
     /// How many pods the owner has yet to create.
     uncreated: usize,
 }
 
 impl<'a> Family<'a> {
-    /// How many pods the owner had when its slots were taken. After a slot's deadline, the owner has scaled down.
+    /// How many pods the owner had when its slots were taken. A slot that is still waiting for a replacement at its deadline is
+    /// ignored: the owner is then assumed to have scaled down.
     fn recorded_replicas(&self, now: Timestamp) -> usize {
         let is_awaited = |slot: &Slot| {
             slot.phase != Phase::Replacing || slot.deadline.as_ref().is_some_and(|at| at.0 > now)
@@ -194,7 +199,8 @@ impl<'a> Family<'a> {
             .any(|one| one.is_ungrouped_replica)
     }
 
-    /// How many of the `desired` pods are waited for. Of ungrouped replicas, only as many as were ready when a slot was taken.
+    /// How many of the `desired` pods the group waits for. For ungrouped replicas, only as many as were ready when a slot was
+    /// taken.
     fn awaited_replicas(&self, desired: usize) -> usize {
         if !self.is_ungrouped() {
             return desired;
@@ -212,7 +218,7 @@ impl<'a> Family<'a> {
         let mut unready = self.live.clone();
         unready.retain(|one| one.health != Health::Ready && !holders.contains(one.uid));
         unready.sort_by_key(|one| one.created);
-        // A pod that a surge has added is one more than the owner wants, so it may be unready at no cost.
+        // A surge's extra pod is beyond the owner's replicas, so it does not count as unavailable while it is unready.
         let surged = self.live.iter().filter(|one| one.is_surged).count();
         let spare = surged.min(self.live.len().saturating_sub(wanted));
         unready.truncate(unready.len().saturating_sub(spare));
@@ -224,7 +230,8 @@ impl<'a> Family<'a> {
         }
     }
 
-    /// Slots that stay in any case come first. A StatefulSet's replacement has the name of its predecessor.
+    /// The slots in the order in which they are matched with unready or missing pods. Slots that cannot be freed yet come first.
+    /// A slot comes later if a ready pod has its pod's name, as a StatefulSet's replacement does.
     fn slots_to_match(&self) -> Vec<&'a Slot> {
         let ready = self.live.iter().filter(|one| one.health == Health::Ready);
         let ready: HashSet<&str> = ready.map(|one| one.name).collect();
@@ -242,7 +249,8 @@ impl<'a> Family<'a> {
 }
 
 impl Shortfall<'_> {
-    /// Explains one unready or missing pod by the slot of a pod that has gone. `None` if its replacement is ready.
+    /// Matches the slot of a deleted pod with one unready or missing pod, and returns a clause that says so. `None` if no such
+    /// pod is left, which means that the slot's replacement is ready.
     fn match_with(&mut self, slot: &Slot) -> Option<String> {
         if let Some(new) = self.unready.pop_if(|one| Some(one.created) >= since(slot)) {
             self.unnamed.retain(|one| one.uid != new.uid);
@@ -263,7 +271,7 @@ impl Shortfall<'_> {
 }
 
 impl Group {
-    /// Counts the group.
+    /// Counts the unavailable members, and finds the slots that can be freed.
     #[must_use]
     pub fn count(census: &Census<'_>) -> Self {
         let mut group = Self {
@@ -314,7 +322,8 @@ impl Group {
         };
         self.owner_pods.insert(owner.to_owned(), pods);
         if is_ungrouped {
-            // Age does not tell a replacement from a stuck pod: that of a failed surge is older than its slot.
+            // Only ready pods are counted, because age cannot tell a replacement from a stuck pod: the replacement from a failed
+            // surge is older than the slot.
             let ready = family.live.iter().filter(|one| one.health == Health::Ready);
             shortfall.missing = wanted.saturating_sub(ready.count());
             shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(family.live.len());
@@ -361,7 +370,7 @@ impl Group {
                 self.add_member(one, "is terminating");
             }
         }
-        // The number comes from a spec, so nothing is allocated for each. No limit needs more than this.
+        // `missing` comes from a user's spec and can be huge, so cap the clauses. This many already reach any limit.
         for _ in 0..shortfall.missing.min(census.members.len() + 1) {
             self.add(None, "a pod is missing".to_owned());
         }
@@ -392,13 +401,13 @@ impl Group {
         self.replaced.contains(&slot.uid)
     }
 
-    /// How many pods the owner has when none is missing. Of ungrouped replicas, how many its slots wait for.
+    /// How many pods the owner has when none is missing. For ungrouped replicas, how many pods the owner's slots wait for.
     #[must_use]
     pub fn owner_pods(&self, owner: &str) -> Option<usize> {
         self.owner_pods.get(owner).copied()
     }
 
-    /// Why the member cannot have a slot now, as a clause. One that is unavailable already always can.
+    /// Why the member cannot take a slot now, as a clause. A member that is not ready can always take one.
     #[must_use]
     pub fn obstacle(&self, selection: &Selection, member: &Member<'_>) -> Option<String> {
         if member.health != Health::Ready {
@@ -419,13 +428,14 @@ impl Group {
         (clauses.len() >= limit).then(|| format!("maxUnavailable is {limit}, and {}", list(clauses)))
     }
 
-    /// How many members of the zone may be unavailable. A percentage is one of that zone.
+    /// How many members of the zone may be unavailable. A percentage refers to the members in that zone.
     fn limit(&self, selection: &Selection, zone: Option<&str>) -> Option<usize> {
         let size = self.sizes.get(&zone.map(str::to_owned));
         selection.max_unavailable(size.copied().unwrap_or_default())
     }
 
-    /// How many members can be unavailable at once, since one zone goes at a time. `None` without a limit or members.
+    /// How many members can be unavailable at once, given that only one zone is disrupted at a time. `None` if the group has no
+    /// limit or no members.
     #[must_use]
     pub fn most_at_once(&self, selection: &Selection) -> Option<usize> {
         let zones = self.sizes.iter();

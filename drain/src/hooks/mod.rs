@@ -1,4 +1,4 @@
-//! EvictionHooks: what they would do with a pod, and the words for reports to people.
+//! The rules of EvictionHooks that the controller and the plugin share, and the sentences that describe a hook in reports.
 
 mod allowance;
 mod evaluation;
@@ -35,7 +35,7 @@ pub fn namespace(hook: &EvictionHook) -> &str {
     hook.metadata.namespace.as_deref().unwrap_or_default()
 }
 
-/// The hook that an interceptor of a pod in this namespace stands for.
+/// The hook behind this interceptor name, for a pod in `in_namespace`.
 #[must_use]
 pub fn find<'a>(
     hooks: &'a [EvictionHook],
@@ -60,7 +60,8 @@ pub fn slots(hook: &EvictionHook) -> &[Slot] {
     hook.status.as_ref().map_or(&[], |status| &status.slots)
 }
 
-/// Whether the action has failed for the slot's pod, which keeps the slot until an attempt succeeds.
+/// Whether the hook's action has failed for the slot's pod under `onFailure: Block`. The pod keeps the slot until a retry
+/// succeeds.
 pub(crate) fn is_retried(spec: &EvictionHookSpec, slot: &Slot) -> bool {
     spec.blocks_on_failure()
         && (slot.phase == Phase::Failed || slot.attempt > Some(1))
@@ -74,7 +75,7 @@ pub fn unmet<'a>(hook: &'a EvictionHook, type_: &str) -> Option<&'a Condition> {
     conditions.find(|one| one.type_ == type_ && one.status == "False")
 }
 
-/// Why the hook cannot work.
+/// A sentence that says why the hook cannot work, if its condition `Accepted` is False.
 #[must_use]
 pub fn fault(hook: &EvictionHook) -> Option<String> {
     let Condition { reason, message, .. } = unmet(hook, ACCEPTED)?;
@@ -130,7 +131,7 @@ pub fn describe(hook: &EvictionHook) -> String {
     format!("{} {}.", title(hook), parts.join(". It "))
 }
 
-/// Who holds the slots of the group, and what each waits for until when.
+/// A sentence that names the pods that hold the hook's slots, each with its phase and its deadline or next retry.
 #[must_use]
 pub fn holders(hook: &EvictionHook) -> Option<String> {
     let holder = |slot: &Slot| {
@@ -147,7 +148,8 @@ pub fn holders(hook: &EvictionHook) -> Option<String> {
     (!names.is_empty()).then(|| format!("Slots of {} are held by {}.", title(hook), names.join(", ")))
 }
 
-/// Why no action runs for a pod, whatever `when` says. No Job or call is started for a pod that has not started itself.
+/// The hook's message if it runs no action for a pod, whatever `spec.when` says: either the hook has no action, or the pod is
+/// Pending, so it gets no call or Job.
 #[must_use]
 pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<String> {
     if spec.action_name().is_none() {
@@ -167,8 +169,8 @@ pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
     format!("{prefix}{cause} See: {log}")
 }
 
-/// The command that prints the log of the slot's last Job. One that could not be created, or that was deleted at its
-/// timeout, has no log.
+/// The command that prints the log of the slot's last Job. `None` if the Job could not be created, or was deleted at its timeout,
+/// since there is no log then.
 #[must_use]
 pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
     let exists = match (&slot.phase, &slot.cause) {

@@ -1,5 +1,5 @@
-//! Which pods go last. Whatever first lets only some pods pass decides their order for good, so every hook and every
-//! workload interceptor follows the `group.last` of all hooks.
+//! Which pods are evicted last. The first interceptor that releases only some of the pods fixes their order for good, so every
+//! hook and every workload interceptor follows the `group.last` of all hooks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,17 +9,18 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::SignedDuration;
 
-/// The requests of one drain arrive in any order. A pod waits this long for the requests of those that go before it.
+/// How long a pod waits for the requests of pods that must be evicted before it. The requests of one drain arrive in any order.
 pub const GATHER: SignedDuration = SignedDuration::from_secs(2);
 
 type Labels = BTreeMap<String, String>;
 
-/// A pod goes after the requested pods of a lower rank. It has a bit for each hook that takes the pod last.
+/// A pod is evicted after the requested pods of a lower rank. The rank has one bit for each hook whose `group.last` selects the
+/// pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank(pub u128);
 
 impl Rank {
-    /// That of a pod which no hook takes last.
+    /// The rank of a pod that no `group.last` selects.
     pub const FIRST: Self = Self(0);
 }
 
@@ -28,13 +29,13 @@ impl Rank {
 pub struct Ranking(Vec<(String, Arc<Selection>)>);
 
 impl Ranking {
-    /// Whether the hook takes part.
+    /// Whether the hook has a `group.last`, and so affects the ranking.
     #[must_use]
     pub fn includes(hook: &EvictionHook) -> bool {
         hook.spec.group.as_ref().is_some_and(|group| group.last.is_some())
     }
 
-    /// The ranking by these hooks. One whose selectors do not compile orders nothing.
+    /// The ranking by these hooks. A hook whose selectors do not compile is ignored.
     pub fn new<'a>(
         hooks: impl IntoIterator<Item = &'a EvictionHook>,
         compile: impl Fn(&EvictionHook) -> Option<Arc<Selection>>,
@@ -60,7 +61,7 @@ impl Ranking {
         self.0.is_empty()
     }
 
-    /// The rank of a pod with these labels. Where hooks disagree, the one that runs first has its way.
+    /// The rank of a pod with these labels. Where hooks disagree, the hook that runs first wins.
     #[must_use]
     pub fn rank(&self, labels: &Labels) -> Rank {
         let bits = self.0.iter().zip((0..u128::BITS).rev());
@@ -68,7 +69,7 @@ impl Ranking {
         Rank(last.map(|(_, bit)| 1_u128 << bit).sum())
     }
 
-    /// Says which other hook wants some of these pods in the opposite order.
+    /// A warning if another hook wants some of these pods in the opposite order from the hook `name`.
     #[must_use]
     pub fn conflict(&self, name: &str, pods: &[&Labels]) -> Option<String> {
         let position = self.0.iter().position(|(one, _)| one == name)?;

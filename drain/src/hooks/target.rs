@@ -1,4 +1,5 @@
-//! Which address a hook may call. The controller can reach what a tenant cannot, so only the pod's own address qualifies.
+//! Which address an HTTP hook may call. The controller can reach hosts that a tenant cannot, so it calls only the pod's own
+//! address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,13 +18,13 @@ pub enum Refusal {
     /// It has no address yet.
     #[error("it has no IP address")]
     NoAddress,
-    /// Its address is not that of a pod, and what it is instead.
+    /// The pod's IP cannot belong to a pod. The text says what kind of address it is.
     #[error("its address {0} is {1}")]
     Address(IpAddr, &'static str),
 }
 
 impl Refusal {
-    /// The reason of the condition `Accepted`; `None` for what passes by itself.
+    /// The reason for the hook's condition `Accepted`; `None` for a missing address, which is temporary.
     #[must_use]
     pub const fn reason(&self) -> Option<AcceptedReason> {
         match self {
@@ -34,13 +35,13 @@ impl Refusal {
     }
 }
 
-/// The primary IP address of a complete pod.
+/// The primary IP address of a pod, given as its full JSON.
 #[must_use]
 pub fn address(pod: &Value) -> Option<&str> {
     pod.pointer("/status/podIP")?.as_str()
 }
 
-/// Where the named port of a complete pod is called.
+/// The address and port number at which to call the named port of a pod, given as its full JSON.
 ///
 /// # Errors
 /// Why the pod is not called.
@@ -85,7 +86,7 @@ pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<S
     Err(Refusal::Address(ip, what))
 }
 
-/// An IPv4 address in IPv6 notation reaches the same host.
+/// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, since it reaches the same host and needs the same checks.
 #[must_use]
 pub fn parse(address: &str) -> Option<IpAddr> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical())

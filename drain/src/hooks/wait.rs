@@ -1,4 +1,4 @@
-//! How the action `wait` stands for a pod, and what follows the failure of any action.
+//! The state of a hook's `wait` action for a pod, and what happens after any action fails.
 
 use drydock_client::evictionhook::EvictionHookSpec;
 use drydock_machinery::excerpt::cut;
@@ -25,7 +25,8 @@ pub enum WaitState {
 }
 
 impl WaitState {
-    /// `is_overdue` says whether the hook's timeout has passed, and `is_escalated` whether PDBs are ignored.
+    /// The state after this evaluation. `is_overdue` says whether the hook's timeout has passed, and `is_escalated` whether the
+    /// request bypasses PDBs by now.
     #[must_use]
     pub fn of(
         spec: &EvictionHookSpec,
@@ -58,7 +59,7 @@ pub fn timeout(spec: &EvictionHookSpec) -> SignedDuration {
     SignedDuration::from_secs(spec.timeout_seconds.unwrap_or_default().into())
 }
 
-/// The last message, if the pod goes despite this failure.
+/// The hook's final message, if the eviction continues despite this failure. `None` if the failure blocks the eviction.
 #[must_use]
 pub fn continuing(spec: &EvictionHookSpec, is_escalated: bool, failure: &str) -> Option<String> {
     let words = Ending::Continuing.words();
@@ -68,8 +69,8 @@ pub fn continuing(spec: &EvictionHookSpec, is_escalated: bool, failure: &str) ->
     is_escalated.then(|| format!("{words} after an escalation. {failure}"))
 }
 
-/// Whether a pod waits for a slot without a limit. The group that a call or a Job implies is only a default, so it keeps no pod
-/// for good unless the owner has asked for `Block`.
+/// Whether a pod waits for a slot without a time limit. A hook with a call or a Job gets a group by default. That implicit group
+/// must not block a pod forever, unless the owner has set `onFailure: Block`.
 #[must_use]
 pub fn waits_for_slot_without_limit(spec: &EvictionHookSpec) -> bool {
     spec.group.is_some() || spec.blocks_on_failure()
