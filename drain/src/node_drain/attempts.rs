@@ -1,5 +1,5 @@
-//! The record on a node of who evicts its pods, and since when. It is on the node so that every replica of the controller knows
-//! it, also after a restart and while drydock-apiserver is down.
+//! The annotation of a node that records which users try to evict its pods, and since when. It is stored on the node so that
+//! every replica of the controller sees it, even after a restart or while drydock-apiserver is down.
 
 use std::collections::BTreeMap;
 
@@ -11,25 +11,27 @@ use super::drainers::AWS_NOTICE;
 use super::marks::cordon_time;
 use crate::nodes::BRIDGED_DRAIN_ANNOTATION;
 
-/// How much later than the cordon itself its time may be.
+/// How much later than the actual cordon its recorded time may be.
 const CORDON_DELAY: SignedDuration = SignedDuration::from_secs(30);
 /// A drainer that has made no attempt for this long has paused or stopped.
 pub const PAUSE: SignedDuration = SignedDuration::from_secs(30);
 
-/// One user's attempts. Each user has their own, so that who retries the eviction of one pod uses up nobody else's time.
+/// One user's eviction attempts on a node. Each user has a separate record, so that a user who keeps retrying one pod does not
+/// use up the time of another user's drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
-    /// The first one.
+    /// The time of the first attempt.
     pub since: Timestamp,
     /// When the record expires, unless there is another attempt.
     pub until: Timestamp,
-    /// The last one that was recorded. Release 0.3 did not store it.
+    /// The time of the last recorded attempt. Release 0.3 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Timestamp>,
-    /// The UID of that attempt's pod.
+    /// The UID of the pod that the last recorded attempt was for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
-    /// The first one after a pause, once the machine had outlived a spot notice. A new notice may be its cause.
+    /// The first attempt after a pause, if the machine had by then outlived the length of a spot notice. A new notice may have
+    /// caused that attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed: Option<Timestamp>,
 }

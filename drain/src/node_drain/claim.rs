@@ -9,13 +9,13 @@ use crate::karpenter::duration;
 
 /// When Karpenter ends the drain. The repair of a node sets it regardless of the grace period.
 const END_ANNOTATION: &str = "/metadata/annotations/karpenter.sh~1nodeclaim-termination-timestamp";
-/// How long the drain before a reboot may take. Without it there is no limit.
+/// The annotation that limits the drain before a reboot. Without it, that drain has no limit.
 const REBOOT_ANNOTATION: &str = "/metadata/annotations/karpenter.sh~1reboot-termination-grace-period";
 
 /// The fields of a `NodeClaim` that concern a drain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeClaim {
-    /// When it was deleted, or else when its reboot was requested.
+    /// When the `NodeClaim` was deleted, or else when its reboot was requested.
     pub(super) drained_since: Option<Timestamp>,
     end: Option<Timestamp>,
     grace_period: Option<SignedDuration>,
@@ -25,7 +25,7 @@ pub struct NodeClaim {
 }
 
 impl NodeClaim {
-    /// The name of the claim that owns the node.
+    /// The name of the `NodeClaim` that owns the node.
     #[must_use]
     pub fn name_on(node: &Node) -> Option<&str> {
         let mut owners = node.metadata.owner_references.iter().flatten();
@@ -37,7 +37,7 @@ impl NodeClaim {
             .then_some(owner.name.as_str())
     }
 
-    /// Reads a claim. A field that cannot be read counts as absent.
+    /// Parses a `NodeClaim`. A field that cannot be read counts as absent.
     #[must_use]
     pub fn of(claim: &Value) -> Self {
         let text = |path| claim.pointer(path).and_then(Value::as_str);
@@ -62,13 +62,14 @@ impl NodeClaim {
         }
     }
 
-    /// How long a drain that began `since` then may take before Karpenter deletes the remaining pods, or reboots the node.
+    /// How long a drain that began at `since` may take before Karpenter deletes the remaining pods, or reboots the node.
     pub(super) fn limit(&self, since: Timestamp) -> Option<SignedDuration> {
         let annotated = self.end.map(|end| end.duration_since(since));
         annotated.or(self.grace_period)
     }
 
-    /// Whether Karpenter had a reason of its own for a drain that began `since` then.
+    /// Whether Karpenter itself chose the drain that began at `since`, for a disruption or an expiry. If not, a spot interruption
+    /// may be the cause.
     pub(super) fn is_voluntary(&self, since: Timestamp) -> bool {
         self.has_reason || self.expiry.is_some_and(|expiry| expiry <= since)
     }

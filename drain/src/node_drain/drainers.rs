@@ -7,11 +7,11 @@ use jiff::SignedDuration;
 pub struct Drainer {
     /// Its name in messages and annotations.
     pub name: &'static str,
-    /// What it leaves on a node. One of them is enough.
+    /// The taints, cordons or other signs by which this drainer is recognized on a node. Any one of them is enough.
     pub(super) marks: &'static [Mark],
     /// How long it waits for a node.
     pub(super) patience: Patience,
-    /// Whether the marks rule out that a spot instance is being reclaimed.
+    /// Whether this drainer's drains are always planned, which rules out that a spot instance is being reclaimed.
     pub(super) is_voluntary: bool,
     /// How it repeats an eviction that was rejected.
     pub retries: Retries,
@@ -19,11 +19,12 @@ pub struct Drainer {
     pub order: Order,
     /// What it does about a node with a pod whose PDB allows no disruption.
     pub closed_budgets: ClosedBudgets,
-    /// Whether it lists the node until it is empty, so that a pod that comes back makes it fail.
+    /// Whether it keeps listing the node's pods until none is left, so that a pod that returns to the node fails the drain.
     pub awaits_empty_node: bool,
 }
 
-/// Whether a drainer begins on a node with a PDB that allows no disruption. Only then can a surge open that PDB.
+/// Whether a drainer starts to drain a node with a pod whose PDB allows no disruption. A surge can satisfy that PDB only if the
+/// drainer attempts the eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClosedBudgets {
     /// It evicts, and retries.
@@ -41,7 +42,7 @@ pub(super) enum Mark {
     Taint(&'static str, Option<&'static str>),
     /// The cordon of a NodeMaintenance.
     Maintenance,
-    /// A cordon whose field manager begins so.
+    /// A cordon whose field manager starts with this prefix.
     CordonBy(&'static str),
     /// A cordon on a node that has this label.
     CordonWithLabel(&'static str),
@@ -54,7 +55,7 @@ pub(super) enum Mark {
 /// How long a drainer waits for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Patience {
-    /// As long as `bridge.deadline` says. `auto` takes this time.
+    /// As long as the chart value `bridge.deadline` says. With `auto`, the duration given here applies, if there is one.
     Configured(Option<SignedDuration>),
     /// As long as the node's `NodeClaim` says.
     NodeClaim,
@@ -69,7 +70,7 @@ pub enum Retries {
     Promptly,
     /// After a pause that may last minutes.
     Eventually,
-    /// Not for a pod that a surge has marked as `do-not-disrupt`.
+    /// It retries, except for a pod that a surge has annotated with `do-not-disrupt`.
     UnlessMarked,
 }
 
@@ -85,15 +86,16 @@ pub enum Order {
 }
 
 impl Drainer {
-    /// Whether it removes nodes to save money. Its taint alone shows its drain, and no setting gives it a deadline.
+    /// Whether this is a node autoscaler: Karpenter or Cluster Autoscaler. An autoscaler's drain is recognized by its taint
+    /// alone, and `bridge.deadline` does not apply to it.
     #[must_use]
     pub const fn is_autoscaler(&self) -> bool {
         !matches!(self.patience, Patience::Configured(_))
     }
 }
 
-/// Karpenter 1.15: `Terminator.Drain`, and `IsEvictable` in its eviction queue. The second taint is that before 1.0. A repair by
-/// reboot drains under the third alone.
+/// Karpenter 1.15: see `Terminator.Drain`, and `IsEvictable` in its eviction queue. Releases before 1.0 use the second taint. A
+/// repair by reboot drains the node with only the third taint.
 pub const KARPENTER: Drainer = Drainer {
     name: "karpenter",
     marks: &[
@@ -153,7 +155,7 @@ const fn upgrade(name: &'static str, marks: &'static [Mark], minutes: i64) -> Dr
 /// aws-node-termination-handler. Its lifecycle hook, as its README sets it up, ends the machine after five minutes. It repeats a
 /// drain that has timed out, so a pause does not mean that it has stopped.
 pub(super) const TERMINATION_HANDLER: Drainer = upgrade(HANDLER_NAME, &[Mark::CordonBy(HANDLER_NAME)], 5);
-/// Its field manager, and a part of the name of its service account.
+/// The field manager of aws-node-termination-handler, which is also part of the name of its service account.
 const HANDLER_NAME: &str = "node-termination-handler";
 
 /// An operator that upgrades drivers with NVIDIA's `k8s-operator-libs`, and its default of `timeoutSeconds`.
@@ -176,7 +178,7 @@ const DRIVER_UPGRADE_STATES: &[&str] = &[
     "uncordon-required",
 ];
 
-/// The first one whose mark is on a node drains it.
+/// The known drainers, in order of precedence. A node's drainer is the first entry with a matching sign on the node.
 pub static DRAINERS: [Drainer; 12] = [
     KARPENTER,
     CLUSTER_AUTOSCALER,
@@ -231,14 +233,15 @@ pub static DRAINERS: [Drainer; 12] = [
     UNKNOWN,
 ];
 
-/// The drainer that evicts as this user. It leaves no mark on a node that somebody else has cordoned before.
+/// The drainer that evicts under this user name. The node does not show this drainer if somebody else cordoned it first.
 #[must_use]
 pub fn of_user(user: &str) -> Option<&'static Drainer> {
     let account = user.strip_prefix("system:serviceaccount:")?.split_once(':')?.1;
     account.contains(HANDLER_NAME).then_some(&TERMINATION_HANDLER)
 }
 
-/// The field managers, by their beginning, of other programs that cordon only for a planned drain. They rule out a spot guess.
+/// Prefixes of the field managers of other programs that cordon only for a planned drain. After their cordon, Drydock does not
+/// guess that a spot instance is being reclaimed.
 pub(super) const PLANNING_MANAGERS: [&str; 5] = ["eksctl", "k9s", "kops", "kured", "talosctl"];
 
 const AKS_LABEL: &str = "kubernetes.azure.com/cluster";
@@ -254,7 +257,8 @@ pub(super) const AWS_NOTICE_TAINT: &str = "aws-node-termination-handler/spot-itn
 pub const SPOT_INTERRUPTED: &str = "SpotInterrupted";
 /// The conditions in which AKS reports scheduled events.
 pub(super) const AZURE_NOTICE_CONDITIONS: [&str; 2] = ["VMEventScheduled", "PreemptionScheduled"];
-/// The scheduled events of Azure that are no notice: they are announced minutes ahead and wait for the drain, or are only advice.
+/// Azure's scheduled events that do not count as a shutdown notice: they are announced minutes ahead and wait for the drain, or
+/// are only advice.
 pub(super) const AZURE_OTHER_EVENTS: [&str; 6] = [
     "Freeze",
     "Reboot",

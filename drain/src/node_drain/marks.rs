@@ -87,7 +87,8 @@ pub fn cordon_fields(node: &Node) -> Option<Vec<ManagedFieldsEntry>> {
     }])
 }
 
-/// When the node was cordoned, at the latest. The taint follows with a delay, and the manager may have written again since.
+/// The latest time at which the node can have been cordoned: the earlier of the taint's time and the managed fields' time. Either
+/// can be late, since the taint follows with a delay, and the field manager may have written again.
 #[must_use]
 pub fn cordon_time(node: &Node) -> Option<Timestamp> {
     let tainted = taint(node, CORDON_TAINT).filter(|_| is_cordoned(node));
@@ -102,7 +103,8 @@ pub(super) fn scale_down_time(node: &Node) -> Option<Timestamp> {
     Timestamp::from_second(seconds).ok()
 }
 
-/// Whether the node was cordoned, or tainted by Cluster Autoscaler, after a pod on it was created. An unknown time counts as later.
+/// Whether the node was cordoned, or tainted by Cluster Autoscaler, at or after a pod's creation time `created`. A cordon or
+/// taint of unknown time counts as later.
 #[must_use]
 pub fn is_marked_after(node: &Node, created: Option<Timestamp>) -> bool {
     let is_later = |since: Option<Timestamp>| since.is_none() || since >= created;
@@ -116,7 +118,7 @@ pub fn preemption_condition(node: &Node) -> Option<&NodeCondition> {
     let mut conditions = node.status.as_ref()?.conditions.as_ref()?.iter();
     conditions.find(|condition| {
         let message = condition.message.as_deref().unwrap_or_default();
-        // Whole words: the text of an advisory may speak of preemption.
+        // Match whole words, because the text of a mere advisory may mention preemption.
         let names = |event: &str| {
             message
                 .split(|c: char| !c.is_alphanumeric())

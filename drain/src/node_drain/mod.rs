@@ -1,7 +1,7 @@
 //! One model of a drain: whether a node is being drained, by whom, since when, until when, and whether its machine then vanishes.
 //!
-//! [`NodeDrain::of`] answers from the node and from [`Evidence`] that is not on it. All knowledge of other programs is the table in
-//! [`drainers`]. [`terms`] carries the result to the request of one pod.
+//! [`NodeDrain::of`] derives this from the Node, and from [`Evidence`] that is found elsewhere. The table in [`drainers`] has all
+//! that Drydock knows about other programs. [`terms`] has the resulting deadlines for one pod's EvictionRequest.
 
 mod attempts;
 mod claim;
@@ -31,7 +31,7 @@ use crate::times::timestamp;
 /// The annotation of the controller's Lease with the bridge's [`DeadlineSetting`], if it has one.
 pub const DEADLINE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-deadline";
 
-/// How long a drainer that is no autoscaler waits for a node: the chart's `bridge.deadline`.
+/// The chart value `bridge.deadline`: how long a drainer other than a node autoscaler waits for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeadlineSetting {
     /// As long as the table of drainers says.
@@ -76,27 +76,27 @@ impl DeadlineSetting {
         }
     }
 
-    /// The time that an upgrade by the node's provider will get, for a node that is still in service.
+    /// The time limit that would apply if the node's provider upgraded this node, which is still in service.
     #[must_use]
     pub fn for_upgrade_of(self, node: &Node) -> Option<SignedDuration> {
         self.for_drainer(upgrader_of(node).unwrap_or(&UNKNOWN))
     }
 }
 
-/// What is known about a drain apart from the node. The default knows nothing.
+/// Facts about a drain that do not come from the Node's own state. The default has none.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Evidence {
-    /// The installed setting.
+    /// The configured `bridge.deadline`.
     pub deadline: Option<DeadlineSetting>,
-    /// The node's claim, if Karpenter drains it.
+    /// The node's `NodeClaim`, if Karpenter drains the node.
     pub claim: Option<NodeClaim>,
     /// When the node got the Event [`SPOT_INTERRUPTED`](drainers::SPOT_INTERRUPTED).
     pub interrupted: Option<Timestamp>,
     /// When the drainer first tried to evict a pod: see [`Attempts`].
     pub first_attempt: Option<Timestamp>,
-    /// When it began again: see [`Attempts::resumed`].
+    /// When the drainer resumed its evictions after a pause: see [`Attempts::resumed`].
     pub resumed: Option<Timestamp>,
-    /// Who evicts, if [the user](drainers::of_user) shows that.
+    /// The drainer, if [the evicting user's name](drainers::of_user) identifies it.
     pub caller: Option<&'static Drainer>,
 }
 
@@ -131,7 +131,7 @@ pub enum Notice {
 pub struct NodeDrain {
     /// Who drains it.
     pub drainer: &'static Drainer,
-    /// When it was marked; else when the first eviction was attempted; else now.
+    /// When the drainer cordoned, tainted or deleted the node; else when it first attempted an eviction; else now.
     pub since: Timestamp,
     /// After this, the drain fails or the remaining pods are deleted.
     pub limit: Option<Window>,
@@ -156,7 +156,7 @@ impl NodeDrain {
                 (length.map(|length| from(since, length)), None)
             }
             Patience::Postpones(length) => (None, Some(from(since, length))),
-            // An upgrade may cordon all nodes long before it drains this one.
+            // The limit counts from the first attempt, because an upgrade may cordon all nodes long before it drains this one.
             Patience::Configured(_) => {
                 let length = evidence
                     .deadline
@@ -174,7 +174,7 @@ impl NodeDrain {
     }
 }
 
-/// The notice for the machine of a node that has been marked `since` then.
+/// The announced or guessed shutdown of the node's machine. `since` is when its drain began.
 fn notice(
     node: &Node,
     drainer: &Drainer,
@@ -182,11 +182,11 @@ fn notice(
     since: Timestamp,
     now: Timestamp,
 ) -> Option<Notice> {
-    // A cordon may be much older than the notice, as after a rebalance recommendation. Evictions begin with the notice.
+    // Evictions begin with the notice, so they date it. A cordon may be much older, as after a rebalance recommendation.
     let evicting = evidence.resumed.or(evidence.first_attempt).unwrap_or(now);
     if let Some((at, length)) = announcement(node, evidence.interrupted) {
         let at = at.unwrap_or(evicting);
-        // A mark that was older than the notice would be does not date it.
+        // Count from the start of the drain if that came first, unless it is a whole notice period earlier and so unrelated.
         let since = if at.duration_since(since) < length {
             at.min(since)
         } else {
@@ -196,7 +196,7 @@ fn notice(
     }
     let (is_voluntary, since) = match (evidence.caller, drainer.patience) {
         (Some(caller), _) => (caller.is_voluntary, evicting),
-        // Karpenter deletes the claim when it learns of the notice.
+        // Karpenter deletes the `NodeClaim` when it learns of the notice, so the start of its drain dates the notice.
         (None, Patience::NodeClaim) => (
             evidence.claim.is_some_and(|claim| claim.is_voluntary(since)),
             since,
@@ -210,8 +210,8 @@ fn notice(
     (!is_voluntary && marks::is_aws_spot(node) && now < guess.end()).then_some(Notice::Guessed(guess))
 }
 
-/// Whether aws-node-termination-handler drains a node that no label shows to be spot or on-demand. That is too little for a
-/// [`Notice`], which would cut surges short on an on-demand node. `caller` is [`Evidence::caller`].
+/// Whether aws-node-termination-handler drains a node whose labels do not say if it is spot or on-demand. That is too little
+/// evidence for a [`Notice`], which would cut surges short on an on-demand node. `caller` is [`Evidence::caller`].
 #[must_use]
 pub fn may_be_unlabeled_spot(node: &Node, caller: Option<&Drainer>) -> bool {
     [caller, drainer_of(node)].contains(&Some(&drainers::TERMINATION_HANDLER))
@@ -220,18 +220,18 @@ pub fn may_be_unlabeled_spot(node: &Node, caller: Option<&Drainer>) -> bool {
             .all(|(key, _)| marks::label(node, key).is_none())
 }
 
-/// When the drainer marked the node, or its claim.
+/// When the drainer cordoned, tainted or deleted the node, or began to drain its `NodeClaim`.
 fn mark_time(node: &Node, drainer: &Drainer, claim: Option<NodeClaim>) -> Option<Timestamp> {
     let deleted = timestamp(node.metadata.deletion_timestamp.as_ref());
     match drainer.patience {
-        // Where the node is deleted first, its drain can begin before the claim shows anything.
+        // If the Node is deleted first, its drain can begin before the `NodeClaim` shows anything.
         Patience::NodeClaim => claim.and_then(|claim| claim.drained_since).or(deleted),
         Patience::Postpones(_) => marks::scale_down_time(node),
         Patience::Configured(_) => cordon_time(node).into_iter().chain(deleted).min(),
     }
 }
 
-/// When the end of the machine was announced, if that is known, and how long before.
+/// If the machine's shutdown was announced: the time of the announcement, where known, and the length of the notice period.
 fn announcement(node: &Node, interrupted: Option<Timestamp>) -> Option<(Option<Timestamp>, SignedDuration)> {
     if let Some(condition) = preemption_condition(node) {
         return Some((timestamp(condition.last_transition_time.as_ref()), AZURE_NOTICE));
@@ -262,13 +262,13 @@ pub fn upgrader_of(node: &Node) -> Option<&'static Drainer> {
         .find(|drainer| drainer.marks.iter().any(is_provider))
 }
 
-/// When the node was marked for its drain, if the node alone says so.
+/// When the node was cordoned, tainted or deleted for its drain, if the Node itself records that time.
 #[must_use]
 pub fn marked_at(node: &Node) -> Option<Timestamp> {
     mark_time(node, drainer_of(node)?, None)
 }
 
-/// The field manager of the node's cordon, if it is one of these, and no autoscaler drains the node.
+/// The field manager of the node's cordon, if it is in `listed` and no autoscaler drains the node.
 #[must_use]
 pub fn listed_manager<'a>(node: &'a Node, listed: &[String]) -> Option<&'a str> {
     let manager = cordon_manager(node).filter(|manager| listed.iter().any(|one| one == manager))?;
@@ -287,7 +287,8 @@ pub fn is_drained_by_other(node: &Node) -> bool {
     drainer_of(node).is_some_and(|drainer| *drainer != DRYDOCK)
 }
 
-/// Whether the drain by the drainer of this name has been called off. An autoscaler's ends with its taint, also on a cordoned node.
+/// Whether the drainer of this name has called off its drain. An autoscaler's drain ends when its taint is removed, even if the
+/// node stays cordoned.
 #[must_use]
 pub fn is_called_off(node: &Node, drainer: &str) -> bool {
     let mut drainers = DRAINERS.iter();
@@ -297,7 +298,8 @@ pub fn is_called_off(node: &Node, drainer: &str) -> bool {
     }
 }
 
-/// The name of the node's drainer, for people: that of the table, or else the field manager of the cordon.
+/// The name of the node's drainer, for messages. For an unknown drainer, this is the field manager of the cordon, if there is
+/// one.
 #[must_use]
 pub fn drainer_name(node: &Node) -> Option<&str> {
     let drainer = drainer_of(node)?;

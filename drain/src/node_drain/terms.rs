@@ -1,5 +1,7 @@
-//! What the drain of another program means for one eviction request. The eviction bridge stores it in its annotation, and
-//! interceptors read their time from here.
+//! The deadlines and retry behavior of another program's drain, as they apply to one EvictionRequest. The eviction bridge stores
+//! them in its annotation on the request, and interceptors read their deadlines from there.
+//!
+//! The *caller* is the program whose eviction the bridge has rejected, such as `kubectl drain`.
 
 use drydock_client::evictionrequest::{
     DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER,
@@ -10,26 +12,27 @@ use serde::{Deserialize, Serialize};
 
 use super::drainers::KARPENTER;
 
-/// How long many drainers give a node. One that Drydock does not know is taken for such a one.
+/// The timeout that many drainers have for a node. Drydock assumes it for a drainer whose limit it does not know.
 pub const USUAL_PATIENCE: SignedDuration = SignedDuration::from_mins(5);
 
 /// The annotation of a request with the names of the interceptors that ended without success, separated by commas.
 pub const GAVE_UP_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/gave-up";
 
-/// The terms of the bridge's caller. Release 0.3 stored none of them.
+/// The deadlines and retry behavior of the program whose eviction the bridge has rejected. Release 0.3 stored none of these
+/// fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Terms {
-    /// The name of the node's drainer. Without one, the request is for a single eviction from a node in service.
+    /// The name of the node's drainer. `None` for a single eviction from a node that is not being drained.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drainer: Option<String>,
-    /// From when the caller's evictions pass.
+    /// From when the bridge admits the caller's evictions without waiting for interceptors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
-    /// When a surge must end, if that is earlier.
+    /// When a surge must end, if that is earlier than `deadline`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub surge_deadline: Option<Timestamp>,
-    /// When a surge should end, although it may take longer.
+    /// A soft deadline for a surge, shortly before the drainer postpones the node. The surge may take longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hurry_until: Option<Timestamp>,
     /// When it was announced that the machine will be shut down.
@@ -38,36 +41,38 @@ pub struct Terms {
     /// Whether the drainer is known to wait for more than [`USUAL_PATIENCE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_long_limit: bool,
-    /// Whether the caller may never ask again, so that the controller has to evict in any case.
+    /// Whether the caller may never retry its eviction, so that the controller has to evict the pod itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub asks_once: bool,
-    /// The value of [`GAVE_UP_ANNOTATION`] when the caller last asked.
+    /// The value of [`GAVE_UP_ANNOTATION`] at the caller's last eviction attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked_after: Option<String>,
-    /// When the drain began or the last outage of the server ended, whichever is later, if the pod has had to
-    /// [leave last](crate::leaves_last) in it.
+    /// Set if the pod has had to [leave last](crate::leaves_last) in this drain: the start of the drain, or the end of the last
+    /// outage of drydock-apiserver, whichever is later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaves_last_since: Option<Timestamp>,
-    /// Whether it has had to without a [pin](crate::leaves_last::Pin). In release 0.6, every such pod had one.
+    /// Whether the pod had to leave last without being [pinned](crate::leaves_last::Pin) to its node. In release 0.6, only pinned
+    /// pods left last.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unpinned: bool,
-    /// Why, as a clause, if it still had to at the caller's last attempt.
+    /// Why the pod leaves last, as a clause, if it was still waiting for other pods at the caller's last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<String>,
-    /// When a pinned pod on its node stops waiting. That ends the surge, also once that pod is gone.
+    /// When a pinned pod on the same node stops waiting for this pod. This pod's surge ends then, even if the pinned pod is gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_until: Option<Timestamp>,
 }
 
 impl Terms {
-    /// The terms of a request that has the bridge among its requesters.
+    /// Parses the bridge's annotation, if the bridge is among the request's requesters.
     #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
         let text = annotation(request, EVICTION_BRIDGE_ANNOTATION)?;
         has_requester(request, EVICTION_BRIDGE_REQUESTER).then(|| serde_json::from_str(text).ok())?
     }
 
-    /// As [`Self::of`], unless a maintenance has taken the pod over. The drainer may have stopped long ago.
+    /// As [`Self::of`], but only what is in force. If a maintenance also requests the pod, the caller's deadlines are ignored,
+    /// since that drainer may have stopped long ago. They do apply if the machine has a shutdown notice.
     fn binding(request: &EvictionRequest) -> Self {
         let terms = Self::of(request).unwrap_or_default();
         if terms.notice.is_none() && has_requester(request, NODE_MAINTENANCE_REQUESTER) {
@@ -90,26 +95,27 @@ fn earliest(times: [Option<Timestamp>; 2]) -> Option<Timestamp> {
     times.into_iter().flatten().min()
 }
 
-/// From when the pod may be evicted although its interceptors are not done: by a requester's deadline, or by its drainer's.
+/// From when the pod may be evicted although its interceptors are not done: the earlier of the requesters' deadline and the
+/// drainer's.
 #[must_use]
 pub fn deadline(request: &EvictionRequest) -> Option<Timestamp> {
     earliest([request.spec.deadline(), Terms::binding(request).deadline])
 }
 
-/// The deadline from which a surge takes its share. It is never later than [`deadline`].
+/// The deadline from which the end of a surge is computed. It is never later than [`deadline`].
 #[must_use]
 pub fn surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {
     earliest([deadline(request), Terms::binding(request).surge_deadline])
 }
 
-/// When a surge should be done, although nothing ends it then.
+/// The soft deadline by which a surge should be done. The surge is not ended at that time.
 #[must_use]
 pub fn hurry_until(request: &EvictionRequest) -> Option<Timestamp> {
     Terms::binding(request).hurry_until
 }
 
-/// Whether only a caller of the bridge wants the pod gone, and may fail if that takes long. Nobody has asked for a surge, so it
-/// must not use up that caller's time in vain.
+/// Whether the bridge is the only requester, and its caller may time out if the eviction takes long. That caller has not asked
+/// for a surge, so a surge without a prospect of success must not use up the caller's time.
 #[must_use]
 pub fn has_impatient_caller(request: &EvictionRequest) -> bool {
     let is_patient = |terms: &Terms| terms.has_long_limit || terms.drainer.as_deref() == Some(KARPENTER.name);
@@ -123,26 +129,29 @@ pub fn is_for_drain(request: &EvictionRequest) -> bool {
         || Terms::of(request).is_some_and(|terms| terms.drainer.is_some())
 }
 
-/// The terms, if the bridge is the only requester and its caller repeats the eviction. What that caller no longer asks for, it
-/// may no longer want.
+/// The bridge's annotation, if the bridge is the only requester and its caller retries evictions. When such a caller stops
+/// retrying, it may no longer want the pod evicted.
 fn of_retrying_caller(request: &EvictionRequest) -> Option<Terms> {
     Terms::of(request).filter(|terms| !terms.asks_once && request.spec.requesters.len() == 1)
 }
 
-/// Whether an interceptor's failure makes the request wait for the caller's next attempt.
+/// Whether the bridge is the only requester and its caller retries evictions. After an interceptor fails, such a request waits
+/// for the caller's next attempt.
 #[must_use]
 pub fn has_retrying_caller(request: &EvictionRequest) -> bool {
     of_retrying_caller(request).is_some()
 }
 
-/// Whether an interceptor has failed, and the request goes on only when the bridge's caller has asked again.
+/// Whether an interceptor has failed since the caller's last attempt, so that the request waits until the caller retries.
 #[must_use]
 pub fn awaits_caller(request: &EvictionRequest) -> bool {
     of_retrying_caller(request).is_some_and(|terms| terms.asked_after.as_deref() != gave_up(request))
 }
 
-/// Whether the controller must not evict the pod, so that only the caller's next attempt does. That is so after a failure, after
-/// a deadline has skipped its interceptors, and if nothing has prepared the pod: a surge has done that only if it is still detached.
+/// Whether the controller must not evict the pod itself, and leaves that to the caller's next attempt.
+///
+/// This holds for a retrying caller if an interceptor has failed since its last attempt, if a requester has set a deadline (which
+/// skips interceptors), or if no interceptor has prepared the pod. A surge counts as preparation only while the pod is detached.
 #[must_use]
 pub fn is_left_to_caller(request: &EvictionRequest, is_detached: bool) -> bool {
     let mut order = request
@@ -155,7 +164,8 @@ pub fn is_left_to_caller(request: &EvictionRequest, is_detached: bool) -> bool {
         && (!is_prepared || awaits_caller(request) || request.spec.deadline().is_some())
 }
 
-/// Whether another program's eviction waits for this interceptor. Those that only evict do what it is doing already.
+/// Whether the bridge delays another program's eviction for this interceptor. It does not for the interceptors that only evict
+/// the pod, since the other program is doing that already.
 #[must_use]
 pub fn delays_eviction(name: &str) -> bool {
     ![IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&name)
