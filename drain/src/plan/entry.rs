@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::busy::{DRAIN_LABEL, WAIT_COMPLETED};
 
-/// The value of [`DRAIN_LABEL`] by which Cluster API leaves a pod alone. An entry that leaves this value out keeps the
-/// other entries from the pods that it would select without the label, except for entries that select them by it.
+/// The value of [`DRAIN_LABEL`] by which Cluster API does not evict a pod. If an entry's selector excludes this value, the
+/// labeled pods that it would otherwise select are excluded from the whole plan, except from entries that select them by this
+/// label.
 pub const SKIP: &str = "skip";
 /// The values under which Cluster API does not evict a pod.
 const NOT_EVICTED: [&str; 2] = [SKIP, WAIT_COMPLETED];
@@ -38,17 +39,17 @@ pub struct PlanPosition {
     pub selector: String,
 }
 
-/// From when a pod is a drain target.
+/// From which step of its node's drain a pod is to be evicted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TargetedFrom {
     /// It matches recorded targets of its node, and stays a target.
     Always,
-    /// From when the node's level reaches this position.
+    /// From when the node's drain reaches this position in the plan.
     Level(PlanPosition),
 }
 
 impl TargetedFrom {
-    /// Whether a node that has reached this level has targeted the pod.
+    /// Whether the pod is to be evicted once its node's drain has reached the position `level`.
     #[must_use]
     pub fn is_reached(&self, level: Option<&PlanPosition>) -> bool {
         match self {
@@ -67,23 +68,23 @@ pub struct Entry {
     pub wire: DrainPlanEntry,
     /// `None` when the selector is invalid. It then matches no pod.
     selector: Option<Selector>,
-    /// Which pods are left alone that Cluster API would leave alone; those of all entries of the plan.
+    /// The pods that this entry skips because of Cluster API's drain label, collected from all entries of the plan.
     exclusions: Vec<Arc<Exclusion>>,
 }
 
-/// An entry that leaves out what Cluster API leaves alone.
+/// The pods that an entry's selector excludes by Cluster API's drain label.
 #[derive(Debug, Clone)]
 struct Exclusion {
     /// The value of the label.
     value: &'static str,
     pod_type: usize,
     priority: i32,
-    /// What the entry requires besides. `None` when that is invalid. It then leaves out no pod.
+    /// The rest of the entry's selector. `None` if that is invalid, in which case no pod is excluded.
     selector: Option<Selector>,
 }
 
 impl Entry {
-    /// Whether pods of this type, priority, and these labels are left alone by the entry, as Cluster API would.
+    /// Whether the entry skips a pod with this type, priority and labels because of Cluster API's drain label.
     pub(super) fn spares(&self, pod_type: usize, priority: i32, labels: &BTreeMap<String, String>) -> bool {
         let label = |key: &str| labels.get(key).map(String::as_str);
         self.exclusions.iter().any(|exclusion| {
@@ -191,7 +192,7 @@ fn exclusion(wire: &DrainPlanEntry, skip: &'static str) -> Option<Exclusion> {
     })
 }
 
-/// Whether a selector selects pods because they have the label with the value that Cluster API leaves alone.
+/// Whether the selector explicitly selects pods by this value of Cluster API's drain label.
 fn selects_skipped(selector: &LabelSelector, skip: &str) -> bool {
     let by_label = selector.match_labels.iter().flatten();
     let mut by_expression = selector.match_expressions.iter().flatten();

@@ -130,7 +130,7 @@ pub enum Exemption {
     NoEntry,
 }
 
-/// The spec of a maintenance, compiled. A value of an option that this version does not know evicts nothing.
+/// The spec of a maintenance, compiled. If an option has a value that this version does not know, its pods are not evicted.
 #[derive(Debug, Clone)]
 pub struct Rules {
     /// The entries that the drain walks, in order.
@@ -230,7 +230,7 @@ impl Rules {
         self.takes(pod) && !pod.is(&PodType::Static) && self.waits_until(pod).is_none_or(|until| now < until)
     }
 
-    /// Whether the pod is evicted or blocks.
+    /// Whether the drain has to remove the pod: it either evicts the pod or is blocked by it.
     #[must_use]
     pub fn takes(&self, pod: &Profile<'_>) -> bool {
         !matches!(self.treat(pod), Treatment::Stay(_))
@@ -245,9 +245,10 @@ impl Rules {
         )
     }
 
-    /// The wait for a pod that the drain takes, which may be over. `start` is when the drain began.
+    /// How this drain waits for a busy pod or a hook's Job to finish. The wait may already be over. `start` is when the drain
+    /// began.
     ///
-    /// Either step of the escalation ends it, so a pod that only poses as a hook's blocks no longer than under a PDB.
+    /// Either step of the escalation ends the wait, so a pod that only poses as a hook's Job blocks no longer than a PDB could.
     fn wait(&self, pod: &Profile<'_>, start: Timestamp) -> Option<Wait> {
         if pod.deleted.is_some() || !pod.is(&PodType::Default) {
             return None;
@@ -301,8 +302,8 @@ impl Rules {
     }
 }
 
-/// The wait for a pod, which may be over, under the drains that take it, each with its start. The most impatient one
-/// decides, since it may be for a shutdown.
+/// How long a pod may keep running under the drains that have to remove it, each given with its start. The wait may already be
+/// over. The shortest wait wins, since that drain may be for a shutdown.
 pub fn wait<'a>(pod: &Profile<'_>, drains: impl Iterator<Item = (&'a Rules, Timestamp)>) -> Option<Wait> {
     if pod.busy.is_none() && !pod.is_hook_job() {
         return None;
@@ -316,7 +317,7 @@ pub fn wait<'a>(pod: &Profile<'_>, drains: impl Iterator<Item = (&'a Rules, Time
         .min_by_key(|wait| (wait.until().is_none(), wait.until()))
 }
 
-/// Until when a drain that began at `start` waits for a pod with this mark; `None` if it does not wait for busy pods.
+/// Until when a drain that began at `start` waits for this busy pod; `None` if the drain does not wait for busy pods.
 #[must_use]
 pub fn busy_until(
     spec: &NodeMaintenanceSpec,
@@ -344,9 +345,11 @@ pub fn after(since: Timestamp, seconds: Option<i32>) -> Option<Timestamp> {
     since.checked_add(SignedDuration::from_secs(seconds?.into())).ok()
 }
 
-/// From when the pod is a drain target of its node, with the targets that are recorded there and the plans that drain it;
-/// `None` if it is none. The record lacks the entries that are not reached and states those that are with raised
-/// priorities, so which pods are left alone is up to the plans.
+/// From which step of its node's drain the pod is to be evicted; `None` if never. `recorded` are the targets in the node's
+/// annotation, and `plans` the maintenances that drain the node.
+///
+/// Only the plans can say which pods are skipped: the annotation omits the entries that are not reached yet, and stores the
+/// reached ones with raised priorities.
 #[must_use]
 pub fn targeted_from<'a>(
     pod: &Profile<'_>,
