@@ -38,7 +38,7 @@ impl fmt::Display for Unavailable<'_> {
 }
 
 impl<'a> Unavailable<'a> {
-    /// For a node that holds a slot.
+    /// The cause for a node that counts against this rollout's `maxUnavailable` by its entry in `status.nodes`.
     pub(super) fn in_rollout(rollout: &'a NodeRollout, entry: &RolloutNode) -> Self {
         let name = rollout.metadata.name.as_deref().unwrap_or_default();
         if entry.phase == Phase::Failed {
@@ -49,12 +49,12 @@ impl<'a> Unavailable<'a> {
     }
 }
 
-/// What is going on that a Node does not show yet, or no longer.
+/// What rollouts and maintenances are doing to nodes, where the Node does not show it yet or has been deleted.
 #[derive(Debug, Clone, Default)]
 pub struct Activity<'a> {
     /// The nodes that hold a slot of a rollout.
     slots: HashMap<&'a str, Unavailable<'a>>,
-    /// Those of them whose Node is deleted.
+    /// The rollouts' entries that hold a slot, but whose Node is deleted.
     pub(super) deleted: Vec<(&'a NodeRollout, &'a RolloutNode)>,
     /// The nodes that a new maintenance selects.
     closing: HashSet<&'a str>,
@@ -78,8 +78,8 @@ impl<'a> Activity<'a> {
         activity
             .deleted
             .retain(|(_, entry)| !present.contains(subject(entry)));
-        // A maintenance writes its status after its record on the nodes, so only new ones need to be matched. The
-        // node of a rollout's maintenance has a slot.
+        // A maintenance annotates its nodes before it writes its status, so only maintenances without node statuses need their
+        // selectors matched. A rollout's own maintenance is skipped, since its node already holds a slot.
         let new = maintenances.iter().filter(|one| {
             matches!(one.spec.stage, Stage::Cordon | Stage::Drain)
                 && one.metadata.labels.iter().all(|all| !all.contains_key(UID_LABEL))

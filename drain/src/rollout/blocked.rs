@@ -19,7 +19,7 @@ pub struct Guarded<'a> {
     pub health: Health,
 }
 
-/// The nodes with a pod whose PDB allows no disruption, and that no surge frees.
+/// The nodes with a pod whose PDB allows no disruption, and that a surge would not unblock.
 #[derive(Debug, Default)]
 pub struct BlockedNodes {
     /// Their names.
@@ -29,8 +29,8 @@ pub struct BlockedNodes {
 }
 
 impl BlockedNodes {
-    /// Adds the nodes that this PDB blocks. One that `is_in_use` by an active node opens again when that node is done.
-    /// `is_surged` is asked about an index into `selected`.
+    /// Adds the nodes that this PDB blocks. `is_in_use` says that a node in progress uses the PDB's disruptions, which return
+    /// when that node is done. `is_surged` takes an index into `selected`.
     pub fn add(
         &mut self,
         budget: &PodDisruptionBudget,
@@ -54,8 +54,8 @@ impl BlockedNodes {
             .guarded
             .entry(budget.metadata.namespace.clone().unwrap_or_default())
             .or_default();
-        // The answer may take a pass over all nodes, so one ready pod stands for those of its controller. A canary may get no
-        // surge where the stable pods do.
+        // `is_surged` may scan all nodes, so it is called for one ready pod of each controller. It is not called just once,
+        // because a canary may get no surge where the stable pods do.
         let mut surged = HashMap::new();
         for (index, pod) in selected.iter().enumerate() {
             if pod.health == Health::NotRunning

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::trigger;
 use crate::scale_down::Protector;
 
-/// The marks of one node.
+/// The taint and the annotations that rollouts keep on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Marks<'a> {
     /// Whether it has the taint.

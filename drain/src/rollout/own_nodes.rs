@@ -8,14 +8,15 @@ use k8s_openapi::api::core::v1::Pod;
 /// The nodes that a rollout treats with more care.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OwnNodes {
-    /// Those that run a server. They go last.
+    /// The nodes that run drydock-apiserver. A rollout takes them last.
     pub servers: BTreeSet<String>,
-    /// Those with a server or a member of its store that cannot move, each with the reason. They are not deleted or retired.
+    /// The nodes with a server or a member of its store that cannot move, each with the reason. A rollout does not delete or
+    /// retire them.
     pub pinned: BTreeMap<String, String>,
 }
 
 impl OwnNodes {
-    /// Judges `placement.pods`, which are Drydock's own.
+    /// Finds these nodes from `placement.pods`, which must be Drydock's own pods.
     pub fn of(placement: &Placement<'_>, is_server: impl Fn(&Pod) -> bool) -> Self {
         let mut own = Self::default();
         for pod in placement.pods {

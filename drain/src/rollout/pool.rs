@@ -29,7 +29,8 @@ pub struct Pool<'a> {
     pub rollout: &'a NodeRollout,
     /// Its members, unordered. A deleted node is among them only while it is in `status.nodes`.
     pub members: Vec<Member<'a>>,
-    /// The nodes that the limit is about: the members, and the matching nodes that are too young or not triggered.
+    /// The nodes that `maxUnavailable` refers to: the members, and the matching nodes that are newer than the rollout or not
+    /// triggered.
     pub selected: Vec<&'a Node>,
     /// The compiled selector.
     pub selection: Selection,
@@ -48,7 +49,7 @@ pub struct Member<'a> {
     pub entry: Option<&'a RolloutNode>,
 }
 
-/// Orders zones. Each field that is true or later puts a zone later, and the first field weighs most.
+/// The sort key of a zone. Fields are compared in order, and `true` or a later time sorts the zone later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(clippy::struct_excessive_bools, reason = "the fields of a sort key")]
 struct ZoneRank {
@@ -60,7 +61,7 @@ struct ZoneRank {
     has_busy_pod: bool,
 }
 
-/// Orders the waiting members of a zone in the same way.
+/// The sort key of a waiting member within its zone. Fields are compared in order, and `true` or a later time sorts later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(clippy::struct_excessive_bools, reason = "the fields of a sort key")]
 pub struct MemberRank {
@@ -103,7 +104,7 @@ pub fn is_control_plane(node: &Node) -> bool {
 }
 
 impl<'a> Pool<'a> {
-    /// Finds the members among all nodes. A node that has started stays one when it stops matching the selector.
+    /// Finds the members among all nodes. A node that has started stays a member even if it stops matching the selector.
     #[must_use]
     pub fn of(rollout: &'a NodeRollout, nodes: &[&'a Node]) -> Self {
         let selection = Selection::of(rollout.spec.node_selector.as_ref());
@@ -185,10 +186,11 @@ impl<'a> Pool<'a> {
         member.phase == Phase::Pending || (is_retried && member.node.is_some())
     }
 
-    /// By name, the start of the first window that could have taken each waiting member. Empty without a trigger or windows.
+    /// For each waiting member, by name, the start of the first maintenance window in which it could have started. Empty if the
+    /// rollout has no trigger or no windows.
     ///
-    /// Retries count as having waited longest, so that they keep their place. So does the control plane, unless the rollout
-    /// only reboots, which changes no version.
+    /// Retries count as having waited longest, so that they stay at the front. So do control plane nodes, unless the rollout only
+    /// reboots, which changes no version.
     #[must_use]
     pub fn first_windows(&self, own: &OwnNodes) -> HashMap<&'a str, Timestamp> {
         let spec = &self.rollout.spec;
@@ -217,14 +219,14 @@ impl<'a> Pool<'a> {
         all
     }
 
-    /// The waiting members in the order of their start.
+    /// The waiting members, in the order in which they start.
     ///
-    /// After an active zone, zones and nodes go by their [first window](Self::first_windows). Otherwise short windows would take
-    /// the same nodes each time. The rest breaks ties.
+    /// A zone with an active node comes first. Then zones and nodes are ordered by their [first window](Self::first_windows), or
+    /// else short windows would take the same nodes each time.
     ///
-    /// A zone that has begun comes first, and one with a server of Drydock last. Within a zone, retries come first, then the
-    /// control plane, which may not be older than its nodes, and Drydock's servers last. Postponed nodes follow the others of
-    /// the same rank, and so do their zones, unless only a PDB postpones them.
+    /// Among zones that tie, a zone that has begun comes first, and a zone with a Drydock server last. Within a zone, retries
+    /// come first, then the control plane, whose version may not be older than its nodes', and Drydock's servers last. Postponed
+    /// nodes follow the others of the same rank. So do their zones, unless only a PDB postpones the nodes.
     #[must_use]
     pub fn order(&self, own: &OwnNodes, postponed: &Postponed) -> Vec<&Member<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
@@ -283,7 +285,7 @@ impl<'a> Pool<'a> {
             let slot = Unavailable::in_rollout(self.rollout, entry);
             all.entry(subject(entry)).or_insert(slot);
         }
-        // The labels of a deleted node are not known. It counts in every pool that overlaps with that of its rollout.
+        // A deleted node's labels are unknown, so it counts against every rollout whose nodes overlap with its own rollout's.
         let mut overlaps = HashMap::new();
         for (other, entry) in activity.deleted.iter().copied() {
             let is_overlapping = overlaps.entry(&other.metadata.uid).or_insert_with(|| {

@@ -13,18 +13,19 @@ use crate::pods;
 /// The names of the nodes that come after the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Postponed {
-    /// Those with a pod that [`is_stateful`]. Taken first, they could send it to a node that has yet to be drained, so that it
-    /// moves twice. This only breaks ties.
+    /// The nodes with a pod that [`is_stateful`]. If they were drained first, the pod could move to a node that has yet to be
+    /// drained, and so move twice. This only breaks ties.
     pub stateful: BTreeSet<String>,
-    /// Those with a pod whose PDB allows no disruption, and that no surge frees. They would stop the rollout, or keep a slot.
+    /// The nodes with a pod whose PDB allows no disruption, and that a surge would not unblock. They would stall the rollout, or
+    /// occupy a slot of `maxUnavailable`.
     pub blocked: BTreeSet<String>,
     /// Those with a busy pod, which may finish meanwhile. They come after the blocked ones.
     pub busy: BTreeSet<String>,
-    /// Those with a pod that the group of a hook takes last. They come after the busy ones.
+    /// The nodes with a pod that a hook's `group.last` selects. They come after the busy nodes.
     pub last: BTreeSet<String>,
 }
 
-/// Whether a drain evicts the pod, and its replacement cannot start first: it has a claim, or belongs to a StatefulSet.
+/// Whether a drain evicts the pod, and its replacement cannot start first: the pod has a PVC, or belongs to a StatefulSet.
 #[must_use]
 pub fn is_stateful(pod: &ObjectMeta, has_claim: bool) -> bool {
     let is_member = pods::controller(pod).is_some_and(|owner| owner.kind == "StatefulSet");
@@ -64,12 +65,12 @@ impl<'a> LastPods<'a> {
         all
     }
 
-    /// The only namespaces that can have such pods.
+    /// The namespaces that have a hook with `group.last`.
     pub fn namespaces(&self) -> impl Iterator<Item = &'a str> {
         self.0.keys().copied()
     }
 
-    /// Whether a hook takes the pod with these labels last.
+    /// Whether a hook's `group.last` selects a pod with these labels.
     #[must_use]
     pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
         let mut hooks = self.0.get(namespace).into_iter().flatten();

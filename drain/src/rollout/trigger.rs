@@ -41,13 +41,14 @@ impl TriggerRecord {
         text(node, rollout).is_some_and(|text| text.contains("\"since\""))
     }
 
-    /// Whether the record has a recent action. The JSON is not parsed either.
+    /// Whether the record shows a recent action. Like `is_triggered`, this avoids parsing the JSON.
     #[must_use]
     pub fn has_action(node: &Node, rollout: &str) -> bool {
         text(node, rollout).is_some_and(|text| text.contains("\"done\""))
     }
 
-    /// The record after an evaluation of the trigger. `None` stands for one that failed, which changes nothing.
+    /// The record after an evaluation of the trigger. `is_true` is `None` if the evaluation failed, which leaves `since`
+    /// unchanged.
     #[must_use]
     pub fn observed(&self, is_true: Option<bool>, now: &Time) -> Self {
         let since = match is_true {
