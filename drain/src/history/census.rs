@@ -31,9 +31,10 @@ pub struct Availability {
     pub ready: u32,
     /// When the workload last went from no ready pod to one.
     pub up_since: Timestamp,
-    /// When its last ready pod went out of service, and the hash of that pod's UID, until that pod leaves.
+    /// When the workload's last ready pod went out of service, and the hash of that pod's UID. Cleared when that pod leaves, or
+    /// when any pod becomes ready.
     lost: Option<(Timestamp, u64)>,
-    /// Whether a drain was known to be the cause then.
+    /// Whether a drain was known to be the cause when `lost` was set.
     was_disrupted: bool,
     /// When a pod last came, went, or changed its readiness.
     changed: Timestamp,
@@ -53,7 +54,7 @@ impl Availability {
 /// What the loss of a pod means for its workload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Impact {
-    /// Since when the workload is down for the sake of this pod. `None` if it is up, or was down before.
+    /// Since when the workload has been down because of this pod. `None` if the workload is up, or was already down.
     pub down_since: Option<Timestamp>,
     /// When the workload last came up.
     pub up_since: Timestamp,
@@ -66,7 +67,7 @@ pub struct Impact {
 /// The availability of all workloads.
 #[derive(Debug, Default)]
 pub struct Census {
-    /// By the hash of the workload. Its key is random, so nobody can choose a collision.
+    /// Keyed by a hash of the workload's name. The hasher has a random seed, so that nobody can craft a collision.
     workloads: HashMap<u64, Availability>,
     hasher: RandomState,
 }
@@ -84,9 +85,11 @@ impl Census {
         pod.is_replica.then(|| self.hasher.hash_one(names(pod.metadata)))
     }
 
-    /// Counts a change of the pod of one name, and returns the impact if `old` has left, or was the last ready pod and no
-    /// longer is. `is_disrupted` says whether a drain is to blame, as after a hook's hand-over. It is asked again when that pod
-    /// leaves, since the cause may be seen later than its effect.
+    /// Counts the change of a pod from `old` to `new`, which share a name. Returns the impact if `old` has left, or was the last
+    /// ready pod and has become unready.
+    ///
+    /// `is_disrupted` says whether a drain is to blame, as after a hook's call or Job. It is called again when that pod leaves,
+    /// since the cause may be observed later than its effect.
     pub fn observe(
         &mut self,
         (old, new): (Option<Member<'_>>, Option<Member<'_>>),
@@ -127,7 +130,8 @@ impl Census {
             own.begin_change(now);
             own.pods += 1;
             if is_ready {
-                // A listed pod may have been ready for long. Otherwise one clock times both ends of an outage.
+                // A pod that is seen for the first time may have been ready for long, so use its own timestamp. Otherwise use
+                // `now`, so that the same clock times both ends of an outage.
                 let listed = new.and_then(|pod| pod.ready_since).filter(|_| !stays);
                 let since = listed.map_or(now, |since| since.min(now));
                 own.up_since = if own.ready == 0 {

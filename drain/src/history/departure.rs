@@ -1,4 +1,4 @@
-//! How the history follows the cluster: pods leave, workloads return, and owners remove them.
+//! Updates the history when a pod leaves a drained node, when a workload recovers, and when its owner removes it.
 
 use std::collections::HashMap;
 
@@ -13,15 +13,15 @@ use super::record::{Drain, Effect, Gap, Harm, History};
 use super::site::Site;
 use super::workload::{JOB, Workload};
 
-/// How far apart two replicas may date the same departure.
+/// The largest difference between the times at which two replicas of the controller see the same departure.
 const SKEW: SignedDuration = SignedDuration::from_mins(1);
-/// How much a drain keeps of the name of its last workload, which a tenant chooses.
+/// The most bytes stored of the name of the last workload to leave a node. A tenant chooses that name.
 const MAX_LAST_BYTES: usize = 80;
-/// How long a workload may lack pods before it counts as removed, if its owner cannot be asked.
+/// How long a workload may have no pods before it counts as removed, if the workload's object cannot be read.
 const UNCONFIRMED_FOR: SignedDuration = SignedDuration::from_mins(10);
 /// How long a workload that is deleted in the foreground may outlast the deletion of its pods.
 const FOREGROUND_DELETION: SignedDuration = SignedDuration::from_mins(1);
-/// How many gaps are told apart. The oldest are joined.
+/// How many gaps are kept. Beyond that, the oldest are merged.
 const MAX_GAPS: usize = 50;
 /// How soon after its cordon `kubectl drain` removes the first pod.
 const FIRST_REMOVAL: SignedDuration = SignedDuration::from_secs(5);
@@ -42,9 +42,9 @@ pub struct Departure {
     pub pod: String,
     /// Its workload.
     pub workload: Workload,
-    /// The same, for an Event.
+    /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
-    /// Whether it is no replica of a service.
+    /// Whether the pod is a task, and not a replica of a service.
     pub is_task: bool,
     /// See [`has_operator`](super::has_operator).
     pub has_operator: bool,
@@ -56,7 +56,8 @@ pub struct Departure {
     pub is_evicted: bool,
     /// Whether Kubernetes has stopped it, as in a preemption, and not its owner.
     pub was_stopped: bool,
-    /// Whether its node is merely cordoned, and no other pod left it at that moment. A drainer removes them together.
+    /// Whether the node is merely cordoned, and no other pod left it at that moment. A drainer would remove several pods
+    /// together.
     pub is_isolated: bool,
     /// Whether it had started.
     pub was_running: bool,
@@ -67,13 +68,14 @@ pub struct Departure {
 }
 
 impl Departure {
-    /// Whether its owner may have had no more use for it. A CI runner deletes its pods when they are done, and a Job only to
-    /// abort them.
+    /// Whether the pod's owner may have deleted it because its work was done. A CI runner does that, whereas a Job deletes its
+    /// pods only to abort them.
     fn may_be_done(&self) -> bool {
         self.account.outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB
     }
 
-    /// `None` for a pod that did nothing: it had not started, or its workload was down before.
+    /// What the departure did to the workload. `None` if nothing was lost: the pod had not started, its workload was already
+    /// down, or its owner deleted it.
     fn effect(&self) -> Option<Effect> {
         let Account { outcome, hook, .. } = self.account;
         if self.has_finished {
@@ -88,7 +90,8 @@ impl Departure {
             if may_be_done && self.has_wait && hook == Hook::Unfinished {
                 return Some(Effect::Finished);
             }
-            // Of the drainers, kubectl deletes with --disable-eviction.
+            // In a drain by kubectl, the deletion may be the drainer's (--disable-eviction) and not the owner's.
+            // then.
             let is_by_owner = may_be_done && self.site.drainer != "kubectl";
             let effect = if hook == Hook::Completed {
                 Effect::HandedOver
@@ -139,7 +142,7 @@ impl Observation {
         }
     }
 
-    /// The outage that it begins.
+    /// The workload and the impact, if this observation begins an outage.
     fn outage(&self) -> Option<(Workload, Impact)> {
         let (workload, impact) = match self {
             Self::Departure(one) => (&one.workload, one.impact),
@@ -149,7 +152,7 @@ impl Observation {
     }
 }
 
-/// Whether its owner wants pods of a workload that has none.
+/// Whether a workload that has no pods should have some, according to its spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
     /// It has replicas.
@@ -171,15 +174,17 @@ impl History {
         }
     }
 
-    /// Whether the recorder that wrote this history has made an observation, which another replica made too.
+    /// Whether this history already includes an observation of another replica, because the replica that wrote it saw the same
+    /// change.
     #[must_use]
     pub fn contains(&self, observation: &Observation) -> bool {
-        // Resource versions go back when a cluster is restored.
+        // The time is compared too, because resource versions go back when a cluster is restored.
         observation.revision() <= self.revision
             && observation.at().duration_since(self.observed_until) <= SKEW
     }
 
-    /// Notes that everything was seen from one time to another. Returns whether that leaves a gap.
+    /// Records that a controller watched from `from` to `until`. Returns whether that leaves a gap after the previous
+    /// observation.
     pub fn observe(&mut self, from: Timestamp, until: Timestamp) -> bool {
         let has_gap = from > self.observed_until;
         if has_gap {
@@ -226,7 +231,7 @@ impl History {
         // A workload that went down again was up in between, however briefly.
         for harm in self.ongoing() {
             let mut own = outages.get(&harm.workload).into_iter().flatten();
-            // A later start alone proves nothing: each replica has its own time for the same outage.
+            // A later `down_since` alone proves nothing: each replica of the controller has its own time for the same outage.
             let is_next = |next: &&Impact| next.down_since > Some(harm.since) && next.up_since >= harm.since;
             if let Some(next) = own.find(is_next) {
                 harm.end(next.up_since);
@@ -235,8 +240,8 @@ impl History {
         has_changed
     }
 
-    /// Whether an owner has deleted the pod on a node that nobody drains. `kubectl cordon` leaves the same mark as
-    /// `kubectl drain --disable-eviction`, so any sign of a drain counts.
+    /// Whether the pod's owner deleted it on a node that is only cordoned. The node looks the same after `kubectl cordon` as
+    /// during `kubectl drain --disable-eviction`, so any other sign of a drain makes this false.
     fn is_without_drain(&self, departure: &Departure) -> bool {
         let site = &departure.site;
         let Some(marked) = site.marked else { return false };
@@ -353,7 +358,8 @@ impl History {
                     {
                         false
                     }
-                    // Owners delete their pods, and drainers evict them.
+                    // The outage is confirmed. For an evicted pod that needs no wait, since an owner would have deleted it
+                    // instead.
                     Wanted::Yes | Wanted::Unknown => {
                         has_changed |= std::mem::take(&mut harm.is_unconfirmed);
                         false

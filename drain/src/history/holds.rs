@@ -1,7 +1,7 @@
-//! Notices when the eviction bridge was in a drainer's way.
+//! Detects a drainer that gave up while the eviction bridge was delaying its evictions.
 //!
-//! No drainer says that it gives up. It uncordons the node, or its attempts cease while pods are held. Once all pods are
-//! terminating it makes no attempts, so then only the time that has passed suggests a failure.
+//! No drainer announces that it gives up. It uncordons the node, or stops retrying while the bridge still blocks pods. Once all
+//! pods are terminating, a drainer makes no attempts anyway, so then only the elapsed time suggests a failure.
 
 use std::collections::HashMap;
 
@@ -14,25 +14,26 @@ use super::site::Site;
 use super::stop::Stop;
 use crate::node_drain::drainers::Retries;
 
-/// The bridge records an attempt only if the last record is 10 s old, so those of a prompt drainer are up to 20 s apart.
+/// After this long without a recorded attempt, a drainer that retries promptly counts as stopped. The bridge records an attempt
+/// only if the last record is 10 s old, so such a drainer's records are up to 20 s apart.
 const SILENCE: SignedDuration = SignedDuration::from_secs(25);
-/// What many drainers give a node. One that is not known to retry promptly may also pause for almost as long.
+/// The timeout that many drainers have for a node. A drainer that is not known to retry promptly may pause for almost as long.
 const COMMON_LIMIT: SignedDuration = SignedDuration::from_mins(5);
 /// How many short pauses show that an unknown drainer retries promptly.
 const PROOF: u32 = 2;
-/// The withdrawal of the requests may be seen before the uncordon that has caused it.
+/// An uncordon causes the withdrawal of the requests, but may be seen up to this much later than the withdrawal.
 const LAG: SignedDuration = SignedDuration::from_secs(3);
 
-/// One run of a drainer whose pods the bridge holds, or has held.
+/// One run of a drainer whose evictions the bridge delays, or has delayed.
 #[derive(Debug)]
 struct Run {
     site: Site,
     /// The first attempt, and the last that was recorded.
     since: Timestamp,
     last: Option<Timestamp>,
-    /// When that record was first seen here.
+    /// When this replica first saw the record of the last attempt.
     heard: Timestamp,
-    /// How many pauses it has made, while all were short.
+    /// How many pauses the drainer has made between attempts; `None` once a pause was long.
     short_pauses: Option<u32>,
     held_until: Timestamp,
     has_deadline: bool,
@@ -66,14 +67,15 @@ impl Run {
         (self.last, self.heard, self.is_told) = (last, now, false);
     }
 
-    /// Its last attempt, if it has been silent for longer than it pauses.
+    /// The drainer's last attempt, if it has since been silent for longer than it normally pauses.
     fn fell_silent(&self, now: Timestamp) -> Option<Timestamp> {
         let is_prompt = self.short_pauses >= Some(PROOF);
         let patience = if is_prompt { SILENCE } else { COMMON_LIMIT };
         self.last.filter(|_| now.duration_since(self.heard) >= patience)
     }
 
-    /// Whether it has waited past a common limit for pods that were evicted late. An attempt after that would rule the limit out.
+    /// Whether the drainer has probably timed out while waiting for pods that the bridge let it evict late. An attempt after
+    /// `COMMON_LIMIT` would show that the drainer has no such timeout.
     fn is_overdue(&self, now: Timestamp) -> bool {
         !self.has_deadline
             && now.duration_since(self.since) >= COMMON_LIMIT
@@ -107,7 +109,8 @@ impl Run {
 pub struct Holds(HashMap<String, Run>);
 
 impl Holds {
-    /// Takes the state of all nodes that are being drained, about once a second. Returns the stops that have become evident.
+    /// Updates the runs from all nodes that are being drained; call it about once a second. Returns the drainers newly found to
+    /// have stopped.
     pub fn observe(
         &mut self,
         nodes: &[Progress],
@@ -148,7 +151,7 @@ impl Holds {
 }
 
 impl History {
-    /// Records a stop. Returns whether it is news: the last recorder may have seen it too.
+    /// Records that a drainer has stopped. Returns whether that is new, since the previous recorder may have seen it too.
     pub fn add_stop(&mut self, site: &Site, stop: &Stop, now: Timestamp) -> bool {
         let drain = self.drain_at(site, now);
         drain.is_some_and(|drain| drain.stop.replace(stop.clone()).as_ref() != Some(stop))

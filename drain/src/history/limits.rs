@@ -1,8 +1,8 @@
-//! Keeps the history within its age and its size.
+//! Keeps the history within its limits of age and size.
 //!
-//! A tenant decides how many workloads it has. So only what grows with them is cut for the size: the IDs of unharmed workloads,
-//! then the harms that ended over a day ago, then the other harms. Each time, the namespace with the most loses first.
-//! The number of drains has a limit of its own, which no tenant affects.
+//! A tenant decides how many workloads it has, so the size limit first cuts what grows with them: the IDs of unharmed workloads,
+//! the names of operators' workloads, the harms that ended over a day ago, and then the other harms. The namespace with the most
+//! harms loses them first. The number of drains has a limit of its own, which no tenant affects.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashSet, VecDeque};
@@ -86,7 +86,7 @@ impl History {
         saved > 0
     }
 
-    /// Counts the oldest harms of the largest namespaces instead of naming them.
+    /// Replaces the oldest harms of the namespaces that take the most space by mere counts. Returns whether any was cut.
     fn cut_harms(&mut self, excess: usize, may_cut: impl Fn(&Harm) -> bool) -> bool {
         let mut namespaces: BTreeMap<&str, VecDeque<(usize, usize)>> = BTreeMap::new();
         let harms = self.drains.iter().flat_map(|drain| &drain.harms).enumerate();

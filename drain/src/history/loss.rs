@@ -1,7 +1,7 @@
-//! What happens to a workload that a drain has touched, apart from the departures of its pods.
+//! Records the indirect harm of a drain: what happens to a workload other than its pods leaving the drained node.
 //!
-//! A drain touches the workloads that have a pod on its node, and those that a replacement preempts. Their outages count,
-//! whatever took their pods, until the drain is over and they have been [stable](STABLE).
+//! A drain affects the workloads that have a pod on its node, and those whose pods a replacement preempts. Their outages are
+//! recorded, whatever the cause, until the drain is over and they have been [stable](STABLE).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -12,7 +12,7 @@ use super::record::{Drain, Effect, Harm, History};
 use super::site::Site;
 use super::workload::Workload;
 
-/// How many such outages of a workload one drain tells apart. Of a crash loop, the oldest are joined.
+/// How many indirect outages of one workload a drain records separately. In a crash loop, the oldest are merged.
 const MAX_RELAPSES: usize = 3;
 
 /// A workload that a drain may have touched.
@@ -29,7 +29,7 @@ pub struct Suspect {
 /// A pod was preempted, or its workload's last ready pod has stopped serving without leaving a drained node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Loss {
-    /// When.
+    /// When the pod was lost.
     pub at: Timestamp,
     /// The resource version of that change.
     pub revision: u64,
@@ -39,20 +39,20 @@ pub struct Loss {
     pub node: String,
     /// Its workload.
     pub victim: Suspect,
-    /// The same, for an Event.
+    /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
-    /// Whether the pod is no replica of a service.
+    /// Whether the pod is a task, and not a replica of a service.
     pub is_task: bool,
     /// What its workload has lost.
     pub impact: Impact,
-    /// What took the pod.
+    /// Why the pod was lost.
     pub outcome: Outcome,
     /// The workloads for whose pods it may have been preempted.
     pub preemptors: Vec<Suspect>,
 }
 
 impl Suspect {
-    /// Whether the drain has touched the workload, which has not been stable since.
+    /// Whether this drain affected the workload, and the workload has not been stable since.
     fn is_followed_by(&self, drain: &Drain, id: u32) -> bool {
         let harms = drain.harms.iter().filter(|harm| harm.workload == self.workload);
         let troubled = harms.map(|harm| match harm.until {
@@ -66,7 +66,7 @@ impl Suspect {
 }
 
 impl History {
-    /// Records a loss if a drain follows its workload or its preemptor. Returns whether it has.
+    /// Records the loss if a drain has affected the pod's workload or its preemptor. Returns whether the loss was recorded.
     pub(super) fn add_loss(&mut self, loss: Loss) -> bool {
         let mut suspects = loss.preemptors.iter().chain([&loss.victim]);
         let found = suspects.find_map(|suspect| {

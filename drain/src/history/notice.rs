@@ -32,7 +32,7 @@ impl History {
 pub struct Notice {
     /// The workload.
     pub workload: Workload,
-    /// The same. It may lack the UID.
+    /// A reference to the workload. It may lack the UID.
     pub regarding: ObjectReference,
     /// The Event's reason.
     pub reason: &'static str,

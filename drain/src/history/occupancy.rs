@@ -20,7 +20,7 @@ pub struct Occupant<'a> {
 struct Load {
     pods: u32,
     terminating: u32,
-    /// When the last pod last went.
+    /// When the node last became empty.
     emptied: Timestamp,
 }
 
@@ -29,7 +29,7 @@ struct Load {
 pub struct Occupancy(HashMap<String, Load>);
 
 impl Occupancy {
-    /// Counts a change of the pod of one name.
+    /// Counts the change of a pod from `old` to `new`, which share a name.
     pub fn observe(&mut self, old: Option<Occupant<'_>>, new: Option<Occupant<'_>>, now: Timestamp) {
         if old == new {
             return;
@@ -56,7 +56,8 @@ impl Occupancy {
             .retain(|_, load| load.pods > 0 || now.duration_since(load.emptied) < MEMORY);
     }
 
-    /// Whether the node is empty, or has been since then. An uncordon can follow a drain at once.
+    /// Whether the node is empty, or was empty at any time after `since`. Pods may be back already, since an uncordon can follow
+    /// a drain at once.
     pub(super) fn was_empty(&self, node: &str, since: Timestamp) -> bool {
         let load = self.0.get(node);
         load.is_none_or(|load| load.pods == 0 || load.emptied >= since)

@@ -104,21 +104,21 @@ impl Outcome {
 /// What became of a pod's hooks, and of the interceptors of its application. The worst comes last.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Hook {
-    /// It has none, or they had nothing to do.
+    /// The pod has no hooks, or its hooks had nothing to do.
     #[default]
     None,
-    /// They have completed.
+    /// All hooks have completed.
     Completed,
-    /// One did not begin.
+    /// A hook did not begin.
     NotRun,
-    /// The pod left while one was at work.
+    /// The pod left while a hook was running.
     Unfinished,
-    /// One failed or timed out.
+    /// A hook failed or timed out.
     Failed,
 }
 
 impl Hook {
-    /// Whether the pod left without something that it should have had.
+    /// Whether the pod left although a hook had failed, was still running, or had not begun.
     #[must_use]
     pub fn is_lost(self) -> bool {
         self > Self::Completed
@@ -166,10 +166,10 @@ pub struct Account {
     /// What became of its hooks.
     #[serde(skip_serializing_if = "Hook::is_none")]
     pub hook: Hook,
-    /// Whether that is about the interceptor of a program, and not about an EvictionHook.
+    /// Whether `hook` describes another program's interceptor, and not an EvictionHook.
     #[serde(rename = "isInterceptor", skip_serializing_if = "std::ops::Not::not")]
     pub is_interceptor: bool,
-    /// The last words of the interceptor that failed, or else of the surge. Users can write them.
+    /// The last message of the interceptor that failed, or else of the surge. Users can write this text, so it is untrusted.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -184,8 +184,8 @@ impl From<Outcome> for Account {
 }
 
 impl Account {
-    /// The account of a pod that leaves now under this request. `surge` is how its surge ended, which only the controller that
-    /// ended it knows exactly.
+    /// The outcome of a pod that leaves now under this request. `surge` is how its surge ended, which only the controller that
+    /// ended the surge knows exactly.
     #[must_use]
     pub fn of(request: &EvictionRequest, surge: Option<Outcome>, is_detached: bool, now: Timestamp) -> Self {
         let is_late = terms::deadline(request).is_some_and(|deadline| deadline <= now);
@@ -225,7 +225,7 @@ impl Account {
         };
         let surged = completed(DEPLOYMENT_INTERCEPTOR);
         let surge = surged.map(|report| match surge {
-            // Its replacement waits for its Lease, which is no failure of the surge.
+            // The surge ended because the replacement waits for the old pod's Lease, which does not count as a failure.
             Some(Outcome::NotSurged) if Ending::of(report) == Some(Ending::NotReplaced) => Outcome::NotSurged,
             None | Some(Outcome::NotSurged) if gave_up(DEPLOYMENT_INTERCEPTOR) => Outcome::SurgeFailed,
             Some(known) => known,

@@ -15,7 +15,7 @@ use crate::node_drain::drainers::{Drainer, UNKNOWN};
 use crate::node_drain::{Attempts, drainer_of, terms};
 use crate::times::timestamp;
 
-/// How long a drain counts as under way after its last sign of life. Without the bridge, rejected evictions leave none.
+/// How long a drain counts as under way after its last activity. Without the bridge, rejected evictions leave no trace.
 const IDLE: SignedDuration = SignedDuration::from_mins(5);
 
 /// The present state of a node that is being drained.
@@ -23,13 +23,13 @@ const IDLE: SignedDuration = SignedDuration::from_mins(5);
 pub struct Progress {
     pub(super) site: Site,
     pub(super) drainer: &'static Drainer,
-    /// Those of the user who has tried to evict most recently.
+    /// The eviction attempts of the user who tried most recently.
     pub(super) attempts: Option<Attempts>,
     /// When the oldest of its unfinished requests was created.
     requested: Option<Timestamp>,
-    /// The same of those for whose interceptors the bridge rejects the drainer's evictions.
+    /// When the oldest request was created for whose interceptors the bridge rejects the drainer's evictions.
     pub(super) held_since: Option<Timestamp>,
-    /// Whether one of those has a deadline.
+    /// Whether any request that counts for `held_since` has a deadline.
     pub(super) has_deadline: bool,
 }
 
@@ -47,7 +47,8 @@ impl Progress {
         }
     }
 
-    /// Whether only requests can show that somebody waits for a pod. A maintenance says so on its node.
+    /// Whether only EvictionRequests can show that the node is being drained. They are not needed if a maintenance has annotated
+    /// the node.
     #[must_use]
     pub fn needs_requests(&self) -> bool {
         self.site.maintenances.is_empty()

@@ -71,10 +71,10 @@ pub struct Drain {
     pub node: String,
     /// Who drained it.
     pub drainer: String,
-    /// The maintenances that did.
+    /// The maintenances that drained the node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub maintenances: BTreeSet<String>,
-    /// The rollout of one of them.
+    /// The rollout that created one of those maintenances.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<String>,
     /// When the first pod was requested, or left.
@@ -86,7 +86,7 @@ pub struct Drain {
     pub last: String,
     /// How many pods left.
     pub pods: usize,
-    /// The workloads that are not among the harms.
+    /// The workloads that are counted but not listed in `harms`, by effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tallies: BTreeMap<Effect, Tally>,
     /// The workloads that suffered.
@@ -107,7 +107,7 @@ pub struct Drain {
     /// When it was last seen to be under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_way: Option<Timestamp>,
-    /// The last time that the bridge was in the drainer's way.
+    /// The last time that the drainer stopped, or may have, because the bridge delayed its evictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<Stop>,
 }
@@ -118,9 +118,9 @@ pub struct Drain {
 pub enum Effect {
     /// It had no ready pod.
     Down,
-    /// The pod lost its hook, or was a task or had no controller.
+    /// The pod's hook did not complete, or the pod was a task or had no controller.
     Interrupted,
-    /// The pod lost its surge or was preempted, and other replicas served.
+    /// The pod's surge failed or the pod was preempted, but other replicas kept serving.
     Degraded,
     /// A replacement was ready first.
     Replaced,
@@ -133,7 +133,7 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// Whether the workload is named in the history.
+    /// Whether this effect is a harm, for which the history names the workload instead of only counting it.
     #[must_use]
     pub fn is_harm(self) -> bool {
         self < Self::Replaced
@@ -161,9 +161,9 @@ pub struct Harm {
     pub workload: Workload,
     /// The pod that left.
     pub pod: String,
-    /// What that did.
+    /// What the pod's loss did to the workload.
     pub effect: Effect,
-    /// When.
+    /// When the harm began.
     pub since: Timestamp,
     /// When a workload that was down had a ready pod again, or was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -171,16 +171,17 @@ pub struct Harm {
     /// How the pod left.
     #[serde(flatten)]
     pub account: Account,
-    /// Whether the pod was no replica of a service. Release 0.4 went by the kind alone.
+    /// Whether the pod was a task, and not a replica of a service. Release 0.4 decided that by the workload's kind alone.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_task: bool,
     /// Whether the pod left through the eviction API.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_evicted: bool,
-    /// Whether nothing has shown yet that the owner still wants the workload. Until then it does not count as down.
+    /// Whether it is still unknown if the owner has removed the workload on purpose. Until that is ruled out, the workload does
+    /// not count as down.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unconfirmed: bool,
-    /// What the Event about it regards, until that is published.
+    /// The object for the Event about this harm. Cleared when the Event is published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regarding: Option<Box<ObjectReference>>,
 }
@@ -213,7 +214,7 @@ impl Harm {
         self.account.outcome.is_indirect()
     }
 
-    /// Whether it is the outage that this pod began, and the workload has not been up since.
+    /// Whether this harm is the outage that `pod` began, and the workload has not been up since.
     pub(super) fn is_outage_of(&self, pod: &str, impact: Impact) -> bool {
         self.is_ongoing() && self.pod == pod && impact.up_since <= self.since
     }
@@ -237,7 +238,7 @@ impl Drain {
         }
     }
 
-    /// When it was over. While it is under way, that is the present.
+    /// When the drain ended. While it is under way, this is the last time that it was seen.
     pub(super) fn over(&self) -> Timestamp {
         self.under_way.map_or(self.ended, |at| at.max(self.ended))
     }

@@ -19,11 +19,11 @@ pub struct Site {
     pub node: String,
     /// Who drains it.
     pub drainer: String,
-    /// When it was marked for this drain, if that is known.
+    /// When the node was cordoned, tainted or deleted for this drain, if that is known.
     pub marked: Option<Timestamp>,
     /// The maintenances that drain it.
     pub maintenances: BTreeSet<String>,
-    /// The rollout of one of them.
+    /// The rollout that created one of those maintenances.
     pub rollout: Option<String>,
 }
 
@@ -44,7 +44,7 @@ impl Site {
         })
     }
 
-    /// Whether the node's latest entry is about this drain.
+    /// Whether `drain`, the node's latest entry in the history, describes the drain that is going on now.
     pub(super) fn continues(&self, drain: &Drain) -> bool {
         drain.drainer == self.drainer
             && (drain.maintenances == self.maintenances
@@ -52,7 +52,8 @@ impl Site {
             && self.marked.is_none_or(|marked| marked <= drain.ended)
     }
 
-    /// When the drain began, by one of its requests. That can be older than the drain.
+    /// The start of the drain, given the creation time of one of its requests. A request can be older than the drain, so the
+    /// result is never before `marked`.
     pub(super) fn start_by(&self, requested: Timestamp) -> Timestamp {
         self.marked.map_or(requested, |marked| requested.max(marked))
     }
@@ -69,7 +70,7 @@ impl History {
                 node: site.node.clone(),
                 drainer: site.drainer.clone(),
                 started: now,
-                // The mark has the API server's time, which may be ahead.
+                // `site.marked` comes from another machine's clock, which may be ahead of ours.
                 ended: site.start_by(now),
                 is_unfinished: true,
                 ..Drain::default()

@@ -1,19 +1,20 @@
-//! A drain that the eviction bridge has held for too long.
+//! A drain that the eviction bridge has delayed for too long.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::times;
 
-/// A drainer has stopped, or may have, because the bridge held its pods.
+/// A drainer has stopped, or may have, because the bridge delayed its evictions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Stop {
     /// Its first attempt.
     pub since: Timestamp,
-    /// How long after that.
+    /// How many seconds after its first attempt the drainer stopped.
     pub seconds: u64,
-    /// If it is only presumed: for how long pods were held, which were still terminating after `seconds`.
+    /// Set if the stop is only presumed, because pods were still terminating after `seconds`: how long the bridge delayed their
+    /// evictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_seconds: Option<u64>,
 }

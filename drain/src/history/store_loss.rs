@@ -16,9 +16,9 @@ const LISTED: usize = 5;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Inventory {
-    /// Those that it had last. Of many, some of each namespace.
+    /// The names that the server had at the last comparison. If there are too many, a sample from each namespace.
     names: BTreeSet<String>,
-    /// Whether it has been unavailable since.
+    /// Whether the server has been unavailable since the last comparison.
     was_unavailable: bool,
     /// The latest loss.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,9 +28,9 @@ pub struct Inventory {
 /// Hooks or interceptors have vanished while the server was unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLoss {
-    /// When it was noticed.
+    /// When the loss was noticed.
     pub at: Timestamp,
-    /// Those that are known, and are not back.
+    /// The names that are known to have vanished, and have not been recreated.
     pub missing: BTreeSet<String>,
 }
 
@@ -78,7 +78,7 @@ impl Inventory {
         !std::mem::replace(&mut self.was_unavailable, true)
     }
 
-    /// Whether a comparison is due since the server was unavailable.
+    /// Whether the server has been unavailable since the last comparison, so that another comparison is due.
     #[must_use]
     pub const fn is_suspended(&self) -> bool {
         self.was_unavailable

@@ -18,13 +18,14 @@ pub const HEARTBEAT: SignedDuration = SignedDuration::from_mins(1);
 /// The annotation of the [`LEASE`] with a [`Watermark`] as JSON.
 pub const WATERMARK_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/recorded";
 
-/// How far the stored history is complete. The Lease is renewed anyway, and rewriting the history as often would be expensive.
+/// Up to when the stored history is complete. This is kept on the Lease, which is renewed anyway, because rewriting the history
+/// as often would be expensive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Watermark {
     /// The holder of the Lease that has set it. A later holder of release 0.4 leaves the annotation as it is.
     pub holder: String,
-    /// That of the `ConfigMap`.
+    /// The resource version of the `ConfigMap`.
     pub resource_version: String,
     /// Nothing before this time is waiting to be written.
     pub until: Timestamp,
@@ -37,13 +38,13 @@ const HISTORY_KEY: &str = "history.json";
 /// Why a `ConfigMap` has no history.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// No controller has written it.
+    /// No controller has written the `ConfigMap` yet.
     #[error("it is empty")]
     Empty,
-    /// A later release has. It must not be overwritten.
+    /// A later release has written the history, so it must not be overwritten.
     #[error("it has format {0}, and this release knows format {VERSION}")]
     Later(u64),
-    /// Somebody has changed it.
+    /// The data is invalid, so somebody else has changed the `ConfigMap`.
     #[error("it is corrupted: {0}")]
     Corrupted(String),
 }

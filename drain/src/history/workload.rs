@@ -37,8 +37,8 @@ pub(super) fn names(pod: &ObjectMeta) -> (&str, &str, &str) {
     (pod.namespace.as_deref().unwrap_or_default(), kind, name)
 }
 
-/// Whether the pod counts towards the availability of its workload. Others are interrupted, and never down.
-/// `can_finish` and `serves` are as for `role::is_task`.
+/// Whether the pod counts towards the availability of its workload. The loss of any other pod is recorded as an interruption,
+/// never as an outage. `can_finish` and `serves` are as for `role::is_task`.
 #[must_use]
 pub fn is_replica(pod: &ObjectMeta, can_finish: bool, serves: bool) -> bool {
     names(pod).1 != POD && !role::is_task(pod, can_finish, || serves)
@@ -74,7 +74,8 @@ impl Workload {
         }
     }
 
-    /// What an Event about the workload of a pod regards. A pod does not name the UID of its Deployment.
+    /// The object that an Event about the pod's workload refers to. For a Deployment it lacks the UID, which the pod does not
+    /// record.
     #[must_use]
     pub fn reference(pod: &ObjectMeta) -> ObjectReference {
         let (namespace, kind, name) = names(pod);
@@ -93,7 +94,8 @@ impl Workload {
         }
     }
 
-    /// Lets a report count a workload once although its pods left several nodes. It is stored, so it must never change: FNV-1a.
+    /// A hash of the workload's name, so that a report counts the workload once even if its pods left several nodes. The hash is
+    /// stored, so the algorithm (FNV-1a) must never change.
     #[must_use]
     pub fn id(&self) -> u32 {
         let parts = [&self.namespace, &self.kind, &self.name].into_iter();
@@ -103,7 +105,7 @@ impl Workload {
         })
     }
 
-    /// Why its pod was not replaced before it left, if that has done the harm.
+    /// Why no surge could protect this workload's pod, if that explains the harm.
     pub(super) fn limitation(&self, is_task: bool, is_down: bool) -> Option<&'static str> {
         match self.kind.as_str() {
             "StatefulSet" if is_down => Some("a StatefulSet's pod cannot be replaced before it stops"),
