@@ -1,4 +1,59 @@
-//! The rules of a drain as pure functions, so that the plugin predicts what the controller does.
+//! The rules of a drain as pure functions. The controller and the plugin share them, so the plugin predicts what the controller does.
+//!
+//! # Pods and workloads
+//!
+//! - [`pods`], [`pod_fields`], `role`: the classes of pods that a drain treats differently, their fields, and replicas versus
+//!   tasks.
+//! - [`workloads`], `owner`, `operators`: a pod's workload, the kinds that own ReplicaSets, and operators that manage a pod.
+//! - [`budgets`]: what a PDB allows, and whether the eviction API would reject a pod.
+//! - `readiness`: whether an unready pod will recover by itself.
+//! - [`busy`], [`work`], [`wait_hooks`]: pods that ask to finish their work before they are evicted.
+//! - [`local_data`]: data on the node that an eviction would lose.
+//! - [`groups`]: pods of a `PodGroup` that must be evicted together.
+//!
+//! # EvictionRequests
+//!
+//! - [`interceptors`], [`ending`]: the order of a pod's interceptors, and how each one ended.
+//! - [`hooks`]: the rules of EvictionHooks, such as their slots and the addresses that they may call.
+//! - [`leaves_last`]: last replicas that are evicted after the other pods on their node.
+//! - [`temporary_requests`], [`request_labels`]: the requests that Drydock writes for other programs, and a request's labels.
+//! - [`preemption`], [`taints`]: requests for preempted pods, and for pods on a node with a `NoExecute` taint.
+//! - [`returned_pods`]: evicted pods that a restore of etcd brings back.
+//!
+//! # Surges, which start a replacement before the eviction
+//!
+//! - [`surge`]: which pods are surged, for how long, and the patches that do and undo a surge.
+//! - [`karpenter`], [`scale_up_delay`]: pod annotations that keep node autoscalers from counting a surged pod twice.
+//! - [`node_criteria`]: which nodes are equivalent for a pod's scheduling rules.
+//! - [`balance`]: deletion costs that keep a workload spread out when it scales down.
+//!
+//! # Drains by other programs
+//!
+//! - [`node_drain`]: who drains a node, and the deadlines that follow.
+//! - [`time_limit`]: how a drain's time limit is divided among surges, hooks and grace periods.
+//! - [`cordoned_label`]: the label that keeps Drydock's controllers off such a node.
+//!
+//! # NodeMaintenances and NodeRollouts
+//!
+//! - [`plan`]: what a maintenance does with each pod, and in which order.
+//! - [`node_record`], [`nodes`], [`scale_down`]: Drydock's annotations and labels on a Node, including those that prevent its
+//!   removal.
+//! - [`scheduling_gate`]: the gate that keeps DaemonSet pods off a drained node.
+//! - [`rollout`]: a rollout's nodes, their order, and its gates.
+//! - [`agent`], [`reboots`]: the static pods that the node agent stops, and what it reports about reboots.
+//!
+//! # Predictions, diagnoses and reports
+//!
+//! - [`preflight`], [`checks`]: the simulation behind the commands `preflight` and `check`, and the names of its findings.
+//! - [`explain`]: why a pod has not been evicted yet.
+//! - [`history`]: the record of what drains did to workloads, for the command `report`.
+//! - [`long_waits`], [`missing_nodes`], [`hints`]: warnings and advice about maintenances and rollouts.
+//! - [`rehearsal`], [`self_test`], [`stand_in`]: a surge as dry runs, the bridge's self-test, and recognizing the API's stand-in.
+//!
+//! # Helpers
+//!
+//! - [`names`], [`plain_names`], [`times`], [`shell`]: names, times and shell commands in messages.
+//! - [`trim`], [`packed`]: less memory for the objects that the plugin lists.
 
 pub mod agent;
 pub mod balance;
