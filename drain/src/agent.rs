@@ -18,16 +18,17 @@ pub const INTERCEPTOR: RuleSource<'static> = RuleSource {
     is_controller: true,
 };
 
-/// A live agent. Only who may patch the Node can name one.
+/// A running node agent. Its annotations are on the Node, so only users who may patch the Node can declare an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agent {
-    /// Both as `NAMESPACE/NAME`.
+    /// The agent's pod. This and the entries of `static_pods` have the form `NAMESPACE/NAME`.
     pod: String,
     static_pods: BTreeSet<String>,
 }
 
 impl Agent {
-    /// The node's agent, if its pod is ready by `is_ready(namespace, name)`: annotations outlive an agent.
+    /// The node's agent, if `is_ready(namespace, name)` holds for its pod. The annotations alone prove nothing: they outlive an
+    /// agent.
     pub fn of(node: &Node, is_ready: impl FnOnce(&str, &str) -> bool) -> Option<Self> {
         let annotations = node.metadata.annotations.as_ref()?;
         let pod = annotations.get(POD_ANNOTATION)?;
@@ -55,7 +56,8 @@ impl Agent {
     }
 }
 
-/// Whether the agent has no turn to come in this request: it began without the agent, or has passed it over.
+/// Whether the agent will never become the active interceptor of this request: the request began without the agent's interceptor,
+/// or has already moved on to the eviction.
 #[must_use]
 pub fn has_missed(request: &EvictionRequest) -> bool {
     let status = request.status.as_ref();
@@ -84,7 +86,7 @@ pub fn stops<'a>(pod: &Pod, node: Option<&Node>, others: impl IntoIterator<Item 
     stops_if(pod, node, is_ready)
 }
 
-/// The same if `is_ready(namespace, name)` knows the pods of that node.
+/// Like `stops`, but `is_ready(namespace, name)` says whether a pod on the node is ready.
 pub(crate) fn stops_if(pod: &Pod, node: Option<&Node>, is_ready: impl FnOnce(&str, &str) -> bool) -> bool {
     node.filter(|_| pods::is_static(&pod.metadata))
         .and_then(|node| Agent::of(node, is_ready))

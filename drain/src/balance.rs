@@ -33,7 +33,7 @@ pub fn topology_key(template: &PodSpec) -> Option<&str> {
     Some(&required.or(spreads.first())?.topology_key)
 }
 
-/// Whether Drydock has set a cost on the pod, whatever has become of that cost.
+/// Whether Drydock has set a deletion cost on the pod, even if that cost has been changed since.
 #[must_use]
 pub fn is_marked(pod: &ObjectMeta) -> bool {
     annotation(pod, OWN_COST).is_some()

@@ -1,4 +1,5 @@
-//! What PDBs, and so the eviction API, say about a pod.
+//! Reads a PDB's status, and predicts whether the eviction API would admit the eviction of a pod. The rules mirror
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>.
 
 use std::collections::BTreeMap;
 
@@ -127,7 +128,7 @@ impl Health {
     }
 }
 
-/// Whether a pod whose only PDB this is can be evicted without using up a disruption.
+/// Whether a pod with this health, and with no other PDB, can be evicted without using one of the PDB's allowed disruptions.
 #[must_use]
 pub fn exempts(budget: &PodDisruptionBudget, health: Health) -> bool {
     let policy = budget
@@ -151,7 +152,7 @@ pub fn requires_no_pod(budget: &PodDisruptionBudget) -> bool {
     requires_at_most(budget, 0)
 }
 
-/// Whether the PDB is known to be satisfied with so many healthy pods.
+/// Whether the PDB's status is current, and requires no more than `healthy` healthy pods.
 #[must_use]
 pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
     let is_computed = !matches!(verdict(budget), Verdict::NotObserved | Verdict::NotComputable(_));
@@ -209,7 +210,8 @@ pub fn verdict(budget: &PodDisruptionBudget) -> Verdict {
     Verdict::Exhausted { healthy, wanted }
 }
 
-/// How many replicas would let one pod leave; `None` when more replicas do not help, since the budget counts from the top.
+/// How many replicas would let the PDB allow one disruption. `None` if more replicas do not help, as with `maxUnavailable` or a
+/// `minAvailable` of 100%.
 #[must_use]
 pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> {
     let (Verdict::Never { expected: 1.. } | Verdict::Exhausted { .. }) = verdict(budget) else {
@@ -218,7 +220,7 @@ pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> 
     match budget.spec.as_ref()?.min_available.as_ref()? {
         IntOrString::Int(minimum) => Some(minimum.saturating_add(1)),
         IntOrString::String(percent) => {
-            // The disruption controller rounds up, so the rest must amount to a whole pod.
+            // The disruption controller rounds `minAvailable` up, so the remaining percentage must amount to a whole pod.
             let rest = 100_u8
                 .checked_sub(percent.strip_suffix('%')?.parse().ok()?)
                 .filter(|rest| *rest > 0)?;

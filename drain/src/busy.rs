@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::karpenter;
 pub use crate::karpenter::DO_NOT_DISRUPT;
 
-/// The annotation of the cluster autoscaler, which protects with the value `false`.
+/// Cluster Autoscaler's annotation. The value `false` asks it not to evict the pod.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 /// The label by which Cluster API treats a pod differently when it drains a machine.
 pub const DRAIN_LABEL: &str = "cluster.x-k8s.io/drain";
@@ -16,12 +16,12 @@ pub const WAIT_COMPLETED: &str = "wait-completed";
 /// What the plugin says when a drain does not wait for a busy pod.
 pub const NOT_WAITING: &str = "Busy pods are evicted before they finish. --busy-pod-timeout waits for them.";
 
-/// The mark of a busy pod.
+/// The annotation or label by which a busy pod asks not to be evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Busy {
     /// The key of the annotation or label.
     pub mark: &'static str,
-    /// When the mark expires.
+    /// When the protection expires.
     pub until: Option<Timestamp>,
 }
 
@@ -37,7 +37,8 @@ fn is_never_disrupted(pod: &ObjectMeta) -> bool {
 }
 
 impl Busy {
-    /// The longest-lasting mark of a pod that [can finish](can_finish). `started` is its `status.startTime`.
+    /// The longest-lasting do-not-evict annotation or label of a pod that [can finish](can_finish). `started` is the pod's
+    /// `status.startTime`.
     #[must_use]
     pub fn of(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let annotation = pod.annotations.as_ref().and_then(|all| all.get(SAFE_TO_EVICT));
@@ -56,7 +57,7 @@ impl Busy {
         }
     }
 
-    /// The only mark that Karpenter reads, even if another lasts longer.
+    /// The pod's `do-not-disrupt` annotation. Karpenter reads only that, even if another annotation or label lasts longer.
     #[must_use]
     pub fn for_karpenter(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let until = if is_never_disrupted(pod) {
@@ -72,7 +73,7 @@ impl Busy {
         })
     }
 
-    /// Whether the mark has not expired.
+    /// Whether the protection has not expired.
     #[must_use]
     pub fn lasts(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)

@@ -1,4 +1,4 @@
-//! The kinds of findings of `check` and `preflight`. Their names are promised: they appear in JSON, flags and annotations.
+//! The kinds of findings of `check` and `preflight`. Their names are a stable API: they appear in JSON, flags and annotations.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,8 @@ use serde::Serialize;
 
 macro_rules! checks {
     ($($name:ident,)*) => {
-        /// What a finding is about. Match it without a wildcard, so that a new one cannot pass as harmless.
+        /// What a finding is about. Match on this enum without a wildcard, so that a new variant is never treated as harmless by
+        /// default.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
         #[expect(missing_docs, reason = "docs/reference/plugin.md describes them")]
         pub enum Check { $($name,)* }

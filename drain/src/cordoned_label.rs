@@ -1,7 +1,7 @@
-//! The node label that keeps Drydock's controllers off a node that another program drains.
+//! The node label that keeps Drydock's controller pods off a node that another program drains.
 //!
-//! Controllers tolerate a cordon, since they must run when maintenances hold every node. Without the label, an evicted one would
-//! return to its node, and a drainer that waits for an empty node would never finish.
+//! Those pods tolerate a cordon, since they must run even when maintenances have cordoned every node. Without the label, an
+//! evicted controller would return to its node, and a drainer that waits for an empty node would never finish.
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};

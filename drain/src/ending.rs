@@ -1,20 +1,20 @@
-//! How an interceptor's turn ended.
+//! How an interceptor ended its work on an EvictionRequest.
 //!
-//! A request has no field for that, so the start of the interceptor's last message stores it. Only this module knows those
+//! A request has no field for that, so the first words of the interceptor's last message encode it. Only this module knows those
 //! words. They are a stored format: requests outlive an upgrade.
 
 use std::fmt::Display;
 
 use drydock_client::evictionrequest::{EvictionRequest, InterceptorStatus};
 
-/// How a built-in interceptor or a hook ended its turn, as far as anything depends on it.
+/// How a built-in interceptor or a hook ended. Only the outcomes that other code depends on have a variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
     /// The surge has a replacement for the pod.
     Replaced,
-    /// The autoscaler that was raised for the pod has an extra one.
+    /// The HPA whose `minReplicas` was raised for the pod has a ready extra pod.
     ExtraPodIsReady,
-    /// The surge has let the pod go without one, before its timeout.
+    /// The surge has released the pod for eviction without a replacement, before its timeout.
     NotReplaced,
     /// The surge has timed out.
     TimedOut,
@@ -26,16 +26,17 @@ pub enum Ending {
     NotApplicable,
     /// The hook's `podSelector` had ceased to match.
     NotSelected,
-    /// The hook has failed, and the pod goes anyway.
+    /// The hook has failed, and the eviction continues anyway.
     Continuing,
-    /// The controller has passed over an interceptor that sent no heartbeat. It may have set a completion time too.
+    /// The controller has skipped an interceptor that sent no heartbeat. The entry may have a completion time too.
     NoHeartbeat,
     /// The interceptor had nothing to do for another reason.
     Skipped,
 }
 
 impl Ending {
-    /// In the order in which messages are matched: the words of the last begin those of three others.
+    /// All endings, in the order in which messages are matched. `Skipped` is last, because its words are a prefix of three
+    /// others.
     const ALL: [Self; 11] = [
         Self::Replaced,
         Self::ExtraPodIsReady,
@@ -68,7 +69,7 @@ impl Ending {
         }
     }
 
-    /// The last message of a turn that ends so. `rest` completes its first sentence, and has no period.
+    /// The interceptor's last message for this ending. `rest` completes the first sentence, and has no period.
     #[must_use]
     pub fn message(self, rest: impl Display) -> String {
         format!("{} {rest}.", self.words())

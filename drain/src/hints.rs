@@ -4,7 +4,7 @@ use drydock_client::nodemaintenance::{OWN_POD, OWN_POD_WAITING, RELEASED, RESTOR
 
 /// The reason that the plugin reports while no controller acts.
 pub const CONTROLLER_DOWN: &str = "ControllerDown";
-/// The command that finds out why.
+/// The command that finds out why the controller is down.
 pub const DOCTOR: &str = "kubectl drydock doctor";
 /// The name of the pod whose eviction `doctor` and the leader ask for in a dry run, to find out whether kube-apiserver reaches the bridge.
 pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
@@ -12,7 +12,7 @@ pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
 pub const BRIDGE_PROBE_CAUSE: &str = "DrydockEvictionBridge";
 /// The message of that response. It is all that the bridge of release 0.2 can be recognized by. The leader gets it as a warning.
 pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe";
-/// What an own pod that stays means for the work on its node.
+/// Advice for a node that still runs one of Drydock's own pods.
 pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot the node, but Drydock may be \
     unavailable while the node is down. Do not delete the node.";
 /// What to know before `release`, since the plugin cannot tell whether the work on a node is done.

@@ -18,17 +18,18 @@ use serde_json::Value;
 pub struct Declared {
     /// In the order of their activation.
     pub interceptors: Vec<Interceptor>,
-    /// Faults that do not hold the request.
+    /// Problems that do not block the request.
     pub warnings: Vec<String>,
-    /// Faults that block it with `InterceptorAnnotation`.
+    /// Problems that block the request with the reason `InterceptorAnnotation`.
     pub unreadable: Vec<String>,
-    /// Why it is canceled.
+    /// Set if the request would be canceled because the pod has too many interceptors.
     pub excess: Option<TooManyInterceptors>,
-    /// Why it is blocked with `InterceptorRule`.
+    /// Why the request would be blocked with the reason `InterceptorRule`.
     pub unknown_rule: Option<String>,
 }
 
-/// The order that the pod's request will have. `built_in` are those that apply to the pod without being named.
+/// The interceptors that the pod's request will have, in order. `built_in` lists the built-in interceptors that apply although
+/// the pod does not name them.
 #[must_use]
 pub fn of_pod(
     pod: &Value,
@@ -42,7 +43,7 @@ pub fn of_pod(
     let labels = labels
         .and_then(|labels| BTreeMap::deserialize(labels).ok())
         .unwrap_or_default();
-    // Conditions take milliseconds to compile, so only those of rules that select the pod are.
+    // Conditions take milliseconds to compile, so compile them only for rules whose selectors match the pod.
     let matches = |rule: &EvictionInterceptor| -> Result<bool, InvalidRule> {
         Ok(Rule::selectors(rule)?.selects(namespace, &labels)
             && Rule::compile(rule)?.conditions_hold(pod, namespace)?)

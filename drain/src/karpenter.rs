@@ -1,7 +1,7 @@
-//! Karpenter's pools, and the mark that tells it that a detached pod is being replaced. Without that mark it adds a node for
-//! the pod too, or evicts it.
+//! Karpenter's node pools, and the `do-not-disrupt` annotation that Drydock sets on a detached pod during a surge. Without that
+//! annotation, Karpenter adds a node for the old pod as well as for its replacement, or evicts the old pod.
 //!
-//! The mark is a duration that the controller renews, so that Karpenter waits only minutes for a controller that is down.
+//! The value is a duration that the controller renews, so that Karpenter waits only minutes for a controller that is down.
 
 use drydock_machinery::duration::parse_go_duration;
 use jiff::{SignedDuration, Timestamp};
@@ -15,9 +15,9 @@ pub const DO_NOT_DISRUPT: &str = "karpenter.sh/do-not-disrupt";
 /// The annotation that records which value Drydock has given [`DO_NOT_DISRUPT`], and what it was before.
 pub const MARK_RECORD: &str = "evictionrequest.coordination.k8s.io/do-not-disrupt";
 
-/// How long a new mark lasts.
+/// How long the annotation protects the pod after it is set or renewed.
 const LIFETIME: SignedDuration = SignedDuration::from_mins(5);
-/// A mark is renewed when this much is left, so it outlasts a restart of the controller.
+/// The annotation is renewed when this much time is left, so that it outlasts a restart of the controller.
 const RENEW_AT: SignedDuration = SignedDuration::from_mins(3);
 
 #[derive(Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl Record {
         serde_json::from_str(annotation(pod, MARK_RECORD)?).ok()
     }
 
-    /// `None` also if somebody has changed the annotation since.
+    /// The record, unless somebody has changed `do-not-disrupt` since Drydock set it.
     fn in_effect(pod: &ObjectMeta) -> Option<Self> {
         Self::of(pod).filter(|record| annotation(pod, DO_NOT_DISRUPT) == Some(record.value.as_str()))
     }
@@ -41,8 +41,8 @@ fn annotation<'a>(pod: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     pod.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
-/// The pool of a node that Karpenter has added. Such a pool grows for a pod that fits nowhere. No label says the same of a node
-/// of Cluster Autoscaler.
+/// The `NodePool` of a node that Karpenter has added. Karpenter grows such a pool for a pod that fits nowhere. Cluster
+/// Autoscaler's nodes have no comparable label.
 #[must_use]
 pub fn node_pool(node: &Node) -> Option<&str> {
     Some(node.metadata.labels.as_ref()?.get("karpenter.sh/nodepool")?)
@@ -61,7 +61,7 @@ pub fn is_marked(pod: &ObjectMeta) -> bool {
     Record::in_effect(pod).is_some()
 }
 
-/// The value that [`DO_NOT_DISRUPT`] would have without Drydock's mark.
+/// The value that [`DO_NOT_DISRUPT`] would have if Drydock had not set it.
 #[must_use]
 pub fn owners_value(pod: &ObjectMeta) -> Option<String> {
     match Record::in_effect(pod) {
@@ -70,7 +70,7 @@ pub fn owners_value(pod: &ObjectMeta) -> Option<String> {
     }
 }
 
-/// The annotations that set or renew the mark; none if the pod is protected for long enough. `started` is its
+/// The annotations that set or renew `do-not-disrupt`; empty if the pod is protected for long enough. `started` is the pod's
 /// `status.startTime`.
 #[must_use]
 pub fn mark(pod: &ObjectMeta, started: Option<Timestamp>, now: Timestamp) -> Map<String, Value> {
@@ -81,7 +81,8 @@ pub fn mark(pod: &ObjectMeta, started: Option<Timestamp>, now: Timestamp) -> Map
     let lasts =
         |value: &str| value == "true" || duration(value).is_some_and(|length| length > age + RENEW_AT);
     let former = owners_value(pod);
-    // By the record, so that admission which removes the annotation does not cause a write in every reconcile.
+    // Check the record and not the annotation. Otherwise an admission webhook that removes the annotation would cause a write in
+    // every reconcile.
     let is_fresh = Record::of(pod).is_some_and(|record| lasts(&record.value));
     if is_fresh || former.as_deref().is_some_and(lasts) {
         return Map::new();
@@ -96,7 +97,7 @@ pub fn mark(pod: &ObjectMeta, started: Option<Timestamp>, now: Timestamp) -> Map
     ])
 }
 
-/// The annotations that remove the mark, for a merge patch. A value that somebody has set since stays.
+/// The annotations for a merge patch that restores the owner's `do-not-disrupt`. A value that somebody has set since stays.
 #[must_use]
 pub fn unmark(pod: &ObjectMeta) -> Map<String, Value> {
     if annotation(pod, MARK_RECORD).is_none() {

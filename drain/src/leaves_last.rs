@@ -1,8 +1,9 @@
-//! What will go down leaves last. Such a pod can be down from its eviction until its node returns, so every surge and hook that
-//! comes after it lengthens its outage, and may even need it in order to end.
+//! Decides which pods are evicted after the others on their node. A workload's last replica may be down from its eviction until
+//! its node returns. Any surge or hook that runs after that eviction lengthens the outage, and may even need that workload in
+//! order to finish.
 //!
-//! A last replica with a [`Pin`] stays for surges and hooks. One without a pin may still find no room, no quota or no node that it
-//! tolerates, so it stays for the surges.
+//! A last replica with a [`Pin`] cannot run on another node, so it waits for the surges and hooks of other pods. A last replica
+//! without a pin may still find no capacity, no quota or no node that it tolerates, so it waits for their surges only.
 
 use std::{fmt, slice};
 
@@ -20,11 +21,11 @@ use crate::node_criteria::NodeCriteria;
 use crate::node_drain::terms::Terms;
 use crate::surge::selects_one_node;
 
-/// How the message of a pod that stays begins. Requests store it.
+/// The start of the message of a pod that waits to leave last. Stored requests contain these words.
 pub const WORDS: &str = "The pod leaves last";
-/// Why a pod without a pin stays, as a clause. Requests store it.
+/// Why an unpinned pod leaves last, as a clause. Stored requests contain these words.
 const MAY_BE_NEEDED: &str = "it is a last replica, and other pods may need it in order to start";
-/// Why a pod whose affinity ties it to a pinned one is not surged, as a clause.
+/// Why a pod is not surged if its pod affinity ties it to a pinned pod, as a clause.
 pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot move to another node";
 
 /// Why a pod's successor can run on no other node. Displays as a clause.
@@ -42,7 +43,8 @@ pub enum Pin {
 }
 
 impl Pin {
-    /// `volumes` has the pod's claims with the nodes that each is limited to. `others` are all nodes but its own.
+    /// Why the pod is pinned to its node, if it is. `volumes` lists the pod's PVCs, each with the nodes that can use its volume.
+    /// `others` are all nodes but the pod's own.
     pub fn of<'a>(
         template: &PodSpec,
         volumes: &[(&str, &NodeSelector)],
@@ -63,7 +65,8 @@ impl Pin {
         let required = affinity.flat_map(|one| &one.required_during_scheduling_ignored_during_execution);
         filters.extend(required.map(filter));
         let labels = || template.node_selector.iter().flatten();
-        // Without a volume, cordons pin nothing: a drain of a whole pool would hold a pod of every workload that selects it.
+        // Cordoned and unready nodes count as fitting unless a volume limits the pod. Otherwise, draining a whole pool would
+        // delay a pod of every workload that selects the pool.
         let is_schedulable = |node: &Node| {
             is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
         };
@@ -76,13 +79,15 @@ impl Pin {
         (is_limited && !others.any(fits)).then_some(Self::Labels)
     }
 
-    /// Whether it is more than a doubt. A doubt may keep a pod, but must not cost another its stay or its surge.
+    /// Whether the pin is certain, and not just assumed after a failed read. An assumed pin may delay its own pod, but must not
+    /// stop another pod from leaving last or from being surged.
     #[must_use]
     pub const fn is_known(&self) -> bool {
         !matches!(self, Self::Unread(_))
     }
 
-    /// Whether it can be expected to outlast the drain of this node. Karpenter adds a node with the labels that a pod needs.
+    /// Whether the pin can be expected to last for the whole drain of this node. A pin by labels does not on Karpenter's nodes,
+    /// since Karpenter adds a node with the labels that a pod needs.
     #[must_use]
     pub fn is_firm(&self, node: &Node) -> bool {
         match self {
@@ -92,29 +97,29 @@ impl Pin {
         }
     }
 
-    /// Whether a pod with this pin stays for a last replica with that one. No two stay for each other. An autoscaler may add a
-    /// node with the right labels, so a pod that lacks only that may still be surged.
+    /// Whether a pod with this pin waits for another last replica whose pin is `other`. Two pods never wait for each other. A pod
+    /// that is pinned only by labels goes first, since an autoscaler may add a matching node, so that it can still be surged.
     #[must_use]
     pub fn stays_for(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| *other == Self::Labels && *self != Self::Labels)
     }
 }
 
-/// What Drydock holds a pod for.
+/// Why Drydock delays a pod's eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
-    /// Only a replacement.
+    /// The pod waits only for its replacement.
     ForSurge,
-    /// A hook, another interceptor of its application, or its own work.
+    /// The pod waits for a hook, for another interceptor of its application, or to finish its work.
     ForMore,
     /// Its interceptors or its readiness cannot be read.
     Unknown,
 }
 
-/// A pod of another workload that Drydock holds on the same node.
+/// A pod of another workload on the same node, whose eviction Drydock delays.
 #[derive(Debug, Clone)]
 pub struct Neighbor {
-    /// What for.
+    /// Why its eviction is delayed.
     pub held: Held,
     /// Its pin, if it is a last replica too.
     pub pin: Option<Pin>,
@@ -124,16 +129,16 @@ pub struct Neighbor {
     pub is_tied: bool,
 }
 
-/// Whether a last replica with this pin stays for the neighbor. `is_held` says whether it may have a surge or a hook of its own.
-/// Without a pin, it must be one that would otherwise leave at once.
+/// Whether a last replica with this pin waits for the pod `other`. `is_held` says whether the last replica may have a surge or a
+/// hook of its own. Without a pin, call this only for a pod that would otherwise be evicted at once.
 #[must_use]
 pub fn stays_for(pin: Option<&Pin>, is_held: bool, other: &Neighbor) -> bool {
     match pin {
-        // The surge of a tied pod cannot end while the pinned one is there.
+        // The other pod's surge cannot finish while this pinned pod is on the node, so waiting would deadlock.
         Some(_) if other.held == Held::ForSurge && other.is_tied => false,
-        // Nobody stays for a pod that is not held, so only held pods need an order.
+        // No pod waits for a pod without a surge or hook, so only pods that have one need an order to avoid a cycle.
         Some(pin) => !is_held || pin.stays_for(other.pin.as_ref()),
-        // A hook can take hours, and a pinned pod waits for hooks.
+        // An unpinned pod waits only for surges. A hook can take hours, and so can a pinned pod, which waits for hooks.
         None => {
             other.has_independent_surge
                 && other.held != Held::ForMore
@@ -215,12 +220,13 @@ pub fn is_met_by(term: &PodAffinityTerm, pod: &ObjectMeta, other: &ObjectMeta, n
     term.taken_domains([(other, node)], |_| None).contains(node)
 }
 
-/// Why a pod stays. Displays as whole sentences.
+/// Why a pod waits for other pods on its node. Displays as whole sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeavesLast {
-    /// Why it cannot move. Without a pin it stays only for surges.
+    /// Why the pod cannot move. Without a pin, it waits only for surges.
     pub pin: Option<Pin>,
-    /// The name of a pod that goes first. The message is for one namespace, so it names no pod of another.
+    /// The name of a pod that is evicted first. `None` if that pod is in another namespace, whose names the message must not
+    /// reveal.
     pub after: Option<String>,
 }
 
@@ -243,7 +249,7 @@ impl fmt::Display for LeavesLast {
     }
 }
 
-/// A sentence for the report, if the request shows that its pod has stayed for others.
+/// A sentence for the report, if the request shows that its pod waited to leave last.
 pub(crate) fn past_stay(request: &EvictionRequest) -> Option<&'static str> {
     let mut entries = request.status.iter().flat_map(|status| &status.interceptors);
     let is_unpinned = match entries.find(|entry| entry.message.starts_with(WORDS)) {

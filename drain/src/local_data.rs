@@ -1,12 +1,13 @@
-//! What a pod keeps on its node, and so loses when it is evicted. Only names and paths tell data from a cache.
+//! Guesses whether a pod keeps data on its node, which an eviction would lose. Only the names and paths of volumes distinguish
+//! data from a cache.
 
 use std::collections::HashMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 
-/// Words in the name or path of a volume that cannot mean a user's files. `config`, `home`, `certs` and `logs` can: applications
-/// keep settings, keys and transaction logs there.
+/// Words in a volume's name or path that rule out user data. `config`, `home`, `certs` and `logs` are not listed, because
+/// applications keep settings, keys and transaction logs there.
 const DISPOSABLE: [&str; 14] = [
     "cache", "caches", "dshm", "pid", "scratch", "shm", "sock", "socket", "sockets", "temp", "tempdir",
     "tmp", "tmpdir", "tmpfs",
@@ -45,7 +46,7 @@ const DATA: [&str; 26] = [
     "wal",
 ];
 
-/// Directories that every node has for itself, and in which a pod does not keep its data.
+/// The node's system directories, in which a pod does not keep its data.
 const OF_THE_NODE: [&str; 17] = [
     "/boot",
     "/dev",
@@ -71,7 +72,7 @@ const OF_THE_NODE: [&str; 17] = [
 pub enum Content {
     /// No data: memory, an obvious cache, or a volume that the running containers only read.
     Disposable,
-    /// Nothing shows what it is, or the signs conflict, so it may be data.
+    /// The volume's name and path give no hint, or conflicting hints, so it may contain data.
     Unknown,
     /// Most likely data.
     Data,
@@ -86,7 +87,7 @@ pub fn empty_dir_content(pod: &Pod) -> Option<Content> {
     Some(written.max().unwrap_or(Content::Disposable))
 }
 
-/// Of an emptyDir volume that is written at this path.
+/// The likely content of a volume that is mounted writable at this path. `None` unless it is an emptyDir.
 fn content(volume: &Volume, path: &str) -> Option<Content> {
     let medium = volume.empty_dir.as_ref()?.medium.as_deref();
     let is_memory = medium.is_some_and(|medium| medium == "Memory" || medium.starts_with("HugePages"));
@@ -111,7 +112,7 @@ fn content(volume: &Volume, path: &str) -> Option<Content> {
 
 fn is_disposable(path: &str) -> bool {
     let path = path.trim_end_matches('/');
-    // A directory below these proves nothing: Kafka's default for its data is `/tmp/kafka-logs`.
+    // Being under `/tmp` does not make a directory disposable: Kafka's default for its data is `/tmp/kafka-logs`.
     let below_tmp = path
         .strip_prefix("/tmp/")
         .or_else(|| path.strip_prefix("/var/tmp/"));
@@ -145,7 +146,7 @@ pub(crate) fn written_host_path(pod: &Pod) -> Option<&str> {
         .map(|source| source.path.as_str())
 }
 
-/// The claims that the pod can write to.
+/// The PVCs that the pod can write to.
 pub(crate) fn written_claims(pod: &Pod) -> impl Iterator<Item = &str> {
     let sources = written(pod).filter_map(|(volume, _)| volume.persistent_volume_claim.as_ref());
     sources
@@ -158,8 +159,8 @@ fn has_word(text: &str, words: &[&str]) -> bool {
     parts.any(|part| words.iter().any(|word| word.eq_ignore_ascii_case(part)))
 }
 
-/// The volumes that the pod's containers and sidecars can write to, with each path. What other init containers write, they
-/// write again.
+/// The volumes that the pod's containers and sidecars can write to, each with its mount path. Other init containers are ignored,
+/// since they write their files again in the replacement.
 fn written(pod: &Pod) -> impl Iterator<Item = (&Volume, &str)> {
     pod.spec.iter().flat_map(|spec| {
         let volumes = spec.volumes.iter().flatten();

@@ -1,4 +1,4 @@
-//! The waits of surges and hooks that can outlast the drain timeout of a rollout, which then fails the node.
+//! Warns of surges and hooks that can wait longer than a NodeRollout's drain timeout, after which the rollout fails the node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,7 +110,7 @@ fn wait<'a>(facts: &'a Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]
     }
 }
 
-/// Whether nothing rules out a surge that will still be so when the node's turn comes.
+/// Whether the pod will be surged when its node is drained. Only lasting obstacles count, and not the cluster's present state.
 fn awaits_replacement(facts: &Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]) -> bool {
     let surging = facts
         .workloads
@@ -131,8 +131,8 @@ fn awaits_replacement(facts: &Facts, found: &FoundPod, budgets: &[&PodDisruption
     surge::method(consent, &deployment, &lasting).is_ok()
 }
 
-/// The longest wait of a workload's pods on one node, and its causes. Only slow starts add up: other timeouts are rarely used
-/// up by several pods in turn.
+/// The longest wait of a workload's pods on one node, and its causes. Only timeouts that were extended for a slow start add up
+/// over several pods, since pods rarely use up other timeouts one after another.
 fn longest(waits: &[Wait<'_>]) -> Option<(Duration, String)> {
     let slowest = waits.iter().max_by_key(|wait| wait.total())?;
     let surges = waits.iter().filter_map(|wait| wait.surge);

@@ -1,4 +1,5 @@
-//! A maintenance outlasts the nodes that it names, so that a reinstalled machine returns cordoned. Its user has to know that.
+//! Warns that a maintenance names nodes that do not exist. The maintenance stays active, so that a reinstalled machine returns
+//! cordoned, and its user may not expect that.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +25,14 @@ pub struct MissingNodes {
 }
 
 impl MissingNodes {
-    /// It goes by the status, so it needs no permission to read nodes.
+    /// The warning for this maintenance. It is derived from the maintenance's status, so it needs no permission to read nodes.
     #[must_use]
     pub fn of(maintenance: &NodeMaintenance) -> Option<Self> {
         Self::among(maintenance, &[])
     }
 
-    /// The same. It also reports a node among `nodes` whose name the maintenance has mistaken for its hostname label.
+    /// Like `of`, but also reports a node among `nodes` whose name the selector uses as a hostname label, although its label
+    /// differs.
     #[must_use]
     pub fn among(maintenance: &NodeMaintenance, nodes: &[Node]) -> Option<Self> {
         let (name, missing) = (maintenance.metadata.name.as_ref()?, Missing::of(maintenance)?);

@@ -1,4 +1,5 @@
-//! Names that tenants choose. Kubernetes lets that of a PDB or of an owner be almost any text, of any length.
+//! Makes names that tenants choose safe to print. Kubernetes lets the name of a PDB or of an owner be almost any text, of any
+//! length.
 
 use std::borrow::Cow;
 
@@ -13,7 +14,7 @@ pub fn shown(name: &str) -> Cow<'_, str> {
     cut(name, MAX_NAME_BYTES)
 }
 
-/// The name as one word, which cannot pass for a sentence of the advice.
+/// The name with `?` for spaces and special characters, so that a crafted name cannot pose as a sentence of Drydock's advice.
 pub(crate) fn word(name: &str) -> String {
     shown(name).replace(
         |one: char| !one.is_ascii_alphanumeric() && !"-.".contains(one),

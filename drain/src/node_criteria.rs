@@ -1,4 +1,5 @@
-//! By what a pod's rules tell nodes apart. Among the nodes that they cannot tell apart, a few can stand for all.
+//! The node labels and names that a pod's scheduling rules read. Nodes that agree in all of them are equivalent for that pod, so
+//! a few of those nodes can represent the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +10,14 @@ use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelector};
 pub struct NodeCriteria<'a> {
     /// The keys of the labels, each with the values that a rule names.
     pub labels: BTreeMap<&'a str, Vec<&'a str>>,
-    /// The nodes that matter by themselves.
+    /// The nodes that a rule names, which no other node can represent.
     pub names: BTreeSet<&'a str>,
     /// The most topology domains that a rule asks for.
     pub min_domains: usize,
 }
 
 impl<'a> NodeCriteria<'a> {
-    /// Those of a node selector and a required node affinity.
+    /// The criteria of a node selector and a required node affinity.
     pub(crate) fn new(
         selector: Option<&'a BTreeMap<String, String>>,
         affinity: Option<&'a NodeAffinity>,

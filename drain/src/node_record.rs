@@ -21,14 +21,14 @@ pub struct NodeRecord {
     /// The active maintenances that select the node, the oldest first.
     #[serde(default)]
     pub maintenances: Vec<HoldingMaintenance>,
-    /// The drain targets: which pods are requested to leave. They only grow.
+    /// The drain plan entries that select the pods to evict. The set of targeted pods only grows.
     #[serde(default)]
     pub targets: Vec<DrainPlanEntry>,
     /// The state of the drain, for people.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Whether the node was unschedulable before its first maintenance. A copy: what decides is
-    /// `status.cordonedBefore` of its maintenances.
+    /// Whether the node was unschedulable before its first maintenance. This is only a copy: the controller decides by
+    /// `status.cordonedBefore` of the maintenances.
     #[serde(default)]
     pub was_unschedulable: bool,
     /// The names of those `maintenances` that vanished without having been completed. The node stays as it is until
@@ -38,28 +38,29 @@ pub struct NodeRecord {
     /// The last plan entry that the drain has reached. It never moves back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<PlanPosition>,
-    /// Whether a pod that Drydock needs is on the node. Its DaemonSet pods are no targets meanwhile.
+    /// Whether a pod that Drydock itself needs is on the node. While one is, the node's DaemonSet pods are not evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_pods: bool,
-    /// The UIDs of the own pods that tolerate the cordon but were on the node before it.
+    /// The UIDs of Drydock's own pods that tolerate the cordon, but were on the node before it was cordoned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_pods_before: Vec<String>,
     /// Whether an uncordon completes all of its maintenances. The admission policy that warns about uncordoning reads it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub complete_on_uncordon: bool,
-    /// Whether `targets` and `reached` hold only for the pods of a `podSelector`. They start anew with the next drain.
+    /// Whether `targets` and `reached` apply only to the pods of a `podSelector`. The next drain then resets both.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_selective: bool,
-    /// Whether the node has no taint on purpose, although the DaemonSet step is reached.
+    /// Whether the drain taint is left off on purpose, although the drain has reached its DaemonSet step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omits_taint: bool,
     /// Whether the scheduling gate keeps the targeted DaemonSet pods away, so that they can be evicted without the taint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_gate: bool,
-    /// Set once a selective drain needs the taint: the UIDs of the DaemonSets that stay, and since when their pod is missing.
+    /// Set once a drain with a `podSelector` needs the taint: the UIDs of the DaemonSets that are not drained, each with the time
+    /// since which its pod has been missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spared_daemon_sets: Option<BTreeMap<String, Option<Time>>>,
-    /// Since when only PDBs hold the targeted pods.
+    /// Since when nothing but PDBs has blocked the targeted pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since: Option<Time>,
     /// Whether a pod with a persistent volume had to leave.
@@ -71,10 +72,12 @@ pub struct NodeRecord {
     /// The pod groups that leave together, each with the creation of its youngest member. Younger pods are replacements.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, Time>,
-    /// When its pods were gone, if a maintenance excludes it from load balancers. Their delay counts from then.
+    /// When the node's pods were gone, if a maintenance excludes the node from load balancers. The delay for the load balancers
+    /// counts from this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub excluded_since: Option<Time>,
-    /// Whether it has Drydock's label for that. The last eligible node has none, nor has one that others have labeled.
+    /// Whether Drydock has labeled the node to exclude it from load balancers. It labels neither the last eligible node nor a
+    /// node that somebody else has labeled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_excluded: bool,
 }
@@ -93,7 +96,7 @@ impl NodeRecord {
         named.filter(|one| one.stage == Stage::Drain && !self.vanished.contains(&one.name))
     }
 
-    /// The first of these.
+    /// The oldest maintenance that drains the node and has not vanished.
     #[must_use]
     pub fn draining(&self) -> Option<&HoldingMaintenance> {
         self.drainers().next()

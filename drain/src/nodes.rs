@@ -22,8 +22,8 @@ pub fn bridge_removal(node: &Node) -> Option<Value> {
     is_marked.then(|| json!({"metadata": {"annotations": {BRIDGED_DRAIN_ANNOTATION: null}, "labels": {CORDONED_LABEL: null}}}))
 }
 
-/// The value of a label as node selectors see it. They do not see the labels that maintenances set: a selector on those would
-/// take and release its nodes for ever.
+/// The value of a label as the node selectors of maintenances and rollouts see it. The labels that Drydock sets are hidden: a
+/// selector on them would select and release its nodes in an endless loop.
 #[must_use]
 pub fn selectable_label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     let value = node.metadata.labels.as_ref()?.get(key)?;

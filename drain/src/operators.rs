@@ -1,5 +1,5 @@
-//! Signs that an operator, and not Kubernetes alone, decides about a pod. Many watch for a cordon, move their data or their
-//! leader, and then relax or delete a PDB that allowed no disruption.
+//! Detects that an operator manages a pod or its PDB. Many operators watch for a cordon, move their data or their leader, and
+//! then relax or delete a PDB that allowed no disruption.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use crate::workloads::Workloads;
 /// Who may relax a PDB. Displays as the subject of a sentence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operator<'a> {
-    /// That of this custom kind, which owns the PDB or controls its pods.
+    /// The operator of this custom kind, which owns the PDB or controls its pods.
     Of(&'a str),
     /// Whoever sets the label that the PDB selects, such as the role of a leader.
     Labeller,
@@ -31,7 +31,7 @@ impl fmt::Display for Operator<'_> {
     }
 }
 
-/// The groups of Kubernetes' own workloads have no dot.
+/// Whether the owner is a custom resource. The API groups of Kubernetes' own workloads have no dot.
 fn is_custom(owner: &OwnerReference) -> bool {
     owner.api_version.contains('.')
 }
@@ -44,7 +44,7 @@ pub(crate) fn custom_owner(object: &ObjectMeta) -> Option<&OwnerReference> {
     owners.find(|owner| is_custom(owner))
 }
 
-/// The custom resource that has created the pod itself. A Rollout of Argo only stands in for a Deployment.
+/// The custom resource that directly owns the pod. An Argo Rollout does not count, since it only takes the place of a Deployment.
 pub(crate) fn of_pod(pod: &ObjectMeta) -> Option<&OwnerReference> {
     match pods::controller(pod) {
         Some(owner) => (is_custom(owner) && Owner::of(owner).is_none()).then_some(owner),

@@ -1,11 +1,11 @@
-//! Texts that are compressed with the text before as their dictionary. Neighbours in a list, such as replicas, differ in a few
-//! names and times.
+//! Compresses a sequence of texts in memory, each with the previous text as its dictionary. That works well because neighbors in
+//! a list, such as replicas, differ only in a few names and times.
 
 use std::sync::Arc;
 
 use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
 
-/// After this many texts one stands alone, which bounds the work of unpacking.
+/// After this many texts, the next is compressed without a dictionary. That bounds the work of unpacking.
 const MAX_CHAIN: usize = 32;
 
 /// A text that takes little memory, and is cheap to clone.
@@ -49,7 +49,7 @@ impl Packer {
         let compressed = compress_prepend_size_with_dict(text.as_bytes(), self.last_text.as_bytes());
         let packed = Packed(Arc::new(Block {
             base: self.last.take(),
-            // A copy, since the buffer had room for the whole text.
+            // Copy the bytes to free the buffer, which was allocated for the uncompressed size.
             compressed: compressed.as_slice().into(),
         }));
         self.count += 1;

@@ -20,7 +20,7 @@ pub fn built_in(name: &str) -> Option<&'static str> {
     })
 }
 
-/// The same for any interceptor. That of another program keeps its name.
+/// A readable name for any interceptor. Another program's interceptor keeps its name.
 #[must_use]
 pub fn interceptor(name: &str) -> String {
     match hook_name(name) {

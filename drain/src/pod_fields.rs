@@ -106,9 +106,10 @@ pub(crate) fn workload_of(pod: &ObjectMeta) -> Option<String> {
     pods::workload(pod).map(|(kind, name)| format!("{}/{}", shown(kind).to_lowercase(), shown(name)))
 }
 
-/// Why its replacement can land on a cordoned node.
+/// Why the pod's replacement can land on a cordoned node, if it can.
 pub(crate) fn comes_back(pod: &Pod) -> Option<ComesBack> {
-    // A binding by the scheduler leaves the field without a manager.
+    // The scheduler's binding records no field manager for `nodeName`. So if kube-controller-manager owns the field, it came from
+    // the pod template.
     let names_node = pod.metadata.managed_fields.iter().flatten().any(|entry| {
         entry.manager.as_deref() == Some("kube-controller-manager")
             && entry

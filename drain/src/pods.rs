@@ -64,11 +64,11 @@ pub struct Profile<'a> {
     pub has_controller: bool,
     /// Whether it has an emptyDir volume.
     pub has_empty_dir: bool,
-    /// Whether one of its interceptors is [its own](is_application_interceptor).
+    /// Whether the pod has an interceptor that [comes with its application](is_application_interceptor).
     pub has_application_interceptor: bool,
     /// Whether a Job controls it.
     pub is_of_job: bool,
-    /// Its mark, if it can finish and is [at work](Work).
+    /// The pod's do-not-evict annotation or label, if the pod can finish and is [at work](Work).
     pub busy: Option<Busy>,
 }
 
@@ -97,13 +97,13 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Whether it claims to belong to the Job of a hook. Its labels decide, since a cache of hooks could lag behind it.
+    /// Whether the pod's labels say that it belongs to a hook's Job. The hook is not looked up, since a cache of hooks could lag.
     #[must_use]
     pub fn is_hook_job(&self) -> bool {
         self.is_of_job && self.labels.contains_key(evictionhook::NAME_LABEL)
     }
 
-    /// Whether it runs, and has a mark that has not expired.
+    /// Whether the pod has not ended, and has a do-not-evict annotation or label that has not expired.
     #[must_use]
     pub fn is_busy(&self, now: Timestamp) -> bool {
         !self.is_terminal && self.busy.is_some_and(|busy| busy.lasts(now))
@@ -170,8 +170,8 @@ pub fn controller(pod: &ObjectMeta) -> Option<&OwnerReference> {
     owners.find(|owner| owner.controller == Some(true))
 }
 
-/// Kind and name of what a person would edit. A `ReplicaSet` with the hash of a Deployment or an Argo Rollout in its name stands
-/// for that.
+/// The kind and name of the workload that a person would edit. If the pod's ReplicaSet is named after the template hash of a
+/// Deployment or an Argo Rollout, that Deployment or Rollout is returned.
 #[must_use]
 pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
     let owner = controller(pod).filter(|owner| owner.kind != "Node")?;
@@ -224,7 +224,7 @@ pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) 
 /// Why a cordon does not keep the pods of a controller away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ComesBack {
-    /// No scheduler places them.
+    /// The pods set `spec.nodeName`, and so bypass the scheduler.
     NamesNode,
     /// They have a toleration without a key.
     ToleratesEverything,
@@ -244,8 +244,8 @@ impl fmt::Display for ComesBack {
     }
 }
 
-/// Why its controller may create it again on its node, although that is unschedulable. `names_node` tells whether its
-/// creator set `spec.nodeName`. Pods of DaemonSets are kept away by the drain taint.
+/// Why the pod's controller may recreate it on the same node, although the node is cordoned. `names_node` says whether the pod's
+/// creator set `spec.nodeName`. `None` for DaemonSet pods, which the drain taint keeps away.
 #[must_use]
 pub fn comes_back(pod: &ObjectMeta, tolerations: &[Toleration], names_node: bool) -> Option<ComesBack> {
     if controller(pod).is_none() || pod_type(pod) != PodType::Default {

@@ -25,7 +25,8 @@ pub(crate) struct Failure<'a> {
 }
 
 impl<'a> Failure<'a> {
-    /// A crash loop passes through all three states, and only one of them names it.
+    /// The container's failure, if any. A crash loop cycles through waiting, running and terminated, and only the waiting state
+    /// says `CrashLoopBackOff`.
     fn of(status: &'a ContainerStatus) -> Option<Self> {
         let has_crashed = |state: &ContainerState| {
             !work::is_lost(state) && state.terminated.iter().any(|end| end.exit_code != 0)

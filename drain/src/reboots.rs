@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// The annotation of a Node that says what keeps its agent from rebooting it now. Read it with [`blocker`].
 pub const BLOCKED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-reboot-blocked";
-/// The annotation of a Node with its [`Boot`] as JSON. The agent leaves it when it stops, since its successor counts on.
+/// The annotation of a Node with its [`Boot`] as JSON. The agent leaves it in place when it stops, so that the next agent
+/// continues the count of soft reboots.
 pub const BOOT_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-boot";
 
 /// What blocks a reboot by the agent, as a phrase without a final period, such as

@@ -119,11 +119,11 @@ impl Candidate {
 pub struct SurgeRules {
     /// The controller's `--surge`.
     pub mode: Mode,
-    /// The candidates.
+    /// The workloads of the candidates.
     pub workloads: Workloads,
-    /// At least the claims that are [exclusive](surge::is_exclusive).
+    /// The PVCs. Only those that are [exclusive](surge::is_exclusive) have to be included.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// At least the PDBs that [never allow](surge::never_allows) a disruption.
+    /// The PDBs. Only those that [never allow](surge::never_allows) a disruption have to be included.
     pub budgets: Vec<PodDisruptionBudget>,
 }
 

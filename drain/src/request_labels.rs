@@ -1,9 +1,8 @@
-//! Which labels an eviction request has from its pod, and which annotations keep deployment tools away from it.
-//! Pure functions.
+//! Which labels an EvictionRequest copies from its pod, and which labels and annotations keep deployment and backup tools away.
 //!
-//! A tool finds its objects by tracking labels. A request that has those of its pod looks like an object of the tool
-//! that is in no repository, and would be pruned in the middle of a drain. Backups leave requests out: one is for a pod of one
-//! UID, and Velero would fail to create it again as an Evacuation.
+//! Such a tool finds its objects by tracking labels. A request with its pod's tracking labels would look like an object of the
+//! tool that is in no repository, and would be pruned in the middle of a drain. Requests are excluded from backups, because each
+//! is valid for one pod UID only, and Velero would fail to recreate it as an Evacuation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,15 +25,15 @@ const ANNOTATIONS: [(&str, &str); 2] = [
 ];
 /// The field manager of the controller, from its user agent.
 pub const MANAGER: &str = "drydock-controller";
-/// That of the requests of the eviction bridge.
+/// The field manager of the requests that the eviction bridge writes.
 pub const BRIDGE_MANAGER: &str = "drydock-eviction-bridge";
-/// That of the requests of nominated pods.
+/// The field manager of the requests for pods that are nominated for descheduling.
 pub const NOMINATIONS_MANAGER: &str = "drydock-descheduling-requester";
-/// That of the requests of preempted pods.
+/// The field manager of the requests for preempted pods.
 pub const PREEMPTION_MANAGER: &str = "drydock-preemption";
-/// Those of the kubectl plugin, and of its earlier releases.
+/// The field managers of the kubectl plugin and of its earlier releases.
 const PLUGIN_MANAGERS: [&str; 2] = ["kubectl.drydock", "kubectl-drydock"];
-/// All that write labels of pods into requests.
+/// All field managers that copy the labels of pods into requests.
 const MANAGERS: [&str; 4] = [MANAGER, PREEMPTION_MANAGER, BRIDGE_MANAGER, NOMINATIONS_MANAGER];
 
 /// Labels by key.
@@ -66,7 +65,7 @@ impl RequestLabels {
             .collect()
     }
 
-    /// The labels of a request that differ from those of its pod.
+    /// The labels to set on a request, because they are missing or differ from its pod's.
     #[must_use]
     pub fn changes(&self, pod: &Labels, request: Option<&Labels>) -> LabelChanges {
         self.of_pod(pod)
@@ -76,7 +75,7 @@ impl RequestLabels {
             .collect()
     }
 
-    /// The labels of a request that it does not have from its pod as that is now.
+    /// The keys of the request's labels that would not be copied from the pod as it is now.
     #[must_use]
     pub fn extra(&self, pod: &Labels, request: Option<&Labels>) -> BTreeSet<String> {
         let keys = request.into_iter().flat_map(BTreeMap::keys);
@@ -98,7 +97,7 @@ pub fn annotations() -> BTreeMap<String, String> {
     missing_annotations(None)
 }
 
-/// Whether this is the key of one of them.
+/// Whether this is the key of an annotation that Drydock puts on every request.
 #[must_use]
 pub fn is_annotation(key: &str) -> bool {
     ANNOTATIONS.iter().any(|(known, _)| *known == key)
@@ -115,7 +114,8 @@ pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeM
         .collect()
 }
 
-/// Whether Drydock was a requester. It requests by server-side apply, and its manager still owns the target afterwards.
+/// Whether Drydock was a requester. Drydock requests by server-side apply, and its field manager still owns `spec.target` after
+/// it has withdrawn.
 #[must_use]
 pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
     managers

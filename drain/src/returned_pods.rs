@@ -3,7 +3,7 @@
 use drydock_client::evictionrequest::{EVICTED, EvictionRequest};
 use jiff::{SignedDuration, Timestamp};
 
-/// For so long after an eviction, a cache that still shows the pod is taken to lag.
+/// For this long after an eviction, a cache that still shows the pod is assumed to be stale.
 const LONGEST_LAG: SignedDuration = SignedDuration::from_mins(1);
 
 /// Whether the request ended as `Evicted` so long ago that its pod, if it is alive, has returned.

@@ -1,4 +1,4 @@
-//! What a pod is to its owner: the replica of a service, or a task. `check` and `report` both ask here.
+//! Whether a pod is a replica of a service or a task. The commands `check` and `report` share this rule.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -6,14 +6,15 @@ use crate::owner::Owner;
 use crate::pods::controller;
 use crate::surge::is_marked;
 
-/// Whether a Deployment or a Rollout controls the pod without having it as a replica, as with the workers that a coordinator
-/// starts. Their replicas are the pods of their `ReplicaSets`, and those that a surge has detached.
+/// Whether a Deployment or a Rollout directly controls a pod that is not one of its replicas, such as a worker that a coordinator
+/// starts. Replicas are owned by a ReplicaSet, unless a surge has detached them.
 pub(crate) fn is_dependant(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| Owner::of(owner).is_some()) && !is_marked(pod)
 }
 
-/// Whether the pod is a task, whose work an eviction interrupts, and not the replica of a service. Operators also give servers a
-/// restart policy by which they [can finish](crate::busy::can_finish), so `serves` says whether anything shows that it is one.
+/// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service. Some operators give servers a
+/// restart policy by which they [can finish](crate::busy::can_finish), so `serves` says whether anything shows the pod to be a
+/// server.
 pub(crate) fn is_task(pod: &ObjectMeta, can_finish: bool, serves: impl FnOnce() -> bool) -> bool {
     controller(pod).is_some_and(|owner| owner.kind == "Job") || is_dependant(pod) || (can_finish && !serves())
 }

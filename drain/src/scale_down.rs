@@ -12,7 +12,7 @@ const ANNOTATIONS: [&str; 2] = [
     "karpenter.sh/do-not-disrupt",
 ];
 
-/// Who protects a node. The first one sets the annotations, and the last one restores them.
+/// Who protects a node from scale-down. The first protector sets the annotations, and the last one to finish restores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protector {
     /// A maintenance, until the node is drained.
@@ -22,7 +22,8 @@ pub enum Protector {
 }
 
 impl Protector {
-    /// The key of its record: a JSON object with the former values of the annotations that were changed; null if there was none.
+    /// The key of the annotation in which this protector saves the former values of the annotations that were changed, as a JSON
+    /// object. The value of an annotation that did not exist is null.
     #[must_use]
     pub const fn record_key(self) -> &'static str {
         match self {
@@ -44,7 +45,7 @@ impl Protector {
         annotation(node, self.record_key()).is_some()
     }
 
-    /// The annotations of a merge patch that begins or ends its protection; none if that is done.
+    /// The annotations for a merge patch that begins or ends this protector's protection; empty if nothing has to change.
     #[must_use]
     pub fn changes(self, node: &Node, is_wanted: bool) -> Map<String, Value> {
         let key = self.record_key();

@@ -1,7 +1,7 @@
-//! The annotation that keeps Cluster Autoscaler from adding a node for a pod of the node that it is removing.
+//! The annotation that keeps Cluster Autoscaler from adding a node for a pod on the node that it is removing.
 //!
-//! It counts each such pod as pending until the pod terminates, so during a surge it looks for room for both the pod and its
-//! replacement. It adds no node for a pod that is younger than this annotation says.
+//! Cluster Autoscaler counts each such pod as pending until the pod terminates, so during a surge it looks for capacity for both
+//! the pod and its replacement. It adds no node for a pod that is younger than this annotation says.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};

@@ -18,12 +18,13 @@ pub struct BridgeFailure {
     pub leader: String,
     /// The namespace of its probes.
     pub namespace: String,
-    /// When the leader took the bridge for unreachable.
+    /// When the leader concluded that kube-apiserver cannot reach the bridge.
     pub since: Timestamp,
 }
 
 impl BridgeFailure {
-    /// The note of the Lease's holder. A leader of release 0.9 keeps the note of its predecessor, which says nothing about the present.
+    /// The failure that the Lease's current holder has recorded. Another holder's record is ignored, because a leader of release
+    /// 0.9 leaves its predecessor's annotation in place, however stale.
     #[must_use]
     pub fn of(lease: &Lease) -> Option<Self> {
         let note = lease.metadata.annotations.as_ref()?.get(FAILURE_ANNOTATION)?;

@@ -1,5 +1,5 @@
-//! The commands that people are advised to run. Tenants choose many of their words, so each word is quoted once, and
-//! nothing is ever inserted into one. The quotes are those of a POSIX shell.
+//! Builds the shell commands that reports advise people to run. Tenants choose many of the arguments, so each argument is quoted
+//! once, for a POSIX shell, and nothing is ever inserted into a quoted argument.
 
 use crate::names::MAX_NAME_BYTES;
 
@@ -39,7 +39,8 @@ pub fn job_log(namespace: &str, job: &str) -> String {
     format!("kubectl logs job/{} -n {}", quoted(job), quoted(namespace))
 }
 
-/// kubectl's arguments for an object. The name of a PDB can be almost any text, such as `--all`.
+/// kubectl's arguments for an object. A PDB can have a name such as `--all`, so a name that looks like a flag is written as
+/// `KIND/NAME`.
 pub(crate) fn object(kind: &str, name: &str, namespace: &str) -> String {
     let separator = if name.starts_with('-') { '/' } else { ' ' };
     format!("{kind}{separator}{} -n {}", quoted(name), quoted(namespace))

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// The Service that the `APIService`s name during an outage.
 pub const SERVICE: &str = "drydock-stand-in";
-/// The Service that they name otherwise.
+/// The Service that the `APIService`s name while drydock-apiserver is up.
 pub const SERVER_SERVICE: &str = "drydock-apiserver";
 /// The only verb in the stand-in's discovery.
 ///

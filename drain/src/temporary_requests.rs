@@ -85,7 +85,7 @@ impl Target {
     }
 }
 
-/// Who asked last for the eviction, and how long the request lives.
+/// Who last asked for the eviction, and when the requester's entry expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
     /// The user.
@@ -93,31 +93,31 @@ pub struct Asked {
     pub user: String,
     /// When the request ends if nobody asks again.
     pub until: Timestamp,
-    /// The users whose evictions name no UID, so that their retries can meet the next pod of this name.
+    /// The users whose evictions have no UID precondition, so that a retry can hit a new pod of the same name.
     #[serde(rename = "byName", default, skip_serializing_if = "Vec::is_empty")]
     pub by_name: Vec<String>,
-    /// The terms of the bridge's caller.
+    /// The drain deadlines and retry behavior of the program whose eviction the bridge has rejected.
     #[serde(flatten)]
     pub terms: Terms,
-    /// The grace period of the eviction. It is stored in the party's entry among the requesters.
+    /// The grace period of the eviction. It is stored in `spec.requesters`, and not in the annotation.
     #[serde(skip)]
     pub grace_period_seconds: Option<i64>,
-    /// When the remaining interceptors are skipped. It is stored there too.
+    /// When the remaining interceptors are skipped. It is stored in `spec.requesters`.
     #[serde(skip)]
     pub deadline: Option<Timestamp>,
-    /// From when PDBs are bypassed. It is stored there too.
+    /// From when PDBs are bypassed. It is stored in `spec.requesters`.
     #[serde(skip)]
     pub ignore_budgets_after: Option<Timestamp>,
 }
 
 impl Asked {
-    /// A user asks now.
+    /// The record of a user's attempt at `now`, which expires after `lifetime`.
     #[must_use]
     pub fn now(user: &str, now: Timestamp, lifetime: Duration) -> Self {
         Self::until(user, now.checked_add(lifetime).unwrap_or(Timestamp::MAX))
     }
 
-    /// A user asks until this time.
+    /// The record of a user's attempt, which expires at `until`.
     #[must_use]
     pub fn until(user: &str, until: Timestamp) -> Self {
         Self {
@@ -143,15 +143,15 @@ impl Asked {
         }
     }
 
-    /// Whether the request lives almost as long with what it says already: at least two thirds of the lifetime, so that
-    /// asking again and again writes seldom.
+    /// Whether at least two thirds of the lifetime remain. The record is not renewed before then, so that frequent retries cause
+    /// few writes.
     #[must_use]
     pub fn is_fresh(&self, now: Timestamp, lifetime: Duration) -> bool {
         self.until.duration_since(now).as_secs_f64() * 3.0 >= lifetime.as_secs_f64() * 2.0
     }
 }
 
-/// The name of a user as far as it is recorded.
+/// The name of a user, truncated to the length that is recorded.
 #[must_use]
 pub fn recorded_name(user: &str) -> &str {
     user.get(..user.floor_char_boundary(MAX_USER_BYTES))

@@ -1,4 +1,5 @@
-//! How the time limit of a drain is shared out. The eviction bridge sets its deadlines by these rules, and `check` predicts by them.
+//! How a drain's time limit is divided among surges, hooks and grace periods. The eviction bridge sets its deadlines by these
+//! rules, and `check` uses them for its predictions.
 
 use drydock_client::evictionhook::EvictionHookSpec;
 use jiff::SignedDuration;
@@ -11,9 +12,9 @@ use crate::surge::controller_of;
 /// The shortest [`margin`].
 pub const MIN_MARGIN: SignedDuration = SignedDuration::from_secs(5);
 const MAX_MARGIN: SignedDuration = SignedDuration::from_secs(60);
-/// The start time that is assumed where no pod shows one.
+/// The startup time that is assumed if no pod's status shows one.
 pub const USUAL_START: SignedDuration = SignedDuration::from_secs(60);
-/// How long a request may be at an interceptor that has nothing to do for it.
+/// How long a request may take to pass an interceptor that has nothing to do.
 pub const TRANSIT: SignedDuration = SignedDuration::from_secs(5);
 /// Kubernetes' default.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
@@ -24,8 +25,8 @@ pub fn margin(limit: SignedDuration) -> SignedDuration {
     (limit / 10).clamp(MIN_MARGIN, MAX_MARGIN)
 }
 
-/// How long a pod may wait, if `reserve` has to fit between its eviction and the limit. It gets at least the margin: a surge then
-/// has its replacements under way, which is also the fastest way through a PDB.
+/// How long a pod's eviction may be delayed, if `reserve` has to fit between the eviction and the limit. The result is at least
+/// the margin. That gives a surge time to start its replacements, which is also the fastest way through a PDB.
 #[must_use]
 pub fn longest_wait(limit: SignedDuration, reserve: SignedDuration) -> SignedDuration {
     limit
@@ -33,14 +34,14 @@ pub fn longest_wait(limit: SignedDuration, reserve: SignedDuration) -> SignedDur
         .max(margin(limit))
 }
 
-/// A grace period as the API has it.
+/// The duration of a `terminationGracePeriodSeconds`, with Kubernetes' default if it is not set.
 #[must_use]
 pub fn grace_period(seconds: Option<i64>) -> SignedDuration {
     SignedDuration::from_secs(seconds.unwrap_or(DEFAULT_GRACE_SECONDS).max(0))
 }
 
-/// How long the last of a PDB's pods that are being drained waits for the replacements of those before it. `starts` has an entry
-/// for each of them that serves: how long it took to start, if that is known. Each turn also takes `overhead`.
+/// How long the last of a PDB's drained pods waits for the replacements of the pods that are evicted before it. `starts` has an
+/// entry for each drained pod that serves: its startup time, if known. Each round of evictions also takes `overhead`.
 #[must_use]
 pub fn budget_turns(
     pod: &ObjectMeta,
@@ -70,8 +71,9 @@ pub fn budget_turns(
         .saturating_mul(i32::try_from(waits).unwrap_or(i32::MAX))
 }
 
-/// The end of a pod's `wait` that belongs to the calls and Jobs of its hooks: their timeouts, but at most half. Behind a group
-/// that the owner wrote, pods take turns, so they get that half. `None` if no hook acts.
+/// How much time at the end of a pod's `wait` is reserved for its hooks' calls and Jobs: the sum of their timeouts, but at most
+/// half of `wait`. A hook with an explicit `group` gets that half, since its pods queue for slots. `None` if no hook has a call
+/// or a Job.
 pub fn for_hooks<'a>(
     wait: SignedDuration,
     specs: impl Iterator<Item = &'a EvictionHookSpec>,

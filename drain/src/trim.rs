@@ -32,8 +32,8 @@ struct SkimmedManager<'a> {
     fields_v1: Option<&'a RawValue>,
 }
 
-/// An object without the lists in its managed fields. They are half of its text and most of it once parsed, and all that
-/// matters of them is who has chosen a pod's node, or cordoned a node.
+/// Empties the `fieldsV1` in an object's managed fields. They are half of its text, and most of its memory once parsed. Only the
+/// entries that show who set a pod's node, or who cordoned a node, are kept.
 #[must_use]
 pub fn json(json: &str) -> Cow<'_, str> {
     let shorten = || {
@@ -65,7 +65,8 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_str(&json(text))
 }
 
-/// The labels or annotations with these keys. Even an emptied map would take half a KiB.
+/// Copies the labels or annotations whose keys pass `is_read`. Filtering in place would not do: even an emptied map takes half a
+/// KiB.
 pub(crate) fn entries(
     all: Option<&BTreeMap<String, String>>,
     is_read: impl Fn(&str) -> bool,
@@ -90,7 +91,8 @@ fn name_only(metadata: ObjectMeta) -> ObjectMeta {
     }
 }
 
-/// The same pod in less memory: a parsed list has room for at least four items, and a container takes kilobytes.
+/// The same pod in less memory. Cloning drops spare capacity: a parsed `Vec` has room for at least four items, and each container
+/// takes kilobytes.
 #[must_use]
 pub fn pod(pod: &Pod) -> Pod {
     pod.clone()
@@ -120,7 +122,7 @@ pub fn service(service: Service) -> Service {
     }
 }
 
-/// The name and the spec of a claim.
+/// A PVC with only its name, namespace and spec.
 #[must_use]
 pub fn claim(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
@@ -140,7 +142,7 @@ pub fn volume(mut volume: PersistentVolume) -> PersistentVolume {
     volume
 }
 
-/// An HPA without what it scales by.
+/// An HPA without its metrics, behavior and status.
 #[must_use]
 pub fn autoscaler(mut autoscaler: HorizontalPodAutoscaler) -> HorizontalPodAutoscaler {
     metadata(&mut autoscaler.metadata);

@@ -1,5 +1,5 @@
-//! Where a hook with the action `wait` applies to a busy pod, that hook decides how long the pod stays. It knows better than a
-//! mark when the work is done, and it is asked only once the eviction is requested.
+//! If a hook with the action `wait` applies to a busy pod, the hook decides how long the pod stays, and the pod's do-not-evict
+//! annotation or label is ignored. The hook knows better when the work is done, but it runs only once the eviction is requested.
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use crate::hooks::{self, Allowance};
 use crate::pods::Profile;
 
-/// Whether the hook waits for pods, and is in order.
+/// Whether the hook has the action `wait`, and its condition `Accepted` is not False.
 #[must_use]
 pub fn waits(hook: &EvictionHook) -> bool {
     hook.spec.wait.is_some() && hooks::fault(hook).is_none()
 }
 
-/// Whether `spec.when` is true for a complete pod. After an error the mark still counts. It may block for milliseconds.
+/// Whether `spec.when` is true for a pod, given as its full JSON. An error counts as false, so the pod's do-not-evict annotation
+/// or label stays in force. May block the thread for milliseconds.
 #[must_use]
 pub fn applies(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> bool {
     conditions
@@ -23,13 +24,13 @@ pub fn applies(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> boo
         .is_ok_and(|conditions| conditions.when(pod) == Ok(true))
 }
 
-/// The profile of a pod, without a mark that one of these hooks overrides.
+/// The profile of a pod. The pod does not count as busy if one of these hooks waits for it.
 #[must_use]
 pub fn profile<'a>(pod: &'a Pod, hooks: &[EvictionHook], allowance: &Allowance) -> Profile<'a> {
     profile_with(pod, || json!(pod), hooks, allowance)
 }
 
-/// The same for a pod that lacks fields. `object` returns the whole pod.
+/// Like `profile`, for a pod whose fields were trimmed. `object` returns the full pod.
 pub(crate) fn profile_with<'a>(
     pod: &'a Pod,
     object: impl Fn() -> Value,

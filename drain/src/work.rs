@@ -1,4 +1,4 @@
-//! Whether work is going on in a pod. Without any, its mark protects nothing.
+//! Whether any container of a pod is doing work. If none is, the pod's do-not-evict annotation or label protects nothing.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ContainerState;
@@ -24,7 +24,7 @@ pub enum Work {
 }
 
 impl Work {
-    /// By the phase of a pod, and the states of its init containers and of its other containers, each in order.
+    /// Derives the state from a pod's phase, and from the states of its init containers and its other containers, each in order.
     #[must_use]
     pub fn of(phase: Option<&str>, init: &[&ContainerState], main: &[&ContainerState]) -> Self {
         if main.iter().any(|state| is_running(state)) {
@@ -48,7 +48,8 @@ impl Work {
         }
     }
 
-    /// What remains of a mark. `started` is when the kubelet accepted the pod, or else when it was created.
+    /// Limits a pod's do-not-evict protection: a starting pod keeps it until a timeout, and a stuck pod loses it. `started` is
+    /// when the kubelet accepted the pod, or else when the pod was created.
     #[must_use]
     pub fn limit(self, mark: Busy, started: Option<Timestamp>) -> Option<Busy> {
         match self {

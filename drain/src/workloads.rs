@@ -1,4 +1,5 @@
-//! The workloads of pods, and who else writes them: advice must not be undone by an object's owner.
+//! The workloads of pods, and the tools and controllers that manage them. Reports must not advise a change that those would
+//! revert.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::{budgets, pod_fields, pods, shell, surge, trim};
 /// What the keys of Drydock's annotations have in common.
 const OWN_DOMAIN: &str = "coordination.k8s.io/";
 
-/// Labels and annotations by which tools mark their objects. Those that drive Helm come before it.
+/// The labels and annotations by which deployment tools track their objects. Tools that run Helm are listed first, so that they
+/// win.
 const TOOLS: [(&str, &str); 6] = [
     ("argocd.argoproj.io/tracking-id", "Argo CD"),
     ("argocd.argoproj.io/instance", "Argo CD"),
@@ -76,7 +78,7 @@ pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
 pub struct Workload {
     /// As kubectl names it: `deployment/web`.
     pub(crate) name: String,
-    /// Its name, its owners, and the marks of Drydock and of [`TOOLS`].
+    /// Its name, its owners, and only the labels and annotations of Drydock and of [`TOOLS`].
     pub(crate) metadata: ObjectMeta,
     pub(crate) replicas: i32,
     pub(crate) deployment: Option<surge::Deployment>,
@@ -152,7 +154,8 @@ impl Workload {
             .or_else(|| owner(&self.metadata))
     }
 
-    /// Whether the interceptor of HPAs applies to a pod of it, and can add one. `is_named` says whether the pod names that.
+    /// Whether the HPA interceptor applies to the workload's pods, and can add a pod. `is_named` says whether the pod names that
+    /// interceptor.
     pub(crate) fn is_raised(&self, is_named: bool) -> bool {
         let autoscaler = self.autoscaler.as_ref();
         autoscaler.is_some_and(|one| {
@@ -160,7 +163,7 @@ impl Workload {
         })
     }
 
-    /// Why its HPA is never raised, although the HPA or the pod asks for that.
+    /// Why Drydock never raises the HPA's `minReplicas`, although the HPA or the pod has opted in.
     pub(crate) fn ignored_raise(&self, is_named: bool) -> Option<&surge::Skip> {
         let autoscaler = self.autoscaler.as_ref()?;
         autoscaler
@@ -202,7 +205,7 @@ impl Workload {
         )
     }
 
-    /// The facts of a healthy pod of it, with room and without a PDB.
+    /// The surge facts that follow from the workload's spec alone. They assume a healthy pod, free capacity and no PDB.
     pub(crate) fn lasting_facts<'a>(
         &self,
         template: &'a Template,
@@ -233,7 +236,7 @@ impl Workload {
         }
     }
 
-    /// How many replicas would let its PDB allow a disruption, if nothing speaks against more.
+    /// How many replicas would let the PDB allow a disruption, if adding pods to this workload is safe.
     pub(crate) fn replicas_to_open(&self, budget: &PodDisruptionBudget) -> Option<i32> {
         // The PDB may count the pods of other workloads too.
         let more = budgets::replicas_for_one_disruption(budget)?
@@ -248,7 +251,7 @@ impl Workload {
             .is_some_and(|one| self.runs_replicas() && one.max_replicas >= replicas)
     }
 
-    /// The command that gives it this many replicas, if that is safe and lasts.
+    /// The command that scales the workload to this many replicas, if that is safe and no owner would revert it.
     pub(crate) fn scale(&self, replicas: i32) -> Option<String> {
         let namespace = self
             .metadata
