@@ -1,9 +1,9 @@
-//! Executes plans: first the nodes, then the requests of their pods, then the maintenances. Every write has a
-//! precondition or has no effect when repeated.
+//! Executes plans: first the writes to nodes, then those to EvictionRequests, then those to maintenances. Every write has a
+//! precondition or is idempotent.
 //!
-//! A large plan takes long, and the cluster changes meanwhile. So before a node is cordoned or a pod is requested to leave,
-//! the maintenances and the pod are looked up once more ([`freshness`]), and no write begins after [`MAX_ROUND`]. The end
-//! of a maintenance cannot be undone and is decided from nodes that were read for it ([`completion`]).
+//! A large plan takes long to execute, and the cluster changes meanwhile. So before it cordons a node or requests an eviction,
+//! the executor checks the caches again ([`freshness`]), and it begins no write to a node or request after [`MAX_ROUND`].
+//! Removing a maintenance's finalizer cannot be undone, so that is decided from a consistent read of the nodes ([`completion`]).
 
 mod announcements;
 mod completion;
@@ -47,16 +47,16 @@ const CONCURRENT_CALLS: usize = 32;
 const MAX_REQUESTS_PER_PLAN: usize = 2000;
 /// How long nodes and requests are changed before the cluster is observed again.
 const MAX_ROUND: Duration = Duration::from_secs(5);
-/// How often a node is repaired before somebody is told to undo it again and again.
+/// How often Drydock restores a node's cordon, taint or annotation before it warns that another client keeps removing them.
 const REPAIRS_UNTIL_FIGHT: u32 = 3;
 /// The delay after a partially executed plan.
 const PARTIAL_PLAN_DELAY: Duration = Duration::from_millis(500);
 
-/// The time that one plan may take.
+/// The time limit for executing one plan.
 #[derive(Debug)]
 struct Round {
     until: Timestamp,
-    /// Whether something was left for the next plan.
+    /// Whether the time limit has deferred a write to the next plan.
     is_cut: AtomicBool,
 }
 
@@ -78,7 +78,7 @@ pub struct PlanExecutor {
 }
 
 impl PlanExecutor {
-    /// An executor. `deleted` are the requests that somebody deleted.
+    /// Creates an executor. `deleted` collects the unfinished requests that were deleted.
     #[must_use]
     pub fn new(context: Arc<Context>, deleted: Arc<DeletedRequests>) -> Self {
         Self {
@@ -95,8 +95,8 @@ impl PlanExecutor {
         self.requester.refusals()
     }
 
-    /// Executes the plan. What fails is tried again later and holds up nothing else. Returns when to plan again because
-    /// of what is left.
+    /// Executes the plan. A failed write is retried later, and other writes go on, except the requests for a node whose write
+    /// failed. Returns when to plan again for the writes that are left.
     pub async fn execute(&self, observed: &ObservedCluster, plan: &Plan) -> Option<Timestamp> {
         let begun = self.context.clock.now();
         let round = Round {
@@ -145,7 +145,7 @@ impl PlanExecutor {
             self.paced(item, Some(&round), change)
         });
         Box::pin(run_concurrently(requests)).await;
-        // Maintenances are few, and people wait for what is written to them.
+        // Maintenances are written even after the time limit: they are few, and people wait for their status.
         let maintenances = plan.maintenances.iter().map(|(index, action)| {
             let item = Item::Maintenance(maintenance_name(observed, *index).to_owned());
             self.paced(item, None, self.change_maintenance(observed, *index, action))
@@ -163,8 +163,8 @@ impl PlanExecutor {
         next.into_iter().chain(again).min()
     }
 
-    /// Awaits the write of an item unless it has to wait because its last one failed, or the round is over. `None` when it
-    /// was not written.
+    /// Runs the write, unless the item is in backoff or the plan's time limit has passed. `None` if the write was skipped or
+    /// failed.
     async fn paced<T>(
         &self,
         item: Item,
@@ -195,7 +195,8 @@ impl PlanExecutor {
         }
     }
 
-    /// Changes a node. What somebody undid is restored at a slower pace each time. `None` when the node is not as planned.
+    /// Applies the action to a node. If another client keeps undoing Drydock's change, it is restored with a growing backoff.
+    /// `None` if the write was skipped or failed.
     async fn hold_or_release(
         &self,
         observed: &ObservedCluster,
@@ -220,7 +221,7 @@ impl PlanExecutor {
         Some(())
     }
 
-    /// Publishes an Event about a node and about the maintenances that its record names.
+    /// Publishes an Event on the node, and on each maintenance that the node's record names.
     fn publish_about(
         &self,
         observed: &ObservedCluster,
@@ -301,7 +302,8 @@ impl PlanExecutor {
         Ok(written)
     }
 
-    /// `cause` is the node whose drain the request is for.
+    /// Writes the pod's request. `cause` is the index of the node whose drain evicts the pod; for a member of a pod group, that
+    /// may be another node than the pod's.
     async fn change_request(
         &self,
         observed: &ObservedCluster,
@@ -329,7 +331,7 @@ impl PlanExecutor {
         Ok(())
     }
 
-    /// Tells that a request which somebody deleted was created again.
+    /// Publishes Events that say that the pod's request was deleted and has been created again.
     fn publish_renewal(&self, observed: &ObservedCluster, pod: &PodFacts) {
         let note = format!(
             "The eviction request of pod {}/{} was deleted before it was finished. Drydock requests the \
@@ -455,9 +457,9 @@ impl PlanExecutor {
         }
     }
 
-    /// Whether the finalizer of a maintenance may go: no node is held for it.
+    /// Whether the maintenance's finalizer may be removed, because a consistent read shows that it has released all its nodes.
     async fn may_complete(&self, maintenance: &NodeMaintenance) -> Result<bool, Error> {
-        // An idle one has touched nothing.
+        // A maintenance in the stage Idle has changed no node.
         if maintenance.spec.stage == Stage::Idle {
             return Ok(true);
         }
@@ -485,7 +487,7 @@ impl PlanExecutor {
     }
 
     fn publish_events(&self, observed: &ObservedCluster, plan: &Plan) {
-        // Completion is told when it has happened.
+        // `publish_change` publishes the Event `Completed` later, once the finalizer has been removed.
         let is_told_now = |event: &&MaintenanceEvent| !matches!(event, MaintenanceEvent::Completed { .. });
         for event in plan.events.iter().filter(is_told_now) {
             let (maintenances, content) = content_of(event);
@@ -504,8 +506,8 @@ impl PlanExecutor {
     }
 }
 
-/// Whether a status is written at once: a stage, a condition or what nodes were before differs, not only counts and
-/// messages.
+/// Whether the new status bypasses the rate limit, because the stages, `cordonedBefore`, or a condition's status or reason have
+/// changed.
 fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStatus) -> bool {
     let Some(before) = before else { return true };
     let conditions = |status: &NodeMaintenanceStatus| -> Vec<(String, String, String)> {

@@ -1,5 +1,5 @@
-//! A maintenance that is bound to one Node object by its UID. The names of nodes are reused, so without that the
-//! maintenance of a machine that was shut down for good would cordon the next machine of its name. A pure function.
+//! Restricts a maintenance to the Node object that it is bound to by UID. Node names are reused, so otherwise the maintenance of
+//! a machine that was shut down for good would cordon the next machine of that name. A pure function.
 
 use super::model::{Binding, Maintenance, NodeFacts};
 

@@ -1,5 +1,5 @@
-//! Groups of maintenances and nodes that depend on each other: a maintenance with its nodes, and maintenances that share
-//! nodes. Groups are planned apart, so what happens in one does not cost a plan of the others. Pure functions.
+//! Splits maintenances and nodes into connected components: a maintenance belongs with its nodes, and with the maintenances that
+//! share a node. Components are independent, so a change in one does not require planning the others. Pure functions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -7,7 +7,7 @@ use super::index::PodGroup;
 use super::model::{Maintenance, NodeFacts};
 use super::nodes::position;
 
-/// One group, by indexes into the lists of maintenances and nodes, ascending.
+/// One connected component, as ascending indexes into the lists of maintenances and nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Component {
     /// Its maintenances.
@@ -16,7 +16,7 @@ pub(super) struct Component {
     pub(super) nodes: Vec<usize>,
 }
 
-/// Sets of elements that are merged step by step.
+/// A union-find structure: the parent of each element.
 struct Sets(Vec<usize>);
 
 impl Sets {
@@ -26,7 +26,7 @@ impl Sets {
         while let Some(parent) = self.0.get(root).copied().filter(|parent| *parent != root) {
             root = parent;
         }
-        // Everything on the way gets a shorter one.
+        // Path compression: point every element on the path at the root.
         let mut next = element;
         while let Some(parent) = self.0.get_mut(next).filter(|parent| **parent != root) {
             next = std::mem::replace(parent, root);
@@ -42,7 +42,8 @@ impl Sets {
     }
 }
 
-/// The pod groups that have or had a member on a drained node, each with the nodes that it concerns. `nodes` is sorted by name.
+/// For each pod group that has or had a member on a node that is being drained: the nodes of its members, and the nodes whose
+/// record names it. `nodes` is sorted by name.
 pub(super) fn group_nodes(
     groups: &[PodGroup],
     maintenances: &[Maintenance],
@@ -66,8 +67,8 @@ pub(super) fn group_nodes(
     groups
 }
 
-/// The groups, in the order of their first nodes; those without a node come last. `is_relevant` tells whether a node
-/// without a maintenance matters. The nodes in each of `links` are planned together. `nodes` is sorted by name.
+/// The components, in the order of their first nodes; components without a node come last. `is_relevant` says whether a node
+/// without a maintenance is included. The nodes of each value of `links` are put in one component. `nodes` is sorted by name.
 pub(super) fn components(
     maintenances: &[Maintenance],
     nodes: &[NodeFacts],
@@ -83,7 +84,7 @@ pub(super) fn components(
         for node in &maintenance.nodes {
             sets.merge(number, *node);
         }
-        // Nodes that it touched and does not select any more.
+        // The status may list nodes that the maintenance has changed and no longer selects.
         let status = &maintenance.status;
         let listed = status.node_statuses.iter().map(|one| &one.node_ref.name);
         for name in listed.chain(&status.cordoned_before) {

@@ -1,5 +1,5 @@
-//! Confirms by consistent reads what a plan takes from the caches and cannot undo. A watch can lag without failing, and a
-//! cache then shows neither a new pod nor a canceled maintenance. Start at [`Confirmer::check`].
+//! Confirms by consistent reads the cached facts behind a plan's irreversible steps. A watch can lag without failing, and a cache
+//! then shows neither a new pod nor a canceled maintenance. Start at [`Confirmer::check`].
 //!
 //! | step | what is read |
 //! | --- | --- |
@@ -34,13 +34,13 @@ use crate::runtime::sync::lock;
 
 /// How many reads are in flight at a time.
 const CONCURRENT_READS: usize = 32;
-/// For how long reads of one kind begin in a round. The others are left for the next round.
+/// How long a round keeps starting reads of one kind. The remaining reads are left for the next round.
 const MAX_ROUND: Duration = Duration::from_secs(5);
-/// The delay before a read is repeated that did not confirm the cache.
+/// The first delay before repeating a read that failed or contradicted the cache.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest such delay.
+/// The upper limit of the backoff between such reads.
 const LONGEST_RETRY: Duration = Duration::from_secs(10);
-/// How long a result is kept. An entry of a large drain can need several rounds of reads.
+/// How long a confirmation is kept. In a large drain, one entry of the drain plan can need several rounds of reads.
 const KEPT_FOR: Duration = Duration::from_mins(10);
 
 /// What is read.
@@ -57,13 +57,14 @@ enum Subject {
 /// The result of the last read of a subject.
 #[derive(Debug, Clone)]
 enum Finding {
-    /// The cache was right. That stays valid while the plan has the same premises.
+    /// The read agreed with the cache. The result stays valid while the plan's `Premises` are the same.
     Confirmed(Premises),
-    /// It was not, or the read failed, for this many consecutive times.
+    /// The read failed or contradicted the cache, `failures` times in a row.
     Doubted { cause: String, failures: u32 },
 }
 
-/// What the contents of a node were read for. Every step changes the node, and so its version.
+/// The circumstances in which a node's pods and volumes were read. Every step of a drain writes the node, so a confirmation for
+/// one `node_version` cannot be reused for a later step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Premises {
     node_version: Option<String>,
@@ -71,7 +72,8 @@ struct Premises {
     vacancy: Vacancy,
 }
 
-/// The steps of a plan that have to wait. Numbers are indexes into the lists of [`ClusterState`].
+/// What the reads did not confirm. The steps that depend on it have to wait. Numbers are indexes into the lists of
+/// [`ClusterState`].
 #[derive(Debug, Default)]
 pub(super) struct Doubts {
     /// The nodes that may have more pods or volumes than the cache shows, each with the cause.
@@ -85,7 +87,7 @@ pub(super) struct Doubts {
 }
 
 impl Doubts {
-    /// Marks the doubted nodes. Returns whether there are any, so that the state has to be planned again.
+    /// Sets `unconfirmed` on the affected nodes. Returns whether there are any, in which case the caller must plan again.
     pub(super) fn mark(&self, state: &mut ClusterState) -> bool {
         for (index, cause) in &self.nodes {
             if let Some(node) = state.nodes.get_mut(*index) {
@@ -95,7 +97,8 @@ impl Doubts {
         !self.nodes.is_empty()
     }
 
-    /// Removes the other steps that have to wait from the plan.
+    /// Removes from the plan the eviction requests of outdated maintenances, and the writes to maintenances whose nodes are
+    /// unconfirmed.
     pub(super) fn restrict(&self, state: &ClusterState, plan: &mut Plan) {
         let requests = std::mem::take(&mut plan.requests).into_iter();
         plan.requests = requests
@@ -114,7 +117,7 @@ impl Doubts {
     }
 }
 
-/// The node whose drain is the cause, if this change of a request can lead to an eviction.
+/// If this change of a request can lead to an eviction: the node whose drain causes the eviction.
 fn evicts_for(state: &ClusterState, plan: &Plan, (pod, action): (usize, RequestAction)) -> Option<usize> {
     let evicts = matches!(action, RequestAction::Create { .. } | RequestAction::Join { .. })
         || (action == RequestAction::Amend && plan.terms.contains_key(&pod));
@@ -122,12 +125,12 @@ fn evicts_for(state: &ClusterState, plan: &Plan, (pod, action): (usize, RequestA
     Some(plan.leaving_for.get(&pod).copied().unwrap_or(own_node))
 }
 
-/// Reads from the APIs, and remembers the results. Losing them only costs reads.
+/// Makes the consistent reads, and remembers their results. Losing the results only costs more reads.
 #[derive(Debug)]
 pub(super) struct Confirmer {
     context: Arc<Context>,
     volumes: Arc<Volumes>,
-    /// Each with the time at which it expires.
+    /// The last result for each subject, with the time at which the result expires.
     findings: Mutex<HashMap<Subject, (Finding, Timestamp)>>,
 }
 
@@ -149,7 +152,8 @@ impl Confirmer {
         };
         self.check_maintenances(observed, plan, &mut doubts).await;
         doubts.selections = self.check_selections(observed, plan, &doubts).await;
-        // The watch reports a cordon, but nothing reports that a read would succeed now.
+        // A node that only waits for its cordon needs no timer, because the watch reports the cordon. No event says when to
+        // repeat a read.
         let is_cordoned = |index: &usize| {
             observed
                 .state
@@ -171,7 +175,7 @@ impl Confirmer {
         if findings.is_empty() {
             return;
         }
-        // An expired doubt still counts the failures.
+        // Keep expired results a little longer, so that the count of failures survives until the next read.
         let oldest = self.context.clock.now().checked_sub(LONGEST_RETRY).ok();
         findings.retain(|_, (_, expiry)| Some(*expiry) > oldest);
         for (index, node) in observed.state.nodes.iter().enumerate() {
@@ -190,7 +194,7 @@ impl Confirmer {
                 continue;
             };
             match self.finding(&Subject::Contents(node.name.clone())) {
-                // A read before the cordon would say nothing about the time after it.
+                // Pods can still be scheduled to the node until it is cordoned, so an earlier read would prove nothing.
                 _ if !node.is_unschedulable => drop(doubted.insert(index, "it is not cordoned".to_owned())),
                 Some(Finding::Doubted { cause, .. }) => drop(doubted.insert(index, cause)),
                 Some(Finding::Confirmed(known)) if known == premises => {}
@@ -200,7 +204,7 @@ impl Confirmer {
         if due.is_empty() {
             return doubted;
         }
-        // The API cannot select attachments by node, so the nodes of a round that need them share one list.
+        // The API cannot select VolumeAttachments by node, so all nodes of a round share one list.
         let mut listed = None;
         let pods = observed.state.pods.iter().chain(&observed.job_pods);
         let cached: CachedPods<'_> = pods.map(|pod| (pod.uid.as_str(), &pod.labels)).collect();
@@ -218,7 +222,8 @@ impl Confirmer {
         doubted
     }
 
-    /// The volumes of the node, from the cache if that has caught up. `listed` keeps the round's list of all attachments.
+    /// The volumes attached to the node, from the cache if the cache has caught up. Otherwise all attachments are listed, and
+    /// `listed` keeps that list for the round.
     async fn attached_to(
         &self,
         node: &str,
@@ -244,7 +249,7 @@ impl Confirmer {
     ) -> Result<(), String> {
         let listed = reads::pods_on(&self.context.clients.host, &node).await;
         let pods = listed.map_err(|error| format!("cannot list its pods: {error}"))?;
-        // Labels decide whether a drain takes a pod.
+        // Compare the labels too, because they decide whether a drain evicts a pod.
         let mut running = pods.iter().filter(|pod| !pod.is_terminal());
         if let Some(pod) = running.find(|pod| cached.get(pod.uid()) != Some(&pod.labels())) {
             let (namespace, name) = (pod.namespace(), pod.name());
@@ -258,7 +263,8 @@ impl Confirmer {
         }
     }
 
-    /// Adds the nodes of the maintenances that the plan acts for, and that are not confirmed to be unchanged.
+    /// Reads each maintenance that the plan advances or evicts for. If it has changed or cannot be read, adds its nodes to
+    /// `doubts`.
     async fn check_maintenances(&self, observed: &ObservedCluster, plan: &Plan, doubts: &mut Doubts) {
         let state = &observed.state;
         let advancing = plan.vacancies.keys().copied();
@@ -290,7 +296,7 @@ impl Confirmer {
     async fn read_maintenance(&self, cached: &NodeMaintenance) -> Result<(), String> {
         let (cached, api) = (&cached.metadata, self.context.clients.drydock.clone());
         let name = cached.name.as_deref().unwrap_or_default();
-        // Only the role for rollouts has `get`, and drains work without that role.
+        // List by name, because only the RBAC role for rollouts grants `get`, and drains must work without that role.
         let params = ListParams::default().fields(&format!("metadata.name={name}"));
         let read = call(Api::<NodeMaintenance>::all(api).list_metadata(&params)).await;
         let listed = read.map_err(|error| format!("cannot read maintenance {name}: {error}"))?;
@@ -303,7 +309,8 @@ impl Confirmer {
         Ok(())
     }
 
-    /// The maintenances that the plan reports as drained or completes without a node, and whose nodes are not confirmed.
+    /// Reads the nodes of each maintenance that the plan reports as drained, or completes because its node is gone. Returns the
+    /// maintenances for which the read does not confirm the cache.
     async fn check_selections(
         &self,
         observed: &ObservedCluster,
@@ -406,7 +413,7 @@ impl Confirmer {
         (expiry > self.context.clock.now()).then_some(finding)
     }
 
-    /// Stores a doubt, or a confirmation that has premises, and passes the result on.
+    /// Stores a failure with its backoff, or a confirmation if it has `premises`. Returns `result` unchanged.
     fn remember(
         &self,
         subject: Subject,
@@ -422,7 +429,7 @@ impl Confirmer {
             (Ok(()), None) => return result,
             (Ok(()), Some(premises)) => (Finding::Confirmed(premises), KEPT_FOR),
             (Err(cause), _) => {
-                // A cache is often a moment behind, so only a repeated doubt is worth a warning.
+                // A cache is often a moment behind, so only a repeated failure is worth a warning.
                 if failures > 1 {
                     tracing::warn!(?subject, cause, "a drain waits until a read confirms the cache");
                 }
@@ -440,7 +447,7 @@ impl Confirmer {
 /// The labels of the pods that the plan knew, by UID.
 type CachedPods<'a> = HashMap<&'a str, &'a BTreeMap<String, String>>;
 
-/// The premises of each node that the plan takes to be vacated.
+/// The `Premises` of each node on which the plan relies on the absence of pods.
 fn premises(observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, Premises> {
     let of_node = |(index, vacancy): (&usize, &Vacancy)| {
         let premises = Premises {

@@ -1,4 +1,4 @@
-//! Collects a burst of changes into one plan. What a person changes on a maintenance does not wait.
+//! Collects a burst of changes into one plan. A user's change to a maintenance skips the delay.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Debounce {
         }
     }
 
-    /// Ends the current or the next wait, unless the change is one of the status.
+    /// Ends the current or the next wait if a maintenance was created or deleted, or its spec or finalizers changed.
     pub fn changed(&self, change: &Change<NodeMaintenance>) {
         let is_progress = matches!((&change.old, &change.new), (Some(old), Some(new))
             if old.spec == new.spec

@@ -1,6 +1,6 @@
-//! Indexes that are kept up to date with each change: by node its pods, the lives of successors on it and which of its
-//! pods have an unfinished request for maintenances. A round reads what has changed instead of the whole cluster: each
-//! change that concerns a node gives it a new version.
+//! Indexes by node that the informers keep up to date: the node's pods, the evictions of pods that may come back to it (`Life`),
+//! and which of its pods have an unfinished request from a maintenance. Each change that concerns a node gives the node a new
+//! version, so a round reads only what has changed instead of the whole cluster.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -29,22 +29,22 @@ struct Indexes {
     nodes: HashMap<String, OnNode>,
     /// The pods that are bound to a node.
     pods: HashSet<ByUid>,
-    /// Those that belong to a group, by [`group_of`].
+    /// The bound pods that belong to a pod group, by [`group_of`].
     groups: HashMap<String, HashSet<ByUid>>,
-    /// Those that have the mark of a busy pod.
+    /// The bound pods that can finish, and have a do-not-evict annotation or label.
     busy: HashSet<ByUid>,
     /// Unfinished requests with the requester of maintenances.
     active_requests: HashSet<ObjectKey>,
-    /// The last version of a node. No two changes have the same.
+    /// The version that was last given to a node. Every change increments it.
     version: u64,
 }
 
 /// What the indexes have for one node.
 #[derive(Debug, Default)]
 struct OnNode {
-    /// By UID.
+    /// The node's pods, with at most one for each UID.
     pods: Vec<Arc<Pod>>,
-    /// By request.
+    /// The evictions of pods that may come back to the node, by the key of their request.
     lives: HashMap<ObjectKey, Life>,
     /// The UIDs of its pods that have an unfinished request for maintenances.
     requested: HashSet<String>,
@@ -75,14 +75,14 @@ impl PartialEq for ByUid {
 
 impl Eq for ByUid {}
 
-/// What concerns a node, at one version.
+/// A copy of what the indexes have for a node, at one version.
 #[derive(Debug, Clone, Default)]
 pub struct NodeContents {
-    /// The version; zero when nothing was ever known of the node.
+    /// The version; zero if the indexes have nothing for the node.
     pub version: u64,
     /// Its pods.
     pub pods: Vec<Arc<Pod>>,
-    /// The lives of successors on it.
+    /// The evictions of pods that may come back to the node.
     pub lives: Vec<Life>,
 }
 
@@ -91,11 +91,11 @@ pub(super) fn group_of(pod: &Pod) -> Option<String> {
     Some(format!("{}/{}", pod.namespace(), pod.group_name()?))
 }
 
-/// A group of pods that can only be disrupted together, or of which that is not known.
+/// A pod group that can only be disrupted as a whole, or whose disruption mode is unknown.
 #[derive(Debug)]
 pub(super) struct PodGroup {
     pub(super) name: String,
-    /// Why it is not known.
+    /// Why the disruption mode is unknown; `None` if it is known.
     pub(super) unread: Option<String>,
     /// The nodes of its members.
     pub(super) nodes: Vec<String>,
@@ -159,7 +159,7 @@ impl ClusterIndex {
         }
     }
 
-    /// Pods of the namespace are seen differently from now on.
+    /// Gives a new version to each node with a pod of the namespace, so that those pods are observed again.
     pub fn namespace_changed(&self, namespace: &str) {
         let mut indexes = lock(&self.indexes);
         let has_pods = |node: &OnNode| node.pods.iter().any(|pod| pod.namespace() == namespace);
@@ -180,7 +180,7 @@ impl ClusterIndex {
         lock(&self.indexes).nodes.get(node).map_or(0, |node| node.version)
     }
 
-    /// What concerns the node.
+    /// The node's pods and recorded evictions, with their version.
     #[must_use]
     pub fn contents_of(&self, node: &str) -> NodeContents {
         let indexes = lock(&self.indexes);
@@ -203,7 +203,7 @@ impl ClusterIndex {
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The nodes with a pod for which this holds.
+    /// The nodes with a pod for which `is_meant` returns true.
     #[must_use]
     pub fn nodes_with(&self, is_meant: impl Fn(&Pod) -> bool) -> BTreeSet<String> {
         let indexes = lock(&self.indexes);
@@ -235,7 +235,7 @@ impl ClusterIndex {
 }
 
 impl Indexes {
-    /// Applies a change to the node. A node of which nothing is left is forgotten.
+    /// Applies a change to the node's entry, and gives it a new version. Removes an entry that has become empty.
     fn change_node(&mut self, name: &str, change: impl FnOnce(&mut OnNode)) {
         self.version += 1;
         let version = self.version;
@@ -297,7 +297,7 @@ impl Indexes {
         self.active_requests.contains(&key)
     }
 
-    /// The request of a pod changed: the name of a request is the UID of its pod.
+    /// Records whether a pod has an unfinished request from a maintenance. A request is named after its pod's UID.
     fn request_of_pod_changed(&mut self, (namespace, uid): &ObjectKey, is_active: bool) {
         let pod = self.pods.get(uid.as_str()).map(|pod| Arc::clone(&pod.0));
         let Some(pod) = pod.filter(|pod| pod.namespace() == namespace) else {
@@ -313,7 +313,7 @@ impl Indexes {
     }
 }
 
-/// A node with the UIDs of its pods, the UIDs of those that are requested, and the requests of lives.
+/// A node's name, the UIDs of its pods, the UIDs of its pods with an unfinished request, and the keys of `lives`.
 #[cfg(test)]
 pub(crate) type DumpedNode = (String, Vec<String>, Vec<String>, Vec<ObjectKey>);
 
@@ -337,7 +337,7 @@ impl ClusterIndex {
         index
     }
 
-    /// Everything but versions, in order.
+    /// The contents of the indexes without their versions, sorted so that tests can compare them.
     pub(crate) fn dump(&self) -> Vec<DumpedNode> {
         fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
             let mut items: Vec<T> = items.collect();
@@ -385,7 +385,7 @@ mod tests {
         change(None, on("b", &json!("one")));
         change(on("a", &json!("one")), on("a", &json!("one")));
         assert_eq!(uids("one"), ["b", "a"]);
-        // Another pod of the name.
+        // A new pod with the same name, on another node.
         change(on("a", &json!("one")), on("c", &json!("two")));
         assert_eq!(
             (uids("one"), uids("two")),
@@ -488,8 +488,7 @@ mod tests {
     }
 
     proptest! {
-        /// What was kept up to date with each change equals what is computed from the stores, and every change of a node
-        /// has a new version.
+        /// The incrementally updated index equals an index built from the stores, and every change gives its node a new version.
         #[test]
         fn index_equals_one_from_scratch_after_any_changes(events in events()) {
             let (stores, index) = (empty_stores(), ClusterIndex::default());

@@ -1,5 +1,5 @@
-//! What the planner has to know about the interceptors of some pods. A rule or a hook may need the complete pod for that, so it
-//! is looked up between observing and planning, and remembered for a while.
+//! Looks up what the planner has to know about the interceptors of some pods. An interceptor rule or a hook may need the complete
+//! pod from the API, so the lookups run between observing and planning, and their answers are cached for a while.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -24,18 +24,19 @@ use crate::registry::Registry;
 use crate::runtime::api::call;
 use crate::runtime::sync::lock;
 
-/// How long an answer for an unchanged pod is used. Rules, hooks and namespaces change too.
+/// How long an answer for an unchanged pod is reused. It expires because rules, hooks and namespaces can change too.
 const MAX_AGE_SECONDS: i32 = 10;
-/// How long an answer stands in for lookups that fail.
+/// How long an unused answer is kept, as the fallback for a lookup that fails.
 const KEPT_SECONDS: i32 = 300;
 /// How many pods are looked up at a time.
 const CONCURRENT_LOOKUPS: usize = 16;
-/// How long a round waits for lookups. The others follow in the next, so that no tenant's expression stalls all drains.
+/// How long a round waits for lookups. The rest run in the next round, so that one tenant's slow expression cannot stall all
+/// drains.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Question {
-    /// Whether a pod that `Block` would keep has an interceptor of its own.
+    /// Whether a pod that a `Block` option would keep from being evicted has an application's interceptor.
     ApplicationInterceptor,
     /// Whether a pod whose request was canceled has more interceptors than a request can have.
     TooManyInterceptors,
@@ -86,7 +87,7 @@ impl Lookups {
         }
     }
 
-    /// Completes the pods for which an answer matters. Returns when to look again.
+    /// Writes the answers into the pods of `state`, for the pods where an answer matters. Returns when to look them up again.
     pub(super) async fn resolve(&self, state: &mut ClusterState, now: Timestamp) -> Option<Timestamp> {
         let queries = self.queries(state);
         let mut due = queries.clone();
@@ -128,7 +129,7 @@ impl Lookups {
         let mut queries = Vec::new();
         for (index, pod) in state.pods.iter().enumerate() {
             let of_node = by_node.get(&pod.node).into_iter().flatten().copied();
-            // The member of a group may be requested for any node.
+            // A member of a pod group may be evicted by the drain of any node.
             let drains = of_node.chain(pod.group.iter().flat_map(|_| draining()));
             for question in [
                 Question::ApplicationInterceptor,
@@ -150,7 +151,7 @@ impl Lookups {
         queries
     }
 
-    /// `None` without an answer for this version of the pod.
+    /// When the cached answer expires; `None` if there is no answer for this version of the pod.
     fn expiry(&self, query: &Query) -> Option<Timestamp> {
         let answers = lock(&self.answers);
         let answer = answers
@@ -164,7 +165,7 @@ impl Lookups {
         let found = match query.question {
             Question::ApplicationInterceptor => match self.order(pod).await {
                 Some(Ok(order)) => Some(order.names.iter().any(|name| is_application_interceptor(name))),
-                // Built-in ones alone are never too many.
+                // Built-in interceptors alone never exceed the limit, so the pod has an application's interceptor.
                 Some(Err(NoOrder::TooMany(_))) => Some(true),
                 Some(Err(NoOrder::Unknown(_) | NoOrder::UnlistedOwner)) | None => None,
             },
@@ -175,7 +176,7 @@ impl Lookups {
             Question::WaitHook => self.has_wait_hook(pod).await,
         };
         let mut answers = lock(&self.answers);
-        // An outage neither starts an eviction nor cancels one.
+        // Keep the last answer if the lookup failed, so that an outage neither starts nor cancels an eviction.
         let is_yes = found.unwrap_or_else(|| answers.get(&query.key()).is_some_and(|last| last.is_yes));
         let answer = Answer {
             pod: Arc::clone(pod),
@@ -185,7 +186,7 @@ impl Lookups {
         answers.insert(query.key(), answer);
     }
 
-    /// `None` if a read has failed.
+    /// The order of the pod's interceptors; `None` if a read has failed.
     async fn order(&self, pod: &Pod) -> Option<Result<InterceptorOrder, NoOrder>> {
         let (stores, host) = (&self.context.stores, &self.context.clients.host);
         Box::pin(self.orders.of(&self.rules, stores, host, &self.allowed, pod))
@@ -193,7 +194,8 @@ impl Lookups {
             .ok()
     }
 
-    /// `None` if a read has failed, or the namespace has used up its time for expressions.
+    /// Whether a `wait` hook applies to the pod. `None` if a read has failed, or the namespace has used up its time for
+    /// evaluating expressions.
     async fn has_wait_hook(&self, pod: &Pod) -> Option<bool> {
         let (stores, namespace) = (&self.context.stores, pod.namespace());
         let mut hooks = stores.hooks.in_namespace(namespace);

@@ -80,7 +80,7 @@ pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
         "cause",
         "Nodes that stay cordoned because their maintenance vanished without having been completed",
     );
-    // An alert reads it: it is there before the first such node, too.
+    // Export the series even at zero, because an alert reads it.
     held.samples.insert("vanished".to_owned(), 0);
     for node in stores.nodes.all() {
         if let Some(record) = node_state::record(&node) {

@@ -1,5 +1,5 @@
-//! The nodemaintenance controller: which changes queue a reconciliation, and one reconciliation, which observes, plans,
-//! confirms and acts on all maintenances that have changed, together with those that they depend on. Start at
+//! The nodemaintenance controller: the handlers that queue a reconciliation, and the reconciliation itself. It observes, plans,
+//! confirms and acts on all maintenances that have changed, together with the maintenances that they depend on. Start at
 //! [`Controller::reconcile`]; the rules are in [`mod@plan`].
 
 pub mod act;
@@ -63,7 +63,7 @@ use observe::{Observation, ObservedCluster, Observer};
 use own_pods::inventory::{self, Lookup};
 use plan::plan;
 
-/// How often an unavailable server is asked while a node waits to be cordoned again.
+/// How often to retry an unavailable drydock-apiserver while a node waits to be cordoned again.
 const SERVER_RETRY: Duration = Duration::from_secs(2);
 
 /// The nodemaintenance controller.
@@ -88,7 +88,7 @@ impl Controller {
         self.debounce.wait().await;
         let own = self.own_pods.read().await;
         let begun = self.context.clock.now();
-        // Volumes and permissions are not watched.
+        // The volumes of Drydock's own pods and the controller's permissions are not watched, so poll them during a drain.
         let has_own_pods = !own.pods.is_empty() || own.failure.is_some() || own.is_incomplete;
         let is_draining = self
             .context
@@ -130,7 +130,7 @@ impl Controller {
             |observation: Observation| compute(move || (plan(&observation.cluster.state, now), observation));
         let (mut plan, mut observation) = planned(observation).await?;
         let doubts = self.confirmer.check(&observation.cluster, &plan).await;
-        // Doubts only keep nodes from advancing, so the second plan has no step that the first one lacked.
+        // Flagging a node as unconfirmed only keeps it from advancing, so the second plan has no step that the first plan lacked.
         if doubts.mark(&mut observation.cluster.state) {
             (plan, observation) = planned(observation).await?;
         }
@@ -138,8 +138,9 @@ impl Controller {
         Some((plan, observation))
     }
 
-    /// A plan that reverts somebody's change of a node needs the server: without it nobody can end the maintenance, and the
-    /// change may be what brings the server back. It is asked, since a watch is slow to notice a power cut.
+    /// Whether the plan may be executed. A plan that reverts another client's change to a node needs drydock-apiserver to be up:
+    /// without the server nobody can end the maintenance, and the change may be what brings the server back. This calls the
+    /// server, because a watch is slow to notice a power cut.
     async fn may_execute(&self, observed: &ObservedCluster, plan: &Plan) -> bool {
         let reverts = plan.nodes.iter().any(|(index, action)| {
             let node = observed.nodes.get(*index);
@@ -167,7 +168,7 @@ pub fn add_handlers(
     deleted: &Arc<DeletedRequests>,
     debounce: &Arc<Debounce>,
 ) {
-    // The index has a change before the round that it queues.
+    // Register the index's handlers first, so that the index has a change before the round that the change queues.
     informers.pods.add_handler({
         let index = Arc::clone(index);
         move |change: &Change<Pod>| index.pod_changed(change)
@@ -242,7 +243,8 @@ pub fn add_handlers(
     });
 }
 
-/// Large clusters take long to plan, and workers of the runtime have other tasks. `None` at shutdown.
+/// Runs the work on the blocking pool, because planning a large cluster would stall the runtime's other tasks. `None` at
+/// shutdown.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => Some(result),
@@ -250,8 +252,8 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     }
 }
 
-/// The reason of the maintenance that drains the pod's node; `None` unless the drain has reached the pod. This is judged
-/// as the plans judge it: a pod that they count must also be evicted.
+/// The reason of the maintenance that drains the pod's node; `None` unless the drain has reached the pod. This must agree with
+/// the planner, because every pod that a drain waits for must also be evicted.
 #[must_use]
 pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
     let node = stores.node_of(pod)?;
@@ -290,8 +292,8 @@ pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String
     )
 }
 
-/// Whether the pod is on a node under maintenance, or may be a replica that an own pod there waits for, or
-/// in a group with a pod there.
+/// Whether a change of the pod can affect a drain: the pod is on a node under maintenance, may be a replica that one of Drydock's
+/// own pods waits for, or belongs to a pod group.
 fn affects_drains(stores: &Stores, pod: &Pod) -> bool {
     let node = stores.node_of(pod);
     let may_be_own = pod

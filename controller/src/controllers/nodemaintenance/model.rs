@@ -53,11 +53,11 @@ pub struct Maintenance {
     pub nodes: Vec<usize>,
     /// The stored status.
     pub status: NodeMaintenanceStatus,
-    /// Whether it comes from a backup and is not confirmed.
+    /// Whether it was restored from a backup, and no user has confirmed yet that it should continue.
     pub is_restored: bool,
     /// The nodes that its selector matches and that it leaves alone, by name. They are not in `nodes`.
     pub withheld: BTreeMap<String, Withheld>,
-    /// The only node that it may select.
+    /// Whether it is restricted to one Node object.
     pub binding: Binding,
 }
 
@@ -91,7 +91,7 @@ impl Binding {
         }
     }
 
-    /// Whether the maintenance may touch the node with this UID.
+    /// Whether the maintenance may change the node with this UID.
     pub(super) fn allows(&self, node_uid: &str) -> bool {
         match self {
             Self::Unbound | Self::Selected => true,
@@ -104,22 +104,22 @@ impl Binding {
 /// Why a maintenance leaves a selected node alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Withheld {
-    /// The maintenance was restored, and the node does not have its record.
+    /// The maintenance was restored from a backup, and the node's record does not name it.
     Restored,
-    /// The node was released from it by force.
+    /// A user has released the node from the maintenance by force.
     Released,
 }
 
 impl Maintenance {
-    /// Whether it keeps its nodes unschedulable. Without the finalizer it could be deleted without releasing them, so
-    /// nodes are not touched before it is set. A maintenance that has lost its finalizer stays active.
+    /// Whether the maintenance keeps its nodes cordoned. It becomes active only once it has its finalizer, because otherwise it
+    /// could be deleted without releasing its nodes. If it loses the finalizer later, it stays active.
     pub(super) fn is_active(&self) -> bool {
         matches!(self.stage, Stage::Cordon | Stage::Drain)
             && !self.is_deleting
             && (self.has_finalizer || self.has_started())
     }
 
-    /// Whether a stage has started. It had its finalizer then.
+    /// Whether a stage has started, which implies that the maintenance once had its finalizer.
     pub(super) fn has_started(&self) -> bool {
         !self.status.stage_statuses.is_empty()
     }
@@ -154,7 +154,7 @@ impl Maintenance {
             .min()
     }
 
-    /// The nodes that were unschedulable before they were touched.
+    /// The names of the nodes that were already cordoned before their first maintenance.
     pub(super) fn cordoned_before(&self) -> HashSet<&str> {
         self.status.cordoned_before.iter().map(String::as_str).collect()
     }
@@ -187,11 +187,11 @@ pub struct NodeFacts {
     pub is_unschedulable: bool,
     /// Whether it has the drain taint.
     pub is_tainted: bool,
-    /// The record in its annotation, or recovered from the status of its maintenances.
+    /// What maintenances have stored in its status annotation, or what was recovered from their status.
     pub record: Option<NodeRecord>,
     /// Where `record` comes from.
     pub record_source: RecordSource,
-    /// The maintenances that it was released from by force.
+    /// The UIDs or names of the maintenances from which a user has released the node by force.
     pub released_from: Vec<String>,
     /// What is out of date in its metadata.
     pub untidy: Untidy,
@@ -199,37 +199,38 @@ pub struct NodeFacts {
     pub is_unready: bool,
     /// The volumes that are attached to it and that none of its pods uses.
     pub unused_volumes: Vec<String>,
-    /// Its node agent, if that is live.
+    /// Its node agent, if the agent is running.
     pub agent: Option<Agent>,
-    /// Why it may have pods or volumes that the state lacks. It then passes no entry, and is not drained.
+    /// Why the node may have pods or volumes that the caches lack. While this is set, the node passes no entry of a drain plan,
+    /// and does not count as drained.
     pub unconfirmed: Option<String>,
     /// Whether external load balancers send traffic to it.
     pub load_balancing: LoadBalancing,
 }
 
-/// What a node is to external load balancers.
+/// Whether external load balancers may send traffic to a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LoadBalancing {
-    /// It can serve them.
+    /// The node is eligible for traffic.
     #[default]
     Target,
     /// It has no exclusion label, but is not ready or is being deleted.
     Ineligible,
     /// It has the exclusion label of a maintenance.
     Excluded,
-    /// Somebody else has set that label, so maintenances leave it alone.
+    /// Another client has set the exclusion label, so maintenances leave the label alone.
     LabeledByOthers,
 }
 
 /// Where the record of a node comes from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RecordSource {
-    /// Its annotation; without a record, it has none.
+    /// The record, if there is one, comes from the node's annotation.
     #[default]
     Annotation,
     /// There is no record, because the annotation cannot be read.
     Damaged,
-    /// The status of its maintenances, because the annotation was lost.
+    /// The annotation was lost, and the record was rebuilt from the status of the node's maintenances.
     Recovered,
 }
 
@@ -238,9 +239,9 @@ pub enum RecordSource {
 pub struct PodFacts {
     /// Its node: an index into [`ClusterState::nodes`].
     pub node: usize,
-    /// Since when its namespace is being deleted. Its pods are deleted with it and are not requested to leave.
+    /// The `deletionTimestamp` of its namespace. Such a pod is deleted with the namespace, so no eviction request is created.
     pub namespace_deleted: Option<Timestamp>,
-    /// What does not depend on other objects.
+    /// The properties that depend only on the pod itself.
     pub pod: Shared<PodProperties>,
 }
 
@@ -268,7 +269,7 @@ pub struct PodProperties {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// The rank of its type.
+    /// The position of its `PodType` in the order of a drain.
     pub pod_type: usize,
     /// Its priority.
     pub priority: i32,
@@ -280,11 +281,11 @@ pub struct PodProperties {
     pub created: Option<Timestamp>,
     /// The controller that owns it.
     pub controller: Option<Controller>,
-    /// Whether its DaemonSet creates it again in spite of the drain taint. It is no drain target without the gate.
+    /// Whether its DaemonSet would recreate it despite the drain taint. Such a pod is evicted only with the scheduling gate.
     pub is_tolerant_daemon_set_pod: bool,
-    /// Whether it has opted in to the gate.
+    /// Whether it has opted in to the scheduling gate for DaemonSet pods.
     pub has_opted_in: bool,
-    /// Why its controller can create it again on its node, although that is unschedulable.
+    /// Why its controller can recreate it on the same node despite the cordon.
     pub comes_back: Option<ComesBack>,
     /// The Deployment behind its controller.
     pub deployment: Option<String>,
@@ -294,13 +295,13 @@ pub struct PodProperties {
     pub has_empty_dir: bool,
     /// Whether it has a persistent volume.
     pub has_claims: bool,
-    /// Whether it has an interceptor of its own. Set only for pods that would block otherwise.
+    /// Whether it has an application's interceptor. Set only for pods that a `Block` option would otherwise keep.
     pub has_application_interceptor: bool,
     /// Whether it has more interceptors than a request can have. Set only for pods whose request was canceled again.
     pub has_too_many_interceptors: bool,
     /// Its `PodGroup`, as `NAMESPACE/NAME`.
     pub group: Option<String>,
-    /// Its mark, if it can finish, is at work, and no hook decides about it.
+    /// Its do-not-evict annotation or label, if the pod can finish, is still at work, and has no `wait` hook.
     pub busy: Option<Busy>,
 }
 
@@ -349,26 +350,26 @@ pub struct RequestFacts {
     pub is_cancellation_forbidden: bool,
     /// Whether it is finished, and how.
     pub state: RequestState,
-    /// What keeps it from ending its pod.
+    /// Why the request has not evicted its pod: it is blocked, or was canceled.
     pub obstacle: Option<Obstacle>,
     /// When it finished.
     pub ended: Option<Timestamp>,
-    /// How many requests it replaced.
+    /// How many earlier requests for the same pod were replaced before this one.
     pub replaced: u32,
-    /// Its deletion, while finalizers hold it.
+    /// Set while the request is being deleted, but finalizers still block the deletion.
     pub deletion: Option<Deletion>,
-    /// The name of another pod that it wrongly targets.
+    /// The name in its target, if that is not the name of the pod with the target's UID.
     pub other_pod: Option<String>,
-    /// Whether the node agent has no turn to come in it.
+    /// Whether the request has no node agent among its interceptors, or has already moved on to the final eviction.
     pub has_missed_agent: bool,
-    /// What the entry of the maintenance requester says.
+    /// The grace period and deadlines of the maintenance requester, or of the first requester if no maintenance has joined.
     pub terms: Terms,
 }
 
-/// The grace period and the escalation in the entry of the maintenance requester.
+/// The grace period and the escalation deadlines in a requester's entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// Overrides that of the pod.
+    /// Overrides the pod's grace period.
     pub grace_period_seconds: Option<i64>,
     /// From when interceptors are skipped.
     pub deadline: Option<Timestamp>,
@@ -376,7 +377,7 @@ pub struct Terms {
     pub ignore_budgets_after: Option<Timestamp>,
 }
 
-/// A deletion that finalizers hold.
+/// A deletion that finalizers block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deletion {
     /// Since when.
@@ -385,7 +386,7 @@ pub struct Deletion {
     pub finalizers: Vec<String>,
 }
 
-/// What keeps a request from ending its pod.
+/// Why a request does not evict its pod, or cannot be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
     /// Since when.
@@ -427,16 +428,16 @@ pub struct ClusterState {
     pub pods: Vec<PodFacts>,
     /// Requests by the UID of their pod; there may be some of other pods.
     pub requests: Shared<HashMap<String, Shared<RequestFacts>>>,
-    /// The lives of successors that ended on nodes under maintenance.
+    /// The evictions of pods that may come back to these nodes, as their requests record them.
     pub lives: Vec<Life>,
     /// Why requests could not be written, by the UID of their pod.
     pub refused: HashMap<String, Obstacle>,
     /// Whether static pods count against `Drained`.
     pub static_pods: StaticPods,
-    /// What may happen to Drydock's own pods.
+    /// Whether each of Drydock's own pods is evicted, waits or stays.
     pub own_pods: Fates,
-    /// The groups of pods on drained nodes that can only be disrupted together, or with the reason why that is not known.
-    /// All bound members are in `pods`.
+    /// The pod groups that the drains affect and that can only be disrupted as a whole. A value is `Some` if the group's
+    /// disruption mode is unknown, and says why. All members that are bound to a node are in `pods`.
     pub together: BTreeMap<String, Option<String>>,
     /// Why it is not known which volumes are attached.
     pub volumes_unknown: Option<String>,
@@ -475,20 +476,21 @@ impl ClusterState {
 pub enum RequestAction {
     /// Create it.
     Create {
-        /// Set when a successor may follow the pod: whether it was there before the drain of its node began.
+        /// Set if the pod's controller may recreate it on the node. True if the pod existed before the node's drain began.
         origin: Option<bool>,
     },
-    /// Add the maintenance requester to the request of others.
+    /// Add the maintenance requester to a request that another requester created.
     Join {
-        /// As of [`RequestAction::Create`].
+        /// As in [`RequestAction::Create`].
         origin: Option<bool>,
     },
-    /// Delete the request, which ended without its pod, so that a new one can be created.
+    /// Delete the request, which has finished although its pod still exists, so that a new request can be created.
     Replace {
         /// How many requests the new one will have replaced.
         count: u32,
     },
-    /// Change the terms of the maintenance requester.
+    /// Change the grace period and deadlines of the maintenance requester, or of the first requester if no maintenance has
+    /// joined.
     Amend,
     /// Remove the maintenance requester.
     Withdraw,
@@ -499,7 +501,7 @@ pub enum RequestAction {
 pub enum MaintenanceAction {
     /// Add the completion finalizer, before anything else.
     AddFinalizer {
-        /// Whether it was there before.
+        /// Whether the maintenance had the finalizer before, and has lost it.
         is_restored: bool,
     },
     /// Set the stage to Complete, because it is being deleted or its node was uncordoned.
@@ -514,7 +516,7 @@ pub enum MaintenanceAction {
     WriteStatus(Box<NodeMaintenanceStatus>),
 }
 
-/// The premise of a plan that a node has no pods besides those in the state.
+/// A plan's assumption that a node has no pods besides the cached ones. A consistent read must confirm it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vacancy {
     /// Whether the plan also relies on the volumes of its evicted pods being detached.
@@ -530,9 +532,9 @@ pub struct Plan {
     pub nodes: Vec<(usize, NodeAction)>,
     /// Changes of the requests of pods.
     pub requests: Vec<(usize, RequestAction)>,
-    /// The terms that those changes write, by pod, where there are any.
+    /// The grace period and deadlines that those changes write, by pod. Pods with none are left out.
     pub terms: BTreeMap<usize, Terms>,
-    /// By pod that leaves with its group: the node whose drain is the cause.
+    /// For each pod that is evicted only because of its pod group: the node whose drain causes the eviction.
     pub leaving_for: BTreeMap<usize, usize>,
     /// Changes of maintenances.
     pub maintenances: Vec<(usize, MaintenanceAction)>,

@@ -1,4 +1,5 @@
-//! Mirrors the record of a node in its conditions. This has a queue of its own, so that no drain waits for it.
+//! Reports a node's maintenance state, from its status annotation, as node conditions. This has its own queue, so that no drain
+//! waits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,10 @@ use crate::runtime::work_queue::Outcome;
 
 /// How many nodes are written at a time.
 const WORKERS: usize = 8;
-/// After this many conflicts the patch goes without a precondition: a busy node must not stay `Drained` wrongly.
+/// After this many conflicts the patch is sent without a precondition, so that a node that is written often does not wrongly stay
+/// `Drained`.
 const MAX_CONFLICTS: usize = 3;
-/// How long the watch gets to deliver what a patch conflicted with.
+/// How long to wait after a conflict, for the watch to deliver the newer node.
 const CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) fn register(registry: &mut Registry) {
@@ -112,7 +114,7 @@ fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     let changes: Vec<_> = wanted
         .into_iter()
         .filter(|(type_, holds)| match find(node, type_) {
-            // Even one that is right is taken over, so that it goes with the maintenance.
+            // Take over kubectl's condition even if it is correctly True, so that it is removed when the maintenance ends.
             Some(condition) if is_draining && is_kubectls(condition) => *holds || is_true(type_),
             condition => condition.is_none_or(is_ours) && *holds != is_true(type_),
         })
@@ -127,7 +129,7 @@ fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     (!changes.is_empty()).then(|| json!({"status": {"conditions": changes}}))
 }
 
-/// kubectl 1.38 can report its drains in the same conditions, and never removes them.
+/// Whether kubectl wrote the condition. kubectl 1.38 can report its drains in the same conditions, and never removes them.
 fn is_kubectls(condition: &NodeCondition) -> bool {
     let reasons = [
         "KubectlDrainStarted",

@@ -19,20 +19,20 @@ use crate::runtime::informer::Change;
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     pub(super) objects: Vec<Arc<Node>>,
-    /// By the same indexes.
+    /// The facts of each node, with the same indexes as `objects`.
     pub(super) facts: Vec<NodeFacts>,
-    /// In the order of the store. It seldom changes, so comparing pointers finds the few nodes to look at.
+    /// The same nodes in the store's order. That order seldom changes, so comparing pointers finds the few changed nodes.
     listed: Vec<Arc<Node>>,
 }
 
-/// The index of a node among those that are sorted by name.
+/// The index of the named node in `nodes`, which is sorted by name.
 pub(super) fn position(nodes: &[NodeFacts], name: &str) -> Option<usize> {
     nodes.binary_search_by(|node| node.name.as_str().cmp(name)).ok()
 }
 
 impl Nodes {
-    /// Takes over the nodes of the store. Returns the indexes of those whose labels have changed, or `None` if a node has come
-    /// or gone, which changes the indexes.
+    /// Replaces the nodes with the store's current list. Returns the indexes of the nodes whose labels have changed, or `None` if
+    /// the list had to be rebuilt, as when a node is added or removed, which changes the indexes.
     pub(super) fn update(&mut self, listed: Vec<Arc<Node>>) -> Option<Vec<usize>> {
         let before = std::mem::replace(&mut self.listed, listed);
         let relabeled = self.update_in_place(&before);
@@ -63,7 +63,7 @@ impl Nodes {
         Some(relabeled)
     }
 
-    /// Matches the nodes of these indexes anew. `selected` is ascending.
+    /// Matches the nodes at `indexes` again, and adds them to `selected` or removes them. `selected` stays in ascending order.
     pub(super) fn select(
         &self,
         matcher: &NodeMatcher,
@@ -89,7 +89,7 @@ pub(super) fn is_selected(matcher: &NodeMatcher, node: &Node) -> bool {
     matcher.matches(name, |key| selectable_label(node, key))
 }
 
-/// Whether nothing that plans read differs. The kubelet updates the node status every few minutes.
+/// Whether the update changes no field that the planner reads. This filters out the kubelet's periodic status updates.
 pub(super) fn is_unchanged(change: &Change<Node>) -> bool {
     matches!((&change.old, &change.new), (Some(old), Some(new))
         if old.spec == new.spec
@@ -100,7 +100,7 @@ pub(super) fn is_unchanged(change: &Change<Node>) -> bool {
             && old.metadata.annotations == new.metadata.annotations)
 }
 
-/// Judged as by the service controller of cloud providers, which does not mind a cordon.
+/// Whether load balancers may use the node, by the rules of the cloud providers' service controller, which ignores a cordon.
 fn load_balancing(node: &Node) -> LoadBalancing {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     if is_excluded(node) {

@@ -1,6 +1,6 @@
-//! Observes maintenances, nodes, pods and requests as one [`ClusterState`] for the planner: those groups of maintenances
-//! and nodes that depend on each other ([`components`]) and have changed since their last plan, or whose next plan is
-//! due. What is computed from an object is kept until the object changes.
+//! Builds the planner's [`ClusterState`] from the cached maintenances, nodes, pods and requests. Maintenances and nodes that
+//! depend on each other form a group ([`components`]). The state has only the groups that have changed since their last plan, or
+//! whose next plan is due. Whatever is computed from an object is cached until the object changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
@@ -60,9 +60,9 @@ pub struct ObservedCluster {
 pub struct Observation {
     /// The groups that are planned.
     pub cluster: ObservedCluster,
-    /// When the first of the others is planned again without a change.
+    /// The earliest time at which a group that was left out must be planned again.
     pub next: Option<Timestamp>,
-    /// What the groups in `cluster` are like.
+    /// The fingerprint of each group in `cluster`.
     fingerprints: Vec<u64>,
 }
 
@@ -73,7 +73,7 @@ pub struct Observer {
     index: Arc<ClusterIndex>,
     static_pods: StaticPods,
     cache: Mutex<Cache>,
-    /// `None` where they are not watched.
+    /// `None` if volumes are not watched.
     pub(super) volumes: Option<Arc<Volumes>>,
     pub(super) pod_groups: Arc<PodGroups>,
     pub(super) gate: Arc<DaemonSetGate>,
@@ -95,13 +95,13 @@ impl DaemonSetGate {
 struct Cache {
     /// By UID.
     maintenances: HashMap<String, CachedMaintenance>,
-    /// What the maintenances were matched against.
+    /// The nodes that the selectors of the maintenances were matched against.
     nodes: Nodes,
     /// By the name of the node.
     contents: HashMap<String, CachedContents>,
     /// The requests of all pods in `contents`, by the UID of the pod.
     requests: Shared<HashMap<String, Shared<RequestFacts>>>,
-    /// The groups whose last plan had nothing to do, by fingerprint, and when they are planned again.
+    /// For each group whose last plan had nothing to do, by its fingerprint: when the group must be planned again.
     settled: HashMap<u64, Timestamp>,
 }
 
@@ -113,7 +113,7 @@ struct CachedMaintenance {
     nodes: Vec<usize>,
 }
 
-/// What concerns a node, at one version.
+/// The pods of a node, and the evictions of pods that may come back, at one version of the index.
 #[derive(Debug, Default)]
 struct CachedContents {
     version: u64,
@@ -132,7 +132,7 @@ struct CachedPod {
 /// The spec of a maintenance, compiled.
 #[derive(Debug)]
 struct CompiledSpec {
-    /// `None` when it is invalid. It then selects no node.
+    /// `None` if the node selector is missing or invalid. The maintenance then selects no node.
     matcher: Option<NodeMatcher>,
     rules: Arc<Rules>,
 }
@@ -181,7 +181,7 @@ impl Observer {
             .iter()
             .filter(|node| node.load_balancing == LoadBalancing::Target)
             .count();
-        // A settled group changes only when the last targets come or go.
+        // For a group with nothing to do, it only matters whether none, one or more load balancer targets are left.
         let shared = (&fates, &pod_groups, &volumes_unknown, targets.min(2));
         let shared = BuildHasherDefault::<DefaultHasher>::default().hash_one(shared);
         let requested = self.index.nodes_with_requested_pods();
@@ -196,7 +196,7 @@ impl Observer {
         let mut observation = Observation::default();
         let mut chosen = Component::default();
         for group in groups {
-            // These depend on objects outside the group.
+            // These values depend on objects outside the group, so the fingerprint must include them.
             let withheld: Vec<_> = group
                 .maintenances
                 .iter()
@@ -226,7 +226,8 @@ impl Observer {
         observation
     }
 
-    /// Judges the own pods. A node that any maintenance is about to cordon is no place for them.
+    /// Decides which of Drydock's own pods may be evicted. A node that a maintenance is about to cordon does not count as a place
+    /// to move to.
     fn fates(&self, own: &Inventory, maintenances: &[Maintenance], nodes: &Nodes) -> Fates {
         let closing: Vec<&str> = maintenances
             .iter()
@@ -242,7 +243,7 @@ impl Observer {
         })
     }
 
-    /// Takes note of the plan. Groups with nothing to do are not planned again before something changes in them.
+    /// If the plan has nothing to do, remembers its groups, so that they are skipped until they change or their next plan is due.
     pub fn planned(&self, observation: &Observation, plan: &Plan, now: Timestamp) {
         if !plan.nodes.is_empty() || !plan.requests.is_empty() || !plan.maintenances.is_empty() {
             return;
@@ -341,7 +342,7 @@ impl Observer {
         observed
     }
 
-    /// Reads what concerns the nodes of the state and has changed since it was read.
+    /// Refreshes the cached pods and requests of each node in `state` whose version in the index has changed.
     fn update_contents(&self, state: &ClusterState, cache: &mut Cache) {
         let mut outdated = Vec::new();
         for node in &state.nodes {
@@ -363,7 +364,7 @@ impl Observer {
         }
     }
 
-    /// Reads what concerns the node. Facts of objects that have not changed are taken over.
+    /// Reads the node's pods and requests. Reuses the facts in `known` for objects that have not changed.
     fn read_contents(&self, name: &str, known: CachedContents) -> CachedContents {
         let mut known: HashMap<String, CachedPod> = known
             .pods
@@ -401,7 +402,7 @@ impl Observer {
 }
 
 impl Cache {
-    /// Takes over the maintenances, and returns them as the planner sees them. `relabeled` is from [`Nodes::update`].
+    /// Updates the cached maintenances, and returns them as the planner sees them. `relabeled` is from [`Nodes::update`].
     fn update_maintenances(
         &mut self,
         objects: &[Arc<NodeMaintenance>],
@@ -443,7 +444,7 @@ impl Cache {
         }
     }
 
-    /// Forgets what concerns nodes that are in no group any more.
+    /// Drops the cached pods and requests of nodes that are no longer in any group.
     fn retain_contents(&mut self, groups: &[Component]) {
         let grouped = groups.iter().flat_map(|group| &group.nodes);
         let mut known = std::mem::take(&mut self.contents);

@@ -1,5 +1,5 @@
-//! The pace of writes: an item whose write failed, or was undone by somebody, waits alone, with a growing delay, and a
-//! status is written at most once a second. Losing this state changes no decision.
+//! Backoff and rate limits for writes. An item whose write failed, or was undone by another client, gets its own exponential
+//! backoff. A status with only new counts or messages is written at most once a second. Losing this state changes no decision.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use jiff::Timestamp;
 
 use crate::runtime::backoff::{backoff, retry_delay};
 
-/// The delay after a first repair, and after every write conflict: the next change of the object is on its way.
+/// The delay after a first repair. Also the delay after every conflict, which only has to wait for the watch to deliver the newer
+/// object.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest delay before what somebody undid again and again is written once more.
+/// The longest delay before restoring a change that another client keeps undoing.
 const LONGEST_REPAIR: Duration = Duration::from_mins(1);
-/// For how long an item that is not tried again is remembered.
+/// How long an item is remembered after its backoff has ended.
 const FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
 /// The shortest interval between two writes of a status that differ in counts and messages only.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,36 +23,36 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Item {
     /// The node of this name.
     Node(String),
-    /// The node of this name, after somebody undid what was written.
+    /// The repair of the node of this name, after another client undid Drydock's change.
     Repair(String),
     /// The request of the pod with this UID.
     Request(String),
     /// The maintenance of this name.
     Maintenance(String),
-    /// The end of the maintenance of this name.
+    /// The check whether the maintenance of this name has released all its nodes.
     Completion(String),
 }
 
-/// Why an item waits.
+/// The backoff of one item.
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
-    /// Consecutive failures other than conflicts; of a repair, how often it was written.
+    /// The number of consecutive failures other than conflicts. For a repair, how often it was written.
     failures: u32,
     until: Timestamp,
 }
 
-/// The items that wait.
+/// The backoffs of all items, and the rate limit of status writes.
 #[derive(Debug, Default)]
 pub struct Pace {
     waiting: HashMap<Item, Waiting>,
     /// When the status of each maintenance was last written.
     statuses: HashMap<String, Timestamp>,
-    /// When the first of the statuses that were put off is due.
+    /// When the earliest deferred status write is due.
     next_status: Option<Timestamp>,
 }
 
 impl Pace {
-    /// Begins a round: forgets what is over.
+    /// Begins a round, and drops expired entries.
     pub fn begin(&mut self, now: Timestamp) {
         let oldest = now.checked_sub(FORGOTTEN_AFTER).unwrap_or(Timestamp::MIN);
         self.waiting.retain(|_, waiting| waiting.until > oldest);
@@ -66,13 +67,13 @@ impl Pace {
         self.waiting.get(item).is_none_or(|waiting| waiting.until <= now)
     }
 
-    /// The item was written.
+    /// Clears the item's backoff after a successful write.
     pub fn succeeded(&mut self, item: &Item) {
         self.waiting.remove(item);
     }
 
-    /// What somebody undid was written once more. Returns how often that has happened; it begins anew after
-    /// some minutes without. `jitter` is a random number from 0 to 1.
+    /// Records a repair, and extends the item's backoff. Returns the number of repairs so far, which is reset after
+    /// `FORGOTTEN_AFTER` without any. `jitter` is a random number from 0 to 1.
     pub fn repaired(&mut self, item: Item, now: Timestamp, jitter: f64) -> u32 {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
         let failures = before.saturating_add(1);
@@ -82,7 +83,7 @@ impl Pace {
         failures
     }
 
-    /// Writing the item failed, because somebody else wrote it (`is_conflict`) or for another reason. `jitter` is a
+    /// Records a failed write and starts a backoff. `is_conflict` means that another client wrote the object first. `jitter` is a
     /// random number from 0 to 1.
     pub fn failed(&mut self, item: Item, is_conflict: bool, now: Timestamp, jitter: f64) {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
@@ -114,7 +115,7 @@ impl Pace {
         self.statuses.insert(maintenance.to_owned(), now);
     }
 
-    /// When the first item is due that waits now.
+    /// The earliest time at which a backoff ends or a deferred status write is due.
     #[must_use]
     pub fn next(&self, now: Timestamp) -> Option<Timestamp> {
         let waiting = self.waiting.values().map(|waiting| waiting.until);

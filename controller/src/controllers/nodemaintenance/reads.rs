@@ -20,9 +20,9 @@ const MAX_SINGLE_READS: usize = 10;
 /// Which nodes a read has to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// Those that the maintenance selects now.
+    /// The nodes that the maintenance selects now.
     Selected,
-    /// Also those that it may have selected before their labels changed.
+    /// Also the nodes that it may have selected before their labels changed.
     EverSelected,
 }
 
@@ -36,8 +36,8 @@ pub(super) async fn visit_nodes(
     let selector = maintenance.spec.node_selector.as_ref();
     let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
     let selector = selector.filter(|_| matcher.is_some());
-    // The selector cannot change after the stage Idle, so one that lists its nodes has never selected another. A rollout
-    // has a maintenance for each node, and must not read the whole cluster each time.
+    // The selector cannot change after the stage Idle, so a selector that names its nodes has never selected any other. Read
+    // those by name: a rollout has a maintenance for each node, and must not list the whole cluster each time.
     let lists = match selector.and_then(listed_nodes) {
         Some(names) if names.len() <= MAX_SINGLE_READS => {
             let one = |name| ListParams::default().fields(&format!("metadata.name={name}"));

@@ -1,7 +1,7 @@
-//! Recovers the records of nodes whose annotation was lost, from the status of their maintenances. A pure function.
+//! Recovers the record of a node whose status annotation was lost, from the status of the node's maintenances. A pure function.
 //!
-//! A maintenance lists a node in its status only after the node has the record. A node that is listed and has none has
-//! lost it. Without recovery the drain would begin anew, and nobody would know whether the node was schedulable before.
+//! A maintenance lists a node in its status only after the node has a record, so a listed node without a record has lost it.
+//! Without recovery the drain would start again, and it would be unknown whether the node was schedulable before.
 
 use std::collections::{HashMap, HashSet};
 
@@ -47,7 +47,7 @@ pub fn recover_records(state: &mut ClusterState) {
                 .take()
                 .max(last_reached(&maintenance.rules.entries, &status.drain_targets));
             record.is_selective |= maintenance.rules.is_selective();
-            // A node that is schedulable now is a new one of this name, or somebody wants it to be.
+            // A node that is schedulable now is either a new node of the same name, or was uncordoned on purpose.
             let is_unschedulable = state.nodes.get(index).is_some_and(|node| node.is_unschedulable);
             record.was_unschedulable |= is_unschedulable && cordoned_before.contains(name);
         }
@@ -60,7 +60,8 @@ pub fn recover_records(state: &mut ClusterState) {
     }
 }
 
-/// Whether the node, which has no record, still shows the work of the maintenance that lists it.
+/// Whether to recover the record of a node that the maintenance lists: an active maintenance must still select the node, and a
+/// completing one must have left its cordon or taint there.
 fn has_touched(
     state: &ClusterState,
     maintenance: &Maintenance,

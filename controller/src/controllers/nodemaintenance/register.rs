@@ -30,7 +30,8 @@ impl Register for Flags {
 
         let queue = registry.queue("nodemaintenances", |()| false);
         let controller = controller(registry, &queue, self.static_pods);
-        // Nodes may still be held by maintenances that no longer exist, and no change would report them.
+        // Plan once at startup: a node's record may name a maintenance that no longer exists, and no watch event would report
+        // that.
         queue.add(());
         let rescued = registry.shared();
         registry.in_background({

@@ -1,4 +1,4 @@
-//! Requests that ended without their pod stand in the way of a drain. They are replaced a bounded number of times.
+//! A finished request whose pod still exists blocks a drain. The drain replaces such a request a bounded number of times.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use crate::runtime::backoff::backoff;
 pub const MAX_REPLACEMENTS: u32 = 5;
 /// For how long a request that is being deleted may wait for finalizers of others before it is reported.
 pub const LONGEST_DELETION: Duration = Duration::from_mins(1);
-/// The pause before the second replacement.
+/// The backoff before the second replacement of a request.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause.
+/// The upper limit of the backoff between replacements.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 
-/// How long after its end a request is replaced that has itself replaced `count` ones.
+/// How long to wait after a request has ended before replacing it. `count` is the number of earlier replacements.
 #[must_use]
 pub fn pause(count: u32) -> Duration {
     if count == 0 {

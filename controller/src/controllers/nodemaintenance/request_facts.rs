@@ -20,7 +20,8 @@ pub fn has_maintenance_requester(request: &EvictionRequest) -> bool {
         .any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER)
 }
 
-/// The index of the requester whose entry takes a drain's terms: ours, or the first where `Forbid` keeps us from joining.
+/// The index of the requester entry that gets a drain's deadlines: the maintenance requester, or else the first requester, for
+/// when the cancellation policy `Forbid` keeps the drain from joining.
 #[must_use]
 pub fn entry_for_terms(request: &EvictionRequest) -> usize {
     let mut requesters = request.spec.requesters.iter();
@@ -29,7 +30,7 @@ pub fn entry_for_terms(request: &EvictionRequest) -> usize {
         .unwrap_or(0)
 }
 
-/// What keeps the request from ending its pod: its condition says so, or it was canceled.
+/// Why the request has not evicted its pod, from its condition `Blocked` or `Canceled`.
 fn obstacle(object: &EvictionRequest) -> Option<Obstacle> {
     let status = object.status.as_ref()?;
     let condition = |wanted: &str| {

@@ -1,6 +1,7 @@
 //! The pods of a rollout's Job, which no drain of its node evicts.
 //!
-//! The rollout's maintenance names the Job, before the Job exists. Labels of a pod count for nothing: any tenant can set them.
+//! The rollout's maintenance names the Job in an annotation, before the Job exists. A pod's labels are not trusted, because any
+//! tenant can set them.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! A value that copies share until one of them changes.
+//! A copy-on-write value.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// A value whose clones cost nothing. Changing one copies the value first.
+/// A value that is cheap to clone. Mutating a shared value copies it first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shared<T>(Arc<T>);
 

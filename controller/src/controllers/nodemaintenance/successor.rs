@@ -1,10 +1,10 @@
 //! Pods that come back: their controller creates them again on their node although it is under maintenance, because
 //! they name the node or tolerate every taint.
 //!
-//! A *successor* is a pod that was created after the drain of its node began. The eviction request of a successor, and
-//! of a first pod that a successor may follow, carries an annotation with its node and controller. Lives are counted from the requests with this
-//! annotation, so a restart changes nothing and other drains cost no additional write. Requests of successors are kept
-//! for [`KEPT_SECONDS`], whatever the default TTL is: without them the count would start again.
+//! A *successor* is a pod that was created after the drain of its node began. The eviction request of a successor, or of an
+//! original pod that may get a successor, has an annotation with the pod's node and controller. Recreations are counted from the
+//! requests with this annotation, so the count survives a restart, and other drains cost no additional write. Those requests are
+//! kept for [`KEPT_SECONDS`], whatever the default TTL is, because deleting them would reset the count.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use crate::runtime::backoff::backoff;
 
 /// How long finished requests of successors are kept, in seconds.
 pub const KEPT_SECONDS: i32 = 86_400;
-/// From this number of lives on, a controller is reported and its successors are requested with a pause.
+/// After this many recreations, a controller is reported as a blocker, and its successors are evicted with a backoff.
 pub const LIVES_UNTIL_PAUSE: u32 = 3;
-/// The first pause.
+/// The first backoff before a successor is evicted.
 const FIRST_PAUSE: Duration = Duration::from_mins(1);
-/// The longest pause.
+/// The upper limit of that backoff.
 const LONGEST_PAUSE: Duration = Duration::from_mins(15);
-/// How long a node does not count as drained after the end of a successor: the next one may follow.
+/// How long after a successor has ended its node does not count as drained, because another successor may follow.
 pub const SETTLING: Duration = Duration::from_secs(15);
 
 /// Where a successor was created, and by which controller.
@@ -38,7 +38,7 @@ pub struct Origin {
     pub name: String,
     /// The UID of the controller.
     pub uid: String,
-    /// Whether the pod was there before the drain began. It is no successor, but one may follow it.
+    /// Whether the pod existed before the drain began. Such a pod is not a successor, but may get one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_first: bool,
     /// The Deployment behind the controller.
@@ -49,7 +49,7 @@ pub struct Origin {
     pub cause: Option<String>,
 }
 
-/// The life of a successor, or of a first pod, whose eviction was requested.
+/// The requested eviction of a successor, or of an original pod that may get one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Life {
     /// Its node and controller.
@@ -63,7 +63,7 @@ pub struct Life {
 }
 
 impl Life {
-    /// The life that a request records; `None` for requests of other pods and requests that were canceled.
+    /// The eviction that a request records; `None` if the request lacks a valid successor annotation, or was canceled.
     #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
         let text = request.metadata.annotations.as_ref()?.get(SUCCESSOR_ANNOTATION)?;
@@ -84,7 +84,7 @@ impl Life {
     }
 }
 
-/// How long after the last end of a life the next successor is requested to leave.
+/// The backoff before the next successor's eviction is requested, after `lives` recreations.
 #[must_use]
 pub fn pause(lives: u32) -> Duration {
     if lives < LIVES_UNTIL_PAUSE {

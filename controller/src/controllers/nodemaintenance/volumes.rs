@@ -19,7 +19,7 @@ use crate::runtime::api::{Error, for_each_listed};
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::sync::lock;
 
-/// For how many nodes the last departure is remembered. Forgetting one costs a list.
+/// For how many nodes `departures` keeps a time. A node that is forgotten costs a list of all attachments.
 const MAX_DEPARTURES: usize = 10_000;
 
 /// The names of the attached volumes, by node and attachment.
@@ -59,13 +59,13 @@ impl Attachments {
 /// Whether the watch of attachments is known to have caught up with a node. The API cannot select attachments by node, so
 /// the alternative is to list those of the whole cluster for each drained node.
 ///
-/// A watch delivers changes in order. Once it shows a detach that began after a node's last pod with a claim began to leave,
-/// it has shown all attachments of those pods. The detach of that very pod's volume is such a proof.
+/// A watch delivers changes in order. Once it shows a detach that began after the node's last pod with a PVC began to terminate,
+/// it has shown all attachments of the node's pods. The detach of that pod's own volume is such a proof.
 #[derive(Debug, Default)]
 struct Progress {
     /// The latest `deletionTimestamp` of an attachment that the watch has delivered.
     last_detach: Option<Timestamp>,
-    /// By node.
+    /// By node: when the controller last saw a pod with a PVC begin to terminate, finish or disappear there.
     departures: HashMap<String, Timestamp>,
 }
 
@@ -91,7 +91,7 @@ impl Progress {
     }
 }
 
-/// The attached volumes, and the claims that name them.
+/// The attached volumes, and the PVCs that are bound to them.
 #[derive(Debug)]
 pub(super) struct Volumes {
     attachments: Store<VolumeAttachment>,
@@ -134,7 +134,7 @@ impl Volumes {
         volumes
     }
 
-    /// Why it is not known which volumes are attached, or to whom they belong.
+    /// Why the watch of attachments or of PVCs is unavailable; `None` if both work.
     pub(super) fn unavailable(&self) -> Option<String> {
         self.attachments
             .unavailable()
@@ -152,7 +152,7 @@ impl Volumes {
         has_caught_up.then(|| self.attached_to(node))
     }
 
-    /// Those of the volumes that none of the pods uses.
+    /// The volumes in `volumes` that no unfinished pod in `pods` uses.
     pub(super) fn unused<'a>(
         &self,
         mut volumes: Vec<String>,

@@ -2,8 +2,8 @@
 
 use super::model::{Maintenance, NodeFacts, Withheld};
 
-/// Moves such nodes from `nodes` to `withheld` of each maintenance, and notes which marks of forced releases are obsolete.
-/// It needs all maintenances, and the records as the nodes have them, before any is recovered.
+/// Moves such nodes from each maintenance's `nodes` to its `withheld`, and flags the nodes whose annotation of a forced release
+/// is obsolete. Call it with all maintenances, and before any lost record is recovered.
 pub(super) fn withhold(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]) {
     for maintenance in &mut *maintenances {
         for index in std::mem::take(&mut maintenance.nodes) {

@@ -86,7 +86,7 @@ pub(super) fn content_of(event: &MaintenanceEvent) -> (Vec<&str>, EventContent) 
     }
 }
 
-/// The Event about a node that somebody makes schedulable, or untaints, again and again. `node` is as it was written last.
+/// The Event about a node that another client keeps uncordoning or untainting. `node` is the result of Drydock's last write.
 pub(super) fn fight(node: &Node, maintenances: &str) -> EventContent {
     let others = node.metadata.managed_fields.iter().flatten();
     let last = others

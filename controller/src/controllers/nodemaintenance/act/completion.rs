@@ -1,5 +1,5 @@
-//! The nodes that a maintenance still holds, read from the API. What is watched may be behind: without its finalizer nobody
-//! would release a node that was held in the last moment, and it would stay cordoned for a maintenance that is gone.
+//! Finds the nodes that a maintenance has not released yet, by a consistent read. The cache may not show a recent cordon. If the
+//! finalizer were removed then, that node would stay cordoned for a maintenance that no longer exists.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use k8s_openapi::api::core::v1::Node;
@@ -9,10 +9,10 @@ use crate::cache::node_state;
 use crate::controllers::nodemaintenance::reads::{Extent, visit_nodes};
 use crate::runtime::api::Error;
 
-/// How many nodes are named.
+/// How many node names are returned at most.
 const MAX_NAMED: usize = 10;
 
-/// The names of some nodes that the maintenance holds; empty when it holds none.
+/// The names of up to `MAX_NAMED` nodes that the maintenance has not released; empty if it has released all.
 ///
 /// # Errors
 ///
@@ -28,8 +28,8 @@ pub(super) async fn held_nodes(host: &Client, maintenance: &NodeMaintenance) -> 
     Ok(held)
 }
 
-/// Whether the record of the node names the maintenance; or, on a selected node without a record, whether it has the
-/// drain taint, which nobody else sets. Without the record, nobody can know who cordoned the node.
+/// Whether the node's record, its status annotation, names the maintenance. A selected node without the annotation counts if it
+/// has the drain taint, which only Drydock sets. A cordon alone does not count, because anybody may have set it.
 fn is_held(node: &Node, maintenance: &NodeMaintenance, is_selected: bool) -> bool {
     let of = |text: &Option<String>| text.clone().unwrap_or_default();
     let (name, uid) = (of(&maintenance.metadata.name), of(&maintenance.metadata.uid));

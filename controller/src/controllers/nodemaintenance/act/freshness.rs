@@ -1,5 +1,5 @@
-//! Whether what was planned is still wanted. A plan is executed for seconds, and a maintenance that is called off meanwhile
-//! must not request one more pod to leave.
+//! Checks against the caches whether a planned write is still wanted. Executing a plan takes seconds, and a maintenance that is
+//! canceled meanwhile must not request another eviction.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_machinery::node_release::released_from;
@@ -9,7 +9,8 @@ use crate::cache::stores::Stores;
 use crate::controllers::nodemaintenance::model::PodFacts;
 use crate::controllers::nodemaintenance::observe::ObservedCluster;
 
-/// Whether a maintenance that drained the node when it was observed still does, and the pod is still there.
+/// Whether the pod still exists, and a maintenance that drained the node at planning time still drains it. A new spec of any such
+/// maintenance, or a forced release of the node, makes this false.
 pub(super) fn is_still_drained(
     stores: &Stores,
     observed: &ObservedCluster,
@@ -30,7 +31,7 @@ pub(super) fn is_still_drained(
             released_from(&now).any(|id| !then.released_from.iter().any(|known| known == id))
         })
     });
-    // A new generation may have options that keep the pod.
+    // A new generation of a maintenance may have options that forbid this eviction.
     let is_unchanged = drainers.clone().all(|one| {
         let now = stores.maintenances.get("", &one.name);
         now.is_none_or(|now| now.metadata.generation <= one.generation)
@@ -48,7 +49,7 @@ pub(super) fn is_still_held(stores: &Stores, record: &NodeRecord) -> bool {
     named.any(|one| is_in_stage(stores, &one.name, &one.uid, is_held))
 }
 
-/// Whether the maintenance with this name and UID is in such a stage now, and not being deleted.
+/// Whether the cached maintenance with this name and UID is in a stage that `is_wanted` accepts, and is not being deleted.
 fn is_in_stage(stores: &Stores, name: &str, uid: &str, is_wanted: impl Fn(&Stage) -> bool) -> bool {
     stores
         .maintenances

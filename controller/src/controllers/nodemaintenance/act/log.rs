@@ -1,4 +1,4 @@
-//! The log lines of maintenances. Their requester is the name of the maintenance.
+//! The log lines of maintenances. Their field `requester` has the name of the maintenance.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceStatus};
 use drydock_client::reason::Reason;
@@ -9,7 +9,8 @@ use crate::cache::node_state::{self, NodeAction, is_unschedulable};
 use crate::runtime::action_log::{self, ActionLog, Subject};
 use crate::runtime::events::EventContent;
 
-/// Logs a write that has succeeded, and so is no retry. `node` is as it was before.
+/// Logs a cordon or release. It is called only after a successful write, so retries log no duplicates. `node` is the version
+/// before the write.
 pub(super) fn node_change(node: &Node, action: &NodeAction) {
     let before = node_state::record(node);
     let (record, content) = match action {

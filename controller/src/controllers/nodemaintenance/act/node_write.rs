@@ -1,4 +1,4 @@
-//! Writes a node, also one that others write so often that its resource version is never current.
+//! Patches a node, even if other clients write it so often that the cached resource version is always out of date.
 
 use drydock_client::nodemaintenance::RELEASED_ANNOTATION;
 use drydock_drain::scale_down::Protector;
@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::runtime::api::{self, Error, merge_patch};
 
-/// Sends the merge patch. After a conflict it is sent again, conditional only on the fields that it was decided from.
+/// Sends the merge patch. After a conflict, sends the same change as a JSON patch, which tests only the relevant fields instead
+/// of the resource version.
 pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<Node, Error> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let nodes: Api<Node> = Api::all(host.clone());
@@ -23,7 +24,7 @@ pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<N
         host.request(request.map_err(kube::Error::HttpError)?).await
     })
     .await;
-    // A failed test is reported as 422.
+    // kube-apiserver reports a failed `test` operation as 422. For the caller, that is a conflict.
     written.map_err(|error| if error.is_invalid() { conflict } else { error })
 }
 
@@ -35,7 +36,8 @@ fn json_patch(node: &Node, merge: &Value) -> Value {
     let mut operations = vec![test("/metadata/uid")];
     if node.pointer("/metadata/annotations").is_some() {
         operations.push(test(&path("/metadata/annotations", RELEASED_ANNOTATION)));
-        // A rollout shares the annotations that protect the node from autoscalers.
+        // Maintenances and rollouts share the annotations that keep autoscalers off a node, so the rollout's must be unchanged
+        // too.
         let written = |key: &str| merge.pointer(&path("/metadata/annotations", key)).is_some();
         if written(Protector::Maintenance.record_key()) {
             operations.push(test(&path(

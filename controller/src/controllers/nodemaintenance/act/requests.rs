@@ -1,5 +1,5 @@
-//! Writes the requests of pods: the maintenance requester joins and leaves them by server-side apply, so that the
-//! requesters of others are never part of a write.
+//! Writes EvictionRequests for maintenances. The maintenance requester is added and removed by server-side apply, so that those
+//! writes do not touch the entries of other requesters.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -22,22 +22,22 @@ use crate::controllers::nodemaintenance::successor::{KEPT_SECONDS, Origin, SUCCE
 use crate::runtime::api::{self, Error, call, find, merge_patch};
 use crate::runtime::sync::lock;
 
-/// The name under which the fields are owned: that of the program, which keeps the labels in sync.
+/// The field manager. It is the controller's own, because the controller also keeps a request's labels in sync with the pod's.
 const FIELD_MANAGER: &str = request_labels::MANAGER;
-/// How many entries of its memory are kept at most.
+/// The size limit of each in-memory map or set in this file. A full map or set is cleared.
 const MAX_REMEMBERED: usize = 100_000;
 
-/// Writes requests.
+/// Writes the EvictionRequests of maintenances.
 #[derive(Debug)]
 pub(super) struct Requester {
     context: Arc<Context>,
     memory: Mutex<Memory>,
 }
 
-/// What saves calls and explains failures. Losing it changes no decision except that replacements are counted anew.
+/// In-memory state that saves calls and explains failures. Losing it only restarts the count of replaced requests.
 #[derive(Debug, Default)]
 struct Memory {
-    /// By the UID of the pod: how many requests the next one replaces.
+    /// By pod UID: how many requests have been replaced, for the annotation of the pod's next request.
     replaced: HashMap<String, u32>,
     /// By the UID of the pod: why its request could not be written.
     refused: HashMap<String, Obstacle>,
@@ -46,9 +46,9 @@ struct Memory {
 /// What the write of a request did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Written {
-    /// The pod is requested to leave.
+    /// The request was created, or the maintenance requester was added to it.
     Requested,
-    /// The pod is no longer requested to leave.
+    /// The maintenance requester was removed.
     Withdrawn,
     /// The old request is gone, and a new one can be created.
     Deleted,
@@ -72,7 +72,8 @@ impl Requester {
         lock(&self.memory).refused.clone()
     }
 
-    /// Writes the request of the pod on the node of this name. `request` is the observed one.
+    /// Applies the action to the pod's request. `node` is the name of the pod's node, and `request` is the request that the plan
+    /// saw.
     ///
     /// # Errors
     ///
@@ -117,7 +118,7 @@ impl Requester {
         written
     }
 
-    /// Forgets pods that are gone. `is_known` tells whether a pod with this UID is still of interest.
+    /// Drops the state of each pod for whose UID `is_known` returns false.
     pub(super) fn forget(&self, is_known: impl Fn(&str) -> bool) {
         let mut memory = lock(&self.memory);
         memory.refused.retain(|uid, _| is_known(uid));
@@ -159,7 +160,7 @@ impl Requester {
         let replaced = lock(&self.memory).replaced.get(&pod.uid).copied();
         let config = complete(&self.context.labels, pod, origin, replaced, Some(terms));
         match api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await {
-            // Another requester created it with other labels or another TTL, which stay.
+            // Another requester created the request with other labels or another TTL. Join it, and keep those values.
             Err(error) if error.is_conflict() => {
                 let config = joining(pod, None, origin, terms);
                 api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await?;
@@ -169,7 +170,8 @@ impl Requester {
         Ok(Written::Requested)
     }
 
-    /// Changes the terms. An apply would have to repeat all else that this manager owns.
+    /// Changes the grace period and the deadlines in a requester's entry. It uses a merge patch, because an apply would have to
+    /// repeat every other field that this field manager owns.
     async fn amend(
         &self,
         requests: &Api<EvictionRequest>,
@@ -180,7 +182,7 @@ impl Requester {
         if let Some(mut request) = self.context.stores.requests.get(&pod.namespace, &pod.uid) {
             if !has_all_requesters(&request) {
                 let whole = call(requests.get(&pod.uid)).await?;
-                // The watch delivers the newer version, which is planned anew.
+                // The cache is behind. The watch will deliver the newer version, and cause a new plan.
                 if whole.metadata.resource_version != request.metadata.resource_version {
                     return Ok(Written::Nothing);
                 }
@@ -190,7 +192,7 @@ impl Requester {
             let Some(amended) = requesters.get_mut(entry_for_terms(&request)) else {
                 return Ok(Written::Nothing);
             };
-            // Terms that were planned for our entry must not land in another's, nor the reverse.
+            // Deadlines that were planned for our entry must not be written to another requester's entry, nor the reverse.
             if observed.map(|it| it.has_maintenance_requester)
                 != Some(amended.name == NODE_MAINTENANCE_REQUESTER)
             {
@@ -216,7 +218,8 @@ impl Requester {
         pod: &PodFacts,
         request: Option<&RequestFacts>,
     ) -> Result<Written, Error> {
-        // An apply removes what this manager owned alone and leaves out. The UID keeps it from creating the request.
+        // An apply removes the omitted fields that only this field manager owns. The UID keeps the apply from recreating a
+        // deleted request.
         let with_uid = |mut config: Value| {
             if let (Some(request), Some(metadata)) = (request, config.get_mut("metadata")) {
                 metadata["uid"] = json!(request.uid);
@@ -226,7 +229,7 @@ impl Requester {
         let config = with_uid(complete(&self.context.labels, pod, None, None, None));
         let applied = api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await;
         let mut left: EvictionRequest = match applied {
-            // Others gave its labels or annotations other values, which stay.
+            // Another client has changed the request's labels or annotations. Apply without them, to keep those values.
             Err(error) if error.is_conflict() => {
                 let config = with_uid(described(pod));
                 api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await?
@@ -238,7 +241,8 @@ impl Requester {
             names.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER)
         };
         if is_listed(&left) && !left.is_finished() {
-            // An amendment or somebody else, such as an earlier release, owns the entry too.
+            // The apply left the entry, because a patch by `amend` or another field manager, such as an earlier release's, owns
+            // it too.
             left.spec
                 .requesters
                 .retain(|requester| requester.name != NODE_MAINTENANCE_REQUESTER);
@@ -251,7 +255,7 @@ impl Requester {
         Ok(Written::Withdrawn)
     }
 
-    /// Deletes a request that ended without its pod.
+    /// Deletes a finished request whose pod still exists, so that the next plan can create a new request.
     async fn replace(
         &self,
         requests: &Api<EvictionRequest>,
@@ -276,8 +280,8 @@ impl Requester {
     }
 }
 
-/// The reason and the message of a blocker for an error of the API. `None` when the API did not decide, or when
-/// somebody else wrote the request meanwhile.
+/// The reason and the message of a blocker for a rejected write. `None` if the server returned no status, or if another client
+/// wrote or deleted the request meanwhile.
 fn refusal(error: &Error) -> Option<(&'static str, String)> {
     let status = error.status()?;
     if error.is_conflict() || error.is_not_found() {
@@ -307,7 +311,7 @@ fn entry(terms: Terms) -> evictionrequest::Requester {
     }
 }
 
-/// The request of the pod with its target, for an apply.
+/// The smallest apply configuration for the pod's request: its name and its target.
 fn described(pod: &PodFacts) -> Value {
     json!({
         "apiVersion": EvictionRequest::api_version(&()),
@@ -317,7 +321,8 @@ fn described(pod: &PodFacts) -> Value {
     })
 }
 
-/// Everything that a request has which was created for a maintenance. With the pod's labels, which saves a write.
+/// The full apply configuration of a request that a maintenance creates. It includes the pod's labels, which saves a later write.
+/// Without `requested`, it omits the maintenance requester.
 fn complete(
     rules: &RequestLabels,
     pod: &PodFacts,
@@ -345,7 +350,7 @@ fn complete(
     config
 }
 
-/// The maintenance requester alone. With the UID of the request, it is never created.
+/// The apply configuration that adds the maintenance requester to a request. With `uid`, the apply cannot create the request.
 fn joining(pod: &PodFacts, uid: Option<&str>, origin: Option<&str>, terms: Terms) -> Value {
     let mut config = described(pod);
     if let Some(metadata) = config.get_mut("metadata") {
@@ -362,7 +367,7 @@ fn joining(pod: &PodFacts, uid: Option<&str>, origin: Option<&str>, terms: Terms
     config
 }
 
-/// The origin of a pod that may come back, as the value of its annotation; `None` without a controller.
+/// The value of the successor annotation, which names the pod's node and controller. `None` if the pod has no controller.
 fn origin_of(node: &str, pod: &PodFacts, is_first: bool) -> Option<String> {
     let controller = pod.controller.as_ref()?;
     let origin = Origin {
@@ -377,13 +382,13 @@ fn origin_of(node: &str, pod: &PodFacts, is_first: bool) -> Option<String> {
     serde_json::to_string(&origin).ok()
 }
 
-/// The requests for maintenances that somebody deleted before they were finished, by their name. They are renewed, and
-/// people are told.
+/// The names of maintenances' requests that were deleted before they finished. When the executor creates such a request again, it
+/// publishes an Event.
 #[derive(Debug, Default)]
 pub struct DeletedRequests(Mutex<HashSet<String>>);
 
 impl DeletedRequests {
-    /// An unfinished request of this name was deleted.
+    /// Records that the unfinished request of this name was deleted.
     pub fn add(&self, name: &str) {
         let mut deleted = lock(&self.0);
         if deleted.len() >= MAX_REMEMBERED {
@@ -392,7 +397,7 @@ impl DeletedRequests {
         deleted.insert(name.to_owned());
     }
 
-    /// Whether the request of this name was deleted. Forgets it.
+    /// Whether the request of this name was deleted. Removes the name from the set.
     #[must_use]
     pub fn take(&self, name: &str) -> bool {
         lock(&self.0).remove(name)

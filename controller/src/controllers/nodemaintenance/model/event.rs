@@ -1,11 +1,11 @@
-//! What a plan announces.
+//! The Events that a plan publishes.
 
 use drydock_client::nodemaintenance::Stage;
 
 /// An Event to publish about maintenances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MaintenanceEvent {
-    /// A maintenance began to drain a node that has reached later drain targets.
+    /// A maintenance began to drain a node on which another drain is already past this maintenance's current entry.
     FastForwarded {
         /// The maintenance.
         maintenance: String,
@@ -30,23 +30,23 @@ pub enum MaintenanceEvent {
     TolerantDaemonSetPods {
         /// The maintenance.
         maintenance: String,
-        /// Which pods, for people.
+        /// The pods and their DaemonSets, as text for the Event.
         description: String,
     },
-    /// Controllers create pods again on nodes that are drained.
+    /// Controllers recreate their pods on nodes that are being drained.
     ComesBack {
         /// The maintenance.
         maintenance: String,
-        /// Which controllers, for people.
+        /// The controllers, as text for the Event.
         description: String,
     },
-    /// An option has ended a wait.
+    /// A timeout or an escalation deadline has ended a wait.
     Escalated {
         /// The maintenance.
         maintenance: String,
         /// The reason of the Event.
         reason: &'static str,
-        /// What happens now, for people.
+        /// The text of the Event.
         note: String,
     },
     /// A stage has started.
@@ -56,18 +56,18 @@ pub enum MaintenanceEvent {
         /// The stage.
         stage: Stage,
     },
-    /// Something new holds the drain.
+    /// The maintenance has a new blocker.
     Blocked {
         /// The maintenance.
         maintenance: String,
-        /// Reason, names and cause, for people.
+        /// The blocker's reason, pod and message, as text for the Event.
         description: String,
     },
     /// Nodes that were selected exist no more, or are no longer selected.
     NodesVanished {
         /// The maintenance.
         maintenance: String,
-        /// Their names, for people.
+        /// The names of the nodes, as text for the Event.
         names: String,
     },
     /// All nodes of a maintenance are drained.

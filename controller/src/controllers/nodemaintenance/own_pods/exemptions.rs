@@ -1,10 +1,12 @@
 //! Keeps the PDB of the controllers from blocking another program's drain for ever, or making it fail.
 //!
-//! That PDB waits for an evicted controller's replacement. If that cannot start, the remaining controllers of drained nodes get a
-//! label that the PDB does not select, each once no other pod of its node waits for it. Under a drainer that does not retry they
-//! get it at once. Every replica runs this, without the Lease: the drain may have taken the server already.
+//! That PDB blocks until an evicted controller's replacement is ready. If the replacement cannot start, each remaining controller
+//! on a draining node gets a label that excludes it from the PDB, once no other pod of its node waits for interceptors. If the
+//! drainer does not retry, the controller gets the label at once. Every replica runs this, without the Lease, because the drain
+//! may already have evicted drydock-apiserver.
 //!
-//! No replacement can start while the server is down, either. A controller that stays ready only for that reason gets the label too.
+//! No replacement can start while drydock-apiserver is down, either. A controller that stays ready only because of that outage
+//! gets the label too.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -30,11 +32,12 @@ use crate::runtime::api::merge_patch;
 use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 
 const LABEL: &str = "evictionrequest.coordination.k8s.io/pdb-exempt";
-/// For how long changes are gathered. A large drain causes thousands.
+/// How long changes are collected before the next reconciliation. A large drain causes thousands of changes.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The same after a write, which a replica whose caches differ would undo at once. It is shorter than the pause of most drainers.
+/// The pause after a write, which a replica with different caches would otherwise undo at once. It is shorter than the retry
+/// interval of most drainers.
 const PAUSE_AFTER_WRITE: Duration = Duration::from_secs(2);
-/// How often the labels are checked while the server is down. They depend on the time then.
+/// How often the labels are checked while the server is down, because they then depend on timeouts.
 const OUTAGE_POLL: Duration = Duration::from_secs(2);
 
 /// What the labels depend on, apart from the caches.
@@ -96,7 +99,7 @@ fn add_handlers(informers: &mut Informers, stores: &Stores, queue: &Arc<WorkQueu
     });
     let (changed, requests) = (Arc::clone(queue), stores.requests.clone());
     informers.pods.add_handler(move |change| {
-        // Without the server, a request does not end with its pod.
+        // Watch the pods of requests too: while the server is down, a request does not finish when its pod is gone.
         let matters = |pod: &Arc<Pod>| {
             is_controller(pod)
                 || component(pod) == Some(SERVER)
@@ -108,7 +111,7 @@ fn add_handlers(informers: &mut Informers, stores: &Stores, queue: &Arc<WorkQueu
     });
 }
 
-/// `host` must not be fenced by the Lease.
+/// Corrects the labels. `host` must be a client that may write without the leader's Lease.
 async fn reconcile(stores: &Stores, host: &Client, settings: Settings<'_>) -> Outcome {
     let changes = changes(stores, settings);
     let pause = if changes.is_empty() {
@@ -137,7 +140,7 @@ async fn reconcile(stores: &Stores, host: &Client, settings: Settings<'_>) -> Ou
     outcome
 }
 
-/// The controllers whose label is wrong, and whether each is to have it.
+/// The controller pods whose label is wrong, each with whether it should have the label.
 fn changes(stores: &Stores, settings: Settings<'_>) -> Vec<(Arc<Pod>, bool)> {
     let mut changes = Vec::new();
     for budget in stores
@@ -154,7 +157,7 @@ fn changes(stores: &Stores, settings: Settings<'_>) -> Vec<(Arc<Pod>, bool)> {
             .stall_of(&stores.requests)
             .filter(|_| stores.is_server_down(&namespace, settings.now));
         let may_leave = |node: &Node, is_labeled: bool| {
-            // A replica that has restarted has seen less of the outage, and must not remove the label of another.
+            // A replica that has restarted has seen less of the outage, and must not remove a label that another replica has set.
             let is_overdue = outage
                 .as_ref()
                 .is_some_and(|one| is_labeled || one.lasting >= settings.ready_grace);
@@ -189,7 +192,8 @@ fn is_stuck(pod: &Pod) -> bool {
     has_no_node || pod.status.has_failing_container || pod.status.has_failing_init_container
 }
 
-/// Whether the bridge may still be rejecting evictions from the node until the server is back. No request can show that.
+/// Whether the bridge may still be rejecting evictions on the node, because its fail-open timeout has not passed. With the server
+/// down, no EvictionRequest can show that.
 fn may_await_server(stores: &Stores, node: &Node, own_namespace: &str, now: Timestamp) -> bool {
     let attempts = Attempts::all(node, now).into_values().map(|one| one.since);
     let patience = patience(stores.is_server_starting(own_namespace, now));

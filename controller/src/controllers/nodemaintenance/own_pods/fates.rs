@@ -1,4 +1,4 @@
-//! What drains may do with each own pod, judged across all maintenances. Pure functions.
+//! Decides for each of Drydock's own pods whether drains may evict it, considering all maintenances together. Pure functions.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,18 @@ use kube::ResourceExt;
 use super::inventory::{Inventory, Scope};
 use super::rescue::is_missed;
 
-/// What happens to an own pod when its turn has come.
+/// What happens to one of Drydock's own pods when the drain reaches it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Fate {
-    /// It is evicted, but not together with the replicas of these UIDs.
+    /// The pod is evicted, but not at the same time as the replicas with these UIDs.
     Go(Vec<String>),
-    /// It waits for the replica of this name; `None` until it has been read.
+    /// The pod waits for the replica of this name. `None` if it waits until Drydock's pods have been read.
     Wait(Option<String>),
     /// It stays for this reason.
     Stay(String),
 }
 
-/// The fates of all own pods.
+/// The decisions for all of Drydock's own pods.
 #[derive(Debug, Clone, Default, Hash)]
 pub struct Fates {
     /// Which pods are Drydock's.
@@ -75,7 +75,7 @@ impl Fates {
         }
     }
 
-    /// The fate of a pod; `None` unless it is Drydock's. One that the lookup has not seen is never evicted.
+    /// The decision for a pod; `None` unless the pod is Drydock's. A pod that the inventory lacks is never evicted.
     #[must_use]
     pub fn of(&self, namespace: &str, labels: &BTreeMap<String, String>, uid: &str) -> Option<Fate> {
         self.scope
@@ -87,8 +87,8 @@ impl Fates {
     }
 }
 
-/// A replacement must not count against the pod that it replaces: withdrawing the request would delete the replacement, and
-/// the surge would start over. The interceptor waits for the replicas instead.
+/// The verdict for a pod that is being surged, ignoring its replacement. Otherwise the replacement could make the drain withdraw
+/// the request, which would delete the replacement and restart the surge. The surge's interceptor waits for the replicas instead.
 fn verdict_during_surge(pod: &Pod, detachment: &Detachment, placement: &Placement<'_>) -> Verdict {
     let mut pods = placement.pods.to_vec();
     pods.retain(|other| !detachment.is_replacement(&other.metadata));

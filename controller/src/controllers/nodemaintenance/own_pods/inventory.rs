@@ -1,5 +1,5 @@
-//! Reads Drydock's own pods in full, with their volumes, from the host's API alone. The cache of all pods lacks the fields
-//! that decide where a pod can run; it tells when to read again.
+//! Reads Drydock's own pods in full, with their volumes, using only kube-apiserver. The pod cache lacks the fields that decide
+//! where a pod can run, so it only tells when to read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use crate::runtime::api::{Error, call};
 use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 
-/// How long a result is used while no own pod changes.
+/// How long a result is reused while none of Drydock's pods changes.
 pub const MAX_AGE: Duration = Duration::from_secs(30);
 /// How long an incomplete result is used.
 const RETRY: Duration = Duration::from_secs(2);
@@ -30,14 +30,15 @@ const DEFAULT_NAMESPACE: &str = "drydock-system";
 /// Which pods are Drydock's.
 #[derive(Debug, Clone, Default, Hash)]
 pub struct Scope {
-    /// Its namespaces, each with the selector of the server's Service if that is there.
+    /// Drydock's namespaces, each with the selector of the server's Service, or an empty selector if the Service is elsewhere or
+    /// unknown.
     pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
-    /// Whether it depends on cluster DNS.
+    /// Whether Drydock depends on cluster DNS, so that the DNS pods count as its own.
     pub has_dns: bool,
 }
 
 impl Scope {
-    /// Whether a pod with this namespace and these labels is among them.
+    /// Whether a pod with this namespace and these labels is Drydock's.
     #[must_use]
     pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
         self.namespaces
@@ -47,7 +48,7 @@ impl Scope {
     }
 }
 
-/// Whether the pod is one of cluster DNS.
+/// Whether the pod belongs to cluster DNS.
 #[must_use]
 pub fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
     namespace == DNS_NAMESPACE && labels.get(DNS_LABEL.0).is_some_and(|value| value == DNS_LABEL.1)
@@ -58,7 +59,7 @@ pub fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
 pub struct Inventory {
     /// Which pods are Drydock's.
     pub scope: Scope,
-    /// Those that have not finished.
+    /// Drydock's pods that have neither succeeded nor failed.
     pub pods: Vec<Pod>,
     /// The volumes that could be read.
     pub volumes: Volumes,
@@ -69,13 +70,13 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// When to read again although no own pod has changed.
+    /// How long this result may be reused while none of Drydock's pods changes.
     #[must_use]
     pub fn max_age(&self) -> Duration {
         if self.is_incomplete { RETRY } else { MAX_AGE }
     }
 
-    /// The pods among these nodes.
+    /// A view of where Drydock's pods can run among `nodes`. `closing` names the nodes that are about to be cordoned.
     #[must_use]
     pub fn placement<'a>(&'a self, nodes: &[&'a Node], closing: &[&'a str]) -> Placement<'a> {
         Placement::new(nodes, closing, &self.pods, &self.volumes)
@@ -121,7 +122,7 @@ impl Lookup {
             }
             scope.clone_from(&inventory.scope);
         }
-        // What was found before stays valid: the APIService may be missing while the server is down.
+        // On an error, keep the scope of the last lookup: the APIService may be missing while the server is down.
         if let Err(error) = bounded(self.locate(&mut scope)).await {
             tracing::debug!(%error, "cannot read Drydock's APIService or Service");
         }
@@ -218,7 +219,7 @@ impl Lookup {
         Ok(pods)
     }
 
-    /// The volume of a claim; `None` while it is not bound.
+    /// The volume of a PVC; `None` while the PVC is not bound.
     async fn volume(&self, (namespace, name): &(String, String)) -> Result<Option<PersistentVolume>, Error> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.host.clone(), namespace);
         match call(claims.get(name))

@@ -1,9 +1,10 @@
 //! Drydock's own pods: no drain may leave Drydock unable to finish or undo it. See `docs/concepts/own-pods.md`.
 //!
-//! [`inventory`] reads them, [`fates`] says which may be evicted, the planner says when, and [`rescue`] brings back those
-//! that a maintenance keeps from being scheduled.
+//! [`inventory`] reads those pods, [`fates`] says which may be evicted, and the planner says when. [`rescue`] helps a pod that a
+//! maintenance keeps from being scheduled.
 //!
-//! Where another program drains, [`node_labels`] keeps the controllers from returning, and [`exemptions`] keeps their PDB from blocking.
+//! When another program drains a node, [`node_labels`] keeps the controller's pods from returning to it, and [`exemptions`] keeps
+//! their PDB from blocking the drain.
 
 pub mod exemptions;
 pub mod fates;

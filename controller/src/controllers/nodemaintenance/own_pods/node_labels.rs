@@ -1,5 +1,5 @@
-//! Keeps the label that steers the controllers away from a node that another program drains. Installers keep it too, by the same
-//! rule, but the plain manifests have none.
+//! Maintains the node label that keeps the controller's pods off a node that another program drains. The installer maintains the
+//! label too, by the same rule, but the plain manifests have no installer.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Helps an own pod that a maintenance keeps from being scheduled or from starting. Every replica runs this, without the
-//! Lease and with the host's API alone: while the server is down, none can become the leader.
+//! Helps a pod of Drydock that a maintenance keeps from being scheduled or from starting, by adding tolerations or removing the
+//! drain taint. Every replica runs this, without the Lease and using only kube-apiserver, because no replica can become the
+//! leader while drydock-apiserver is down.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -23,24 +24,26 @@ use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How long a pod that seems to fit on a node in service may be unschedulable, such as while others are preempted for it.
+/// How long to wait before adding tolerations to an unschedulable pod that seems to fit on a node in service. The scheduler may
+/// be preempting other pods for it.
 const GRACE: SignedDuration = SignedDuration::from_secs(45);
-/// How long another replica may be unready before a pod that a drain took out of service is brought back for it.
+/// How long a replica that turned unready still counts as serving, before tolerations are added to a pod that a drain has
+/// evicted.
 const RECOVERY: SignedDuration = SignedDuration::from_secs(20);
 
-/// The nodes on which a needed own pod may be waiting for a CSI or CNI DaemonSet pod.
+/// The nodes on which a pod that Drydock needs may be waiting for a CSI or CNI DaemonSet pod.
 #[derive(Debug, Default)]
 pub struct Rescued(Mutex<BTreeSet<String>>);
 
 impl Rescued {
-    /// Whether the node is one of them.
+    /// Whether such a pod may be waiting on this node.
     #[must_use]
     pub fn contains(&self, node: &str) -> bool {
         lock(&self.0).contains(node)
     }
 }
 
-/// Runs until cancelled. `host` must not be fenced by the Lease.
+/// Runs until cancelled. `host` must be a client that may write without the leader's Lease.
 pub async fn run(
     context: Arc<Context>,
     host: Client,
@@ -109,7 +112,8 @@ fn is_held(node: &Node) -> bool {
     node_state::is_under_maintenance(node) || node_state::is_tainted(node)
 }
 
-/// Whether too few other replicas serve. One that a drain took out of service on purpose is not needed.
+/// Whether Drydock needs the pod, because fewer than two other replicas serve, or no majority of the others does. Otherwise a
+/// drain may keep the pod out of service on purpose.
 fn is_needed(pod: &Pod, placement: &Placement<'_>) -> bool {
     is_needed_beside(pod, placement, |other| is_serving(other, placement))
 }
@@ -120,7 +124,7 @@ fn is_needed_beside(pod: &Pod, placement: &Placement<'_>, counts: impl Fn(&Pod) 
     pod.metadata.deletion_timestamp.is_none() && (serving < 2 || 2 * serving <= replicas().count())
 }
 
-/// Whether the pod's readiness changed so recently that it may be back soon, as after an election of etcd.
+/// Whether the pod's readiness changed so recently that it may be ready again soon, as after a leader election in etcd.
 fn may_recover(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> bool {
     let conditions = pod
         .status
@@ -147,7 +151,7 @@ fn waits_on<'a>(pod: &'a Pod, placement: &'a Placement<'_>) -> Option<&'a Node> 
     (is_node_ready(node) && !is_serving(pod, placement) && is_needed(pod, placement)).then_some(node)
 }
 
-/// That node and the patch that removes its drain taint.
+/// If the pod may be waiting for a DaemonSet pod on a tainted node: the node's name, and the patch that removes the drain taint.
 pub(super) fn untaint(pod: &Pod, placement: &Placement<'_>) -> Option<(String, Value)> {
     let node = waits_on(pod, placement)?;
     node_state::is_tainted(node).then(|| {
@@ -169,7 +173,7 @@ fn would_keep_returning(pod: &Pod, placement: &Placement<'_>) -> bool {
         && nodes.any(|node| is_being_drained(node) && !is_held(node) && placement.fits(pod, node).is_ok())
 }
 
-/// The patch that lets the pod onto nodes under maintenance, if it needs one.
+/// The patch that adds tolerations for the cordon and the drain taint, if the pod needs them.
 pub(super) fn patch(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> Option<Value> {
     let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
     let rejected = conditions
@@ -184,7 +188,8 @@ pub(super) fn patch(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> Opt
     if !would_help || !is_missed(pod, placement) || (is_recent && placement.elsewhere(pod).is_ok()) {
         return None;
     }
-    // Tolerations cannot be taken back: the pod would stay on a node that was reported as drained.
+    // Tolerations cannot be removed, so the pod would stay on a node that was reported as drained. Hence also count the replicas
+    // that may recover.
     let counts = |other: &Pod| is_serving(other, placement) || may_recover(other, placement, now);
     if !is_needed_beside(pod, placement, counts) || would_keep_returning(pod, placement) {
         return None;

@@ -1,5 +1,5 @@
-//! What blocks a drain: the targeted pods that cannot be evicted, attached volumes, and the controllers whose pods come
-//! back. The list contains the oldest blockers and changes only when their causes do: it has no counts of attempts.
+//! What blocks a drain: the targeted pods that cannot be evicted, attached volumes, and the controllers whose pods come back. The
+//! status lists the oldest blockers. The list has no counts of attempts, so it changes only when a cause does.
 
 use std::borrow::Cow;
 
@@ -26,7 +26,8 @@ use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 use crate::controllers::nodemaintenance::replacement::LONGEST_DELETION;
 use crate::runtime::conditions::whole_seconds;
 
-/// The reason of a request that stands in the way.
+/// The reason of a blocker for a request that is stuck in deletion, names the wrong pod, or has finished while its pod still
+/// exists.
 const OBSTRUCTED: &str = Reason::RequestObstructed.as_str();
 /// The reason of a maintenance that selects no node.
 const NO_NODE_SELECTED: &str = Reason::NoNodeSelected.as_str();
@@ -124,7 +125,7 @@ fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> O
         of_forbidden_cancellation(pod)
     } else {
         let fate = one.remaining.own.fates.get(&pod.id)?;
-        // A pod that the drain does not select is in its way only if selected pods stay for it.
+        // A pod of Drydock that the drain does not select is a blocker only if selected DaemonSet pods have to stay for it.
         let matters = node.targeted_from(pod).is_some() || one.remaining.keeps_daemon_set_pods;
         of_own_pod(fate, node.drain_start.unwrap_or(timer.now)).filter(|_| matters)
     }
@@ -168,7 +169,7 @@ fn of_forbidden_cancellation(pod: Pod<'_>) -> Option<Cause<'static>> {
     ))
 }
 
-/// Why an own pod is not evicted.
+/// Why one of Drydock's own pods is not evicted.
 fn of_own_pod(fate: &Fate, since: Timestamp) -> Option<Cause<'static>> {
     let (reason, message) = match fate {
         Fate::Stay(cause) => (
@@ -186,7 +187,8 @@ fn of_own_pod(fate: &Fate, since: Timestamp) -> Option<Cause<'static>> {
     Some((since, reason, message.into()))
 }
 
-/// The blockers of a draining maintenance, the oldest first. Those of pods never crowd out a node that waits for a person.
+/// The blockers of a draining maintenance, the oldest first. If the list is too long, the nodes that wait for a user's
+/// confirmation are kept first.
 pub(super) fn of_drain(
     progress: &Progress<'_>,
     blockers: &Blockers<'_>,
@@ -202,7 +204,7 @@ pub(super) fn of_drain(
     all
 }
 
-/// The blocker of a maintenance that selects no node. It names those that were selected before.
+/// The blocker of a maintenance that selects no node. Its message names the nodes that were selected before.
 fn no_node_selected(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Blocker {
     let known = maintenance.status.blockers.first();
     if let Some(known) = known.filter(|known| known.reason == NO_NODE_SELECTED) {
@@ -270,7 +272,7 @@ pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blo
 fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Option<Cause<'a>> {
     if state.is_unstoppable(&pod) {
         let message = Cow::Borrowed("This is a static pod, which only the kubelet of its node can stop.");
-        // Without a request, its namespace is being deleted.
+        // A pod without a request is reported only if its namespace is being deleted.
         let since = pod
             .request
             .map(|request| request.created)
@@ -291,7 +293,7 @@ fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Opti
     found.or_else(terminating).or_else(refused)
 }
 
-/// Why the request does not end its pod.
+/// Why the request has not evicted its pod.
 fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Option<Cause<'a>> {
     if let Some(deletion) = &request.deletion {
         let is_late = timer.has_passed(deletion.since, LONGEST_DELETION);
@@ -310,7 +312,7 @@ fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Opt
         return Some((since, OBSTRUCTED, Cow::Owned(message)));
     }
     match (request.state, &request.obstacle) {
-        // It is replaced now.
+        // The first canceled request is replaced at once, so it is no blocker.
         (RequestState::Canceled, _) if request.replaced == 0 && !request.is_cancellation_forbidden => None,
         (_, Some(obstacle)) => Some(of_obstacle(obstacle)),
         (RequestState::Evicted, None) => {

@@ -46,9 +46,9 @@ pub(super) struct Node<'a> {
     pub(super) pods: Vec<Pod<'a>>,
     /// The oldest first.
     pub(super) drains: Vec<Drain<'a>>,
-    /// When the first of them began.
+    /// When the earliest of `drains` began.
     pub(super) drain_start: Option<Timestamp>,
-    /// Its record, unless the drain plan starts again.
+    /// The node's record, whose progress this plan continues. `None` without a record, or if the drain plan starts again.
     pub(super) resumed: Option<&'a NodeRecord>,
     /// The drain targets in `resumed`.
     pub(super) recorded_targets: Vec<Entry>,
@@ -126,8 +126,9 @@ impl<'a> Maintenance<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Takes over the progress in the record. After drains with a `podSelector` alone, a new drain starts its plan again.
-    /// Otherwise the pods that they left out would go all at once, storage and network agents among them.
+    /// Continues from the progress in the node's record. If all earlier drains had a `podSelector`, a new drain starts from its
+    /// first entry instead. Otherwise all pods that those drains left out would be evicted at once, including storage and network
+    /// agents.
     fn resume(&mut self) {
         self.drain_start = self
             .drains
@@ -142,7 +143,7 @@ impl<'a> Node<'a> {
             .unwrap_or_default();
     }
 
-    /// Whether a maintenance drains the node that its record does not name as doing so.
+    /// Whether a maintenance drains the node, but the node's record does not list it in the stage Drain yet.
     pub(super) fn has_new_drain(&self) -> bool {
         self.drains.iter().any(|drain| {
             let mut named = self.facts.record.iter().flat_map(|record| &record.maintenances);
@@ -150,17 +151,17 @@ impl<'a> Node<'a> {
         })
     }
 
-    /// The entry that the node had reached before this plan.
+    /// The entry of the drain plan that the node had reached before this round.
     pub(super) fn resumed_entry(&self) -> Option<&'a PlanPosition> {
         self.resumed?.reached.as_ref()
     }
 
-    /// Since when only PDBs have blocked its targeted pods, by its record.
+    /// Since when only PDBs have blocked the node's targeted pods, according to the node's record.
     pub(super) fn stalled_since(&self) -> Option<Timestamp> {
         Some(self.resumed?.stalled_since.as_ref()?.0)
     }
 
-    /// Its record, while it is drained by any maintenance.
+    /// The node's record, if any maintenance drains the node.
     pub(super) fn drain_record(&self) -> Option<&'a NodeRecord> {
         self.facts.record.as_ref().filter(|_| !self.drains.is_empty())
     }
@@ -170,13 +171,13 @@ impl<'a> Node<'a> {
         self.drains.iter().map(|drain| &*drain.facts.rules)
     }
 
-    /// The maintenances that evict the pod or block on it.
+    /// The maintenances that drain the node, and either evict the pod or are blocked by it.
     pub(super) fn takers(&self, pod: Pod<'a>) -> impl Iterator<Item = &'a model::Maintenance> {
         let drains = self.drains.iter().map(|drain| drain.facts);
         drains.filter(move |one| one.rules.takes(&pod.profile()))
     }
 
-    /// From which entry the pod is a drain target; `None` if no maintenance drains it.
+    /// The entry of the drain plan from which the pod is targeted; `None` if no maintenance targets it.
     pub(super) fn targeted_from(&self, pod: Pod<'_>) -> Option<TargetedFrom> {
         targeted_from(&pod.profile(), &self.recorded_targets, self.rules())
     }
@@ -190,12 +191,12 @@ impl<'a> Node<'a> {
 }
 
 impl Pod<'_> {
-    /// Whether it has an unfinished request of maintenances.
+    /// Whether the pod has an unfinished request with the maintenance requester.
     pub(super) fn is_requested(&self) -> bool {
         self.request.is_some_and(RequestFacts::is_active_for_maintenance)
     }
 
-    /// Why that request is blocked.
+    /// The reason why the pod's request is blocked, if the request is unfinished and has the maintenance requester.
     pub(super) fn blocked_reason(&self) -> Option<&str> {
         let request = self.request.filter(|one| one.is_active_for_maintenance())?;
         Some(&request.obstacle.as_ref()?.reason)

@@ -1,9 +1,9 @@
 //! Which entry of the drain plans each node has reached.
 //!
-//! The entries of all plans have a common order ([`PlanPosition`]). Pods that match the entry that their node has
-//! *reached*, or an earlier one, are evicted. That entry is recorded on the node and never moves back. A node has *passed*
-//! an entry when it has reached a later one, or that one with no targeted pod left. The *current* entry of a maintenance is
-//! the first one that not all of its nodes have passed.
+//! The entries of all drain plans have a common order ([`PlanPosition`]). A pod is evicted if it matches the entry that its node
+//! has *reached*, or an earlier entry. The reached entry is recorded on the node, and never moves back. A node has *passed* an
+//! entry when it has reached a later entry, or has reached this entry and has no targeted pod left. The *current* entry of a
+//! maintenance is the first entry that not all of its nodes have passed.
 //!
 //! A node advances to the lowest current entry among the maintenances that drain it, so the slowest plan sets the pace
 //! of a shared node. The maintenances whose current entry a node has reached *limit* the others there.
@@ -38,7 +38,7 @@ impl NodeProgress<'_> {
         self.remaining.is_stalled_at(self.reached)
     }
 
-    /// Whether its pods are gone and its volumes detached.
+    /// Whether the node's pods are gone and its volumes are detached, and no read has contradicted that.
     pub(super) fn is_vacated(&self) -> bool {
         self.remaining.is_empty() && self.node.unconfirmed.is_none()
     }
@@ -65,7 +65,8 @@ impl NodeProgress<'_> {
         self.reached > Some(entry) || (self.reached == Some(entry) && is_done)
     }
 
-    /// Whether only PDBs have blocked the node at this entry for so long that the plan starts its next Default entry.
+    /// Whether only PDBs have blocked the node at this entry for `entryTimeoutSeconds`, so that the next Default entry starts
+    /// early.
     fn has_timed_out(&self, rules: &Rules, entry: &PlanPosition, timer: &Timer) -> bool {
         let Some(since) = self.node.stalled_since().filter(|_| self.is_stalled()) else {
             return false;
@@ -107,7 +108,7 @@ impl NodeProgress<'_> {
     }
 }
 
-/// How far all nodes and maintenances are.
+/// How far each node and each maintenance has advanced through the drain plans.
 #[derive(Debug)]
 pub(super) struct Entries<'a> {
     cluster: &'a Cluster<'a>,
@@ -165,7 +166,8 @@ impl<'a> Entries<'a> {
         passed.count()
     }
 
-    /// The lowest current entry among the node's drains. When all have passed all their entries, it is the last of those.
+    /// The entry that the node may advance to: the lowest current entry of its drains. If every drain has passed all its entries,
+    /// it is the highest entry of any of them.
     fn allowed(&self, node: &Node<'a>) -> Option<&'a PlanPosition> {
         let lowest = node.drains.iter().filter_map(|drain| self.current(*drain)).min();
         lowest.or_else(|| {
@@ -205,7 +207,7 @@ impl<'a> Entries<'a> {
         limiting.map(|drain| drain.id).collect()
     }
 
-    /// The maintenances that limit the nodes that this one waits for.
+    /// The maintenances that limit the nodes that have not passed this maintenance's current entry.
     pub(super) fn awaited(
         &self,
         maintenance: &Maintenance<'_>,

@@ -35,7 +35,7 @@ pub(super) fn terms_of(maintenance: &Maintenance, now: Timestamp) -> Terms {
     }
 }
 
-/// The earliest terms among the maintenances that take the pod.
+/// The shortest grace period and the earliest deadlines among the maintenances that evict the pod or are blocked by it.
 pub(super) fn terms<'a>(node: &Node<'a>, pod: Pod<'a>, now: Timestamp) -> Terms {
     fn least<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
         a.into_iter().chain(b).min()

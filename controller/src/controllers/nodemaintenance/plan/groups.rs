@@ -13,19 +13,19 @@ use super::targets::{Protected, Targets};
 use super::timer::Timer;
 use super::waits;
 
-/// No event reports that a group has been read.
+/// How soon to plan again while a group's disruption mode is unknown. No event reports that it has become known.
 const UNREAD_RETRY_SECONDS: i32 = 1;
 
 /// The groups whose eviction has begun.
 #[derive(Debug)]
 pub(super) struct Groups {
-    /// For the record of each node: the groups that its drain evicts, each with the creation of its youngest member.
+    /// For each node's record: the groups that the node's drain evicts, each with the creation time of its youngest member.
     pub(super) begun: ByNode<BTreeMap<String, Time>>,
-    /// By pod that is evicted only because of its group: the node whose drain is the cause.
+    /// For each pod that is evicted only because of its group: the node whose drain causes the eviction.
     pub(super) leaving_for: BTreeMap<PodId, NodeId>,
 }
 
-/// Extends the targets by the other members of targeted pods, or protects those pods if a member must stay.
+/// Targets all members of a group once one member is targeted. If any member must stay, protects the targeted members instead.
 pub(super) fn spread<'a>(
     cluster: &Cluster<'a>,
     remaining: &ByNode<Remaining<'a>>,
@@ -70,7 +70,7 @@ pub(super) fn spread<'a>(
                 .max()
                 .unwrap_or_default(),
         );
-        // Nodes with the same drains have the same answer.
+        // The member that must stay, if any, cached by the set of drains: nodes with the same drains get the same answer.
         let mut staying = BTreeMap::new();
         for &pod in members {
             let node = &cluster.nodes[pod.node];
@@ -107,7 +107,7 @@ pub(super) fn spread<'a>(
     (targets, Groups { begun, leaving_for })
 }
 
-/// The members of begun groups that are no targets by themselves, each with the node whose drain evicts it.
+/// The pods that are evicted only because their group's eviction has begun, each with the node whose drain causes it.
 fn followers(
     cluster: &Cluster<'_>,
     groups: &BTreeMap<&str, Vec<Pod<'_>>>,
@@ -135,7 +135,7 @@ fn followers(
     followers
 }
 
-/// Whether the maintenances of `node` would evict the member if it were there, and nothing protects it where it is.
+/// Whether the maintenances of `node` would evict this member if it ran on `node`, and nothing protects it on its own node.
 fn may_leave(cluster: &Cluster<'_>, targets: &Targets<'_>, node: &Node<'_>, pod: Pod<'_>) -> bool {
     let profile = pod.profile();
     let mut treatments = node.rules().map(|rules| rules.treat(&profile));

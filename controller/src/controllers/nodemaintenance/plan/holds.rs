@@ -1,8 +1,8 @@
-//! Which maintenances hold each node, and whether the node was schedulable before them.
+//! Which maintenances keep each node cordoned (*hold* it), and whether the node was schedulable before them.
 //!
-//! A maintenance that a record names ends its hold by completing, or by no longer selecting the node. One that is not
-//! found any more has vanished: its finalizer was taken away, or the store was lost. Nobody knows whether the node may
-//! take pods, so it stays as it is.
+//! The node's record, in its status annotation, names those maintenances. A maintenance releases the node by completing, or by no
+//! longer selecting it. A named maintenance that no longer exists has *vanished*: its finalizer was removed, or the store was
+//! lost. It is then unknown whether the node may take pods, so the node stays as it is.
 
 use std::collections::HashMap;
 
@@ -13,31 +13,33 @@ use super::ids::{ByNode, MaintenanceId, NodeId};
 use crate::cache::node_state::HoldingMaintenance;
 use crate::controllers::nodemaintenance::model::RecordSource;
 
-/// What holds one node.
+/// The maintenances that keep one node cordoned.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hold {
     /// The active maintenances that select the node, the oldest first.
     pub(super) active: Vec<HoldingMaintenance>,
-    /// Other maintenances that the record names and that have not ended.
+    /// The maintenances in the node's record that are about to become active, or have vanished.
     pub(super) kept: Vec<HoldingMaintenance>,
-    /// The names of those kept ones that vanished.
+    /// The names of the vanished maintenances in `kept`.
     pub(super) vanished: Vec<String>,
     /// Whether the node was unschedulable before its first maintenance.
     pub(super) was_unschedulable: bool,
-    /// Whether an active maintenance has still to record whether the node was unschedulable, before the node is touched.
+    /// Whether an active maintenance must first correct `status.cordonedBefore` for this node. The node is not written until
+    /// then.
     pub(super) is_unrecorded: bool,
-    /// The active maintenances that an uncordon completes now. The node is not touched before that is stored.
+    /// The active maintenances that complete because the node was uncordoned. The node is not written until their stage is
+    /// stored.
     pub(super) uncordoned: Vec<MaintenanceId>,
     /// Whether an active maintenance would revert an uncordon.
     pub(super) reverts_uncordon: bool,
 }
 
-/// How a maintenance that a record names holds the node.
+/// The state of a maintenance that the node's record names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HoldState {
-    /// It is among the active ones.
+    /// The maintenance is active, and selects the node.
     Active,
-    /// Its hold has ended.
+    /// The maintenance is ending, or no longer selects the node.
     Ended,
     /// It is about to become active.
     Starting,
@@ -45,7 +47,7 @@ enum HoldState {
     Vanished,
 }
 
-/// What holds each node.
+/// The maintenances that keep each node cordoned.
 pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<Hold> {
     let cordoned_before = cluster.maintenances.map(|one| one.cordoned_before());
     let lists = |maintenance: &Maintenance<'_>, node: &Node<'_>| {
@@ -63,7 +65,8 @@ pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<Hold> {
             let has_room = maintenance.status.cordoned_before.len() < MAX_CORDONED_BEFORE;
             let is_new_and_cordoned = node.record.is_none() && node.is_unschedulable;
             hold.is_unrecorded |= is_new_and_cordoned && !lists(maintenance, node) && has_room;
-            // Another node has the name now. What the status says about its predecessor would count against it later.
+            // The name may belong to a new node now. Remove it from `cordonedBefore` first, or the new node would later stay
+            // cordoned.
             let is_recovered = node.record_source == RecordSource::Recovered;
             hold.is_unrecorded |= is_recovered && !hold.was_unschedulable && lists(maintenance, node);
             hold.reverts_uncordon |= !maintenance.completes_on_uncordon();

@@ -1,11 +1,11 @@
-//! Typed indexes, and tables that only their own index opens.
+//! Typed indexes, and tables that accept only their own type of index.
 
 use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};
 
 /// The index of a row.
 pub(super) trait Id: Copy {
-    /// Only [`Table`] calls this, so that every index has its row.
+    /// Only [`Table`] calls this, so that every index refers to an existing row.
     fn at(position: usize) -> Self;
     fn position(self) -> usize;
 }

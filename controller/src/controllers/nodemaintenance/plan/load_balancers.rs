@@ -15,9 +15,9 @@ use crate::runtime::conditions::whole_seconds;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Exclusion {
     pub(super) since: Timestamp,
-    /// Whether the record of the node has it. The label is set by the same write.
+    /// Whether the node's record already has the exclusion. The same write sets the label.
     pub(super) is_recorded: bool,
-    /// Until when the node does not count as drained; `None` once that has passed.
+    /// The node does not count as drained until this time; `None` once the time has passed.
     pub(super) waits_until: Option<Timestamp>,
 }
 
@@ -45,8 +45,8 @@ pub(super) fn exclusion(node: &Node<'_>, is_vacated: bool, timer: &Timer) -> Opt
     })
 }
 
-/// Which nodes are to have Drydock's label while they are held. One eligible node always stays without it: load balancers
-/// without a target serve nobody.
+/// Which nodes get Drydock's exclusion label while they are under maintenance. One eligible node always stays without the label,
+/// because a load balancer without a target serves nobody.
 pub(super) fn labels(cluster: &Cluster<'_>, has_exclusion: impl Fn(&Node<'_>) -> bool) -> ByNode<bool> {
     let mut targets = cluster.state.load_balancer_targets;
     cluster.nodes.map(|node| match node.load_balancing {
@@ -55,7 +55,7 @@ pub(super) fn labels(cluster: &Cluster<'_>, has_exclusion: impl Fn(&Node<'_>) ->
             true
         }
         LoadBalancing::Ineligible => targets > 0 && has_exclusion(node),
-        // The other nodes have failed or gone since it was labeled.
+        // All other eligible nodes have failed or gone since this node was labeled, so remove its label.
         LoadBalancing::Excluded if targets == 0 && !node.is_unready => {
             targets += 1;
             false

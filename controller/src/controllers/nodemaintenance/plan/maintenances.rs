@@ -51,7 +51,7 @@ pub(super) fn plan(
             (status, events)
         }
         Stage::Complete => (status::of_completion(progress, blockers, maintenance), Vec::new()),
-        // It has touched nothing.
+        // A maintenance in the stage Idle has changed no node, so there is nothing to release.
         Stage::Idle if maintenance.is_deleting && maintenance.has_finalizer => {
             return only(Some(MaintenanceAction::RemoveFinalizer));
         }
@@ -92,7 +92,8 @@ fn expiry(maintenance: &Maintenance<'_>) -> Option<Timestamp> {
     .filter(|_| maintenance.stage == Stage::Complete && !maintenance.is_deleting)
 }
 
-/// Whether the maintenance holds no node any more, and no request made for it is left on its nodes.
+/// Whether no node's record names the maintenance, and no unfinished maintenance request is left on its nodes. Nodes that another
+/// maintenance still drains or keeps are not checked for requests.
 fn is_completed(cluster: &Cluster<'_>, holds: &ByNode<Hold>, maintenance: &Maintenance<'_>) -> bool {
     let records = cluster.nodes.iter().filter_map(|node| node.record.as_ref());
     let mut holders = records.flat_map(|record| &record.maintenances);

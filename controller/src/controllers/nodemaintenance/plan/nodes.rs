@@ -38,7 +38,7 @@ pub(super) fn plan(
     let mut recorded = node.record.iter();
     let was_tainted =
         recorded.any(|record| taint::is_reached(record.reached.as_ref()) && !record.omits_taint);
-    // The rescue of an own pod removes the taint, to let the DaemonSet pods that it needs start.
+    // The rescue removes the taint so that the DaemonSet pods that a pod of Drydock needs can start. Do not restore it then.
     let is_lifted =
         was_tainted && !node.is_tainted && !own_pods::running(progress.cluster.state, node).is_empty();
     let is_tainted = taint.is_wanted && !is_lifted;
@@ -60,7 +60,7 @@ pub(super) fn plan(
     (Some(action), events)
 }
 
-/// The record of a node that an active maintenance selects.
+/// The new record, for the status annotation of a node that an active maintenance selects.
 fn record(
     progress: &Progress<'_>,
     node: &Node<'_>,
@@ -138,7 +138,7 @@ fn plan_unheld(node: &Node<'_>, hold: &Hold) -> Option<NodeAction> {
     (noted != *record).then_some(NodeAction::Note { record: noted })
 }
 
-/// An Event for every maintenance that begins to drain the node when that is already beyond its current entry.
+/// An Event for each maintenance that begins to drain a node that is already past the maintenance's current entry.
 fn fast_forwards(progress: &Progress<'_>, node: &Node<'_>) -> Vec<MaintenanceEvent> {
     let Some(record) = node.resumed else {
         return Vec::new();

@@ -13,11 +13,12 @@ use super::timer::Timer;
 use crate::controllers::nodemaintenance::model::ClusterState;
 use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 
-/// The own pods of one node.
+/// Drydock's own pods on one node.
 #[derive(Debug, Default)]
 pub(super) struct OwnPods {
     pub(super) fates: BTreeMap<PodId, Fate>,
-    /// Whether one that stayed on the drained node is being recreated. It will need the DaemonSet pods again.
+    /// Whether a pod of Drydock that stayed on the drained node is being recreated. The new pod will need the DaemonSet pods
+    /// again.
     is_recreated: bool,
 }
 
@@ -37,18 +38,18 @@ impl OwnPods {
         }
     }
 
-    /// Whether there is one. DaemonSet pods, which it may need, are no targets meanwhile.
+    /// Whether the node has a pod of Drydock. That pod may need the DaemonSet pods, so they are not evicted meanwhile.
     pub(super) fn any(&self) -> bool {
         self.is_recreated || !self.fates.is_empty()
     }
 
-    /// Whether one stays. DaemonSet pods do not count against `Drained` then.
+    /// Whether a pod of Drydock stays on the node. The DaemonSet pods then stay too, and do not count against `Drained`.
     pub(super) fn any_stays(&self) -> bool {
         self.is_recreated || self.fates.values().any(|fate| matches!(fate, Fate::Stay(_)))
     }
 }
 
-/// `None` unless the pod is Drydock's, and a drain of its node has to deal with it.
+/// Whether the pod is evicted, waits or stays. `None` unless the pod is Drydock's, and a drain of its node has to deal with it.
 fn fate<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<Fate> {
     let fate = state.own_pods.of(&pod.namespace, &pod.labels, &pod.uid)?;
     if !pod.profile().is(&PodType::Default)
@@ -73,7 +74,7 @@ fn fate<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) 
     Some(fate)
 }
 
-/// The last Default entry, which every plan has. An own pod delays no earlier one, whatever its priority.
+/// The last Default entry, which every drain plan has. Drydock's own pods delay no earlier entry, whatever their priority.
 pub(super) fn last_default_entry() -> TargetedFrom {
     TargetedFrom::Level(PlanPosition {
         priority: i32::MAX,
@@ -82,7 +83,7 @@ pub(super) fn last_default_entry() -> TargetedFrom {
     })
 }
 
-/// The own pods on the node that have not finished, in the order of their UIDs.
+/// Drydock's unfinished pods on the node, sorted by UID.
 pub(super) fn running<'a>(state: &ClusterState, node: &Node<'a>) -> Vec<Pod<'a>> {
     let is_own =
         |pod: &Pod<'_>| !pod.is_terminal && state.own_pods.scope.contains(&pod.namespace, &pod.labels);

@@ -23,7 +23,7 @@ pub(super) struct Progress<'a> {
     pub(super) groups: Groups,
     /// The reached entries as the record and the status show them.
     pub(super) drain_targets: ByNode<Vec<DrainPlanEntry>>,
-    /// The maintenances that each one waits for, itself included.
+    /// For each maintenance: the maintenances that it waits for, which may include itself.
     pub(super) awaited: ByMaintenance<BTreeSet<MaintenanceId>>,
 }
 

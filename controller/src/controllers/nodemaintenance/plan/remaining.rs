@@ -20,36 +20,37 @@ use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 
 #[derive(Debug, Default)]
 pub(super) struct Remaining<'a> {
-    /// The pods that the drain plan takes, each with the entry from which it does.
+    /// The pods that the drain plan covers, each with the entry from which it is targeted.
     pub(super) planned: Vec<(Pod<'a>, TargetedFrom)>,
-    /// The own pods that are to be evicted, and the DaemonSet pods that wait for them.
+    /// Drydock's own pods that are to be evicted, and the DaemonSet pods that wait for them.
     pub(super) deferred: Vec<Pod<'a>>,
-    /// Those among `planned` that do not count.
+    /// The pods in `planned` that do not count against `Drained`.
     pub(super) ignored: Vec<(Pod<'a>, Ignored)>,
-    /// The earliest entry that has to wait for something.
+    /// The earliest entry that still has to wait for a pod or a volume.
     next_entry: Option<TargetedFrom>,
-    /// The earliest that waits for more than a PDB or the backoff of a successor.
+    /// The earliest entry that waits for something that is not stalled. A pod is stalled if a PDB blocks it, or if its eviction
+    /// is deferred.
     next_unblocked_entry: Option<TargetedFrom>,
-    /// Whether Default pods are left that count.
+    /// Whether Default pods are left that count against `Drained`.
     pub(super) has_default_pods: bool,
     /// Whether a pod with a persistent volume had to be evicted.
     pub(super) had_claims: bool,
     pub(super) detach: Option<Detach<'a>>,
     pub(super) exclusion: Option<Exclusion>,
-    /// How many pods that count have no active request of maintenances.
+    /// How many pods count against `Drained` and have no unfinished request from a maintenance.
     pub(super) pending: i32,
-    /// How many have one.
+    /// How many pods count against `Drained` and have such a request.
     pub(super) requested: i32,
     pub(super) own: OwnPods,
-    /// Whether DaemonSet pods that the drain selects wait or stay for them.
+    /// Whether DaemonSet pods that the drain selects have to wait or stay for Drydock's own pods.
     pub(super) keeps_daemon_set_pods: bool,
-    /// Static pods that do not count.
+    /// How many static pods do not count against `Drained`.
     pub(super) static_pods: usize,
-    /// Pods that a plan or an option excludes. They do not count.
+    /// How many pods the drain plan or an option excludes, by cause. They do not count against `Drained`.
     pub(super) excluded: BTreeMap<Exemption, usize>,
-    /// The UIDs of the DaemonSets among them that the taint would keep away.
+    /// The UIDs of the DaemonSets whose pods are excluded, and could not be recreated while the node has the drain taint.
     pub(super) excluded_daemon_sets: Vec<&'a str>,
-    /// DaemonSet pods that tolerate the drain taint, by namespace and name of the DaemonSet. They do not count.
+    /// How many pods tolerate the drain taint, by namespace and name of their DaemonSet. They do not count against `Drained`.
     pub(super) tolerant_daemon_sets: BTreeMap<(&'a str, &'a str), usize>,
     /// The controllers whose pods have come back since the drain began.
     pub(super) returning: ReturningByController<'a>,
@@ -90,12 +91,12 @@ impl<'a> Remaining<'a> {
         remaining
     }
 
-    /// Whether nothing is left that counts.
+    /// Whether nothing is left that counts against `Drained`.
     pub(super) fn is_empty(&self) -> bool {
         self.next_entry.is_none() && !self.returning.values().any(|one| one.is_settling)
     }
 
-    /// Whether no pod is left, but a successor may still follow.
+    /// Whether no pod is left, but a controller may still recreate an evicted pod on the node.
     pub(super) fn is_only_settling(&self) -> bool {
         self.next_entry.is_none() && !self.is_empty()
     }
@@ -120,7 +121,7 @@ impl<'a> Remaining<'a> {
             .any(|(pod, _)| pod.profile().is(&PodType::DaemonSet))
     }
 
-    /// Whether the pod is a successor whose eviction waits for a backoff.
+    /// Whether the pod was recreated on the node during the drain, and its eviction waits for a backoff.
     pub(super) fn is_in_backoff(&self, node: &Node<'_>, pod: Pod<'_>, now: Timestamp) -> bool {
         returning::backoff_end(node, &self.returning, pod).is_some_and(|until| until > now)
     }
@@ -156,7 +157,7 @@ impl<'a> Remaining<'a> {
         if let Some(reason) = ignored {
             self.ignored.push((pod, reason));
         } else {
-            // Anybody can label a pod as a hook's, so it delays later entries no longer than a PDB would.
+            // Anybody can give a pod the labels of a hook's Job, so such a pod delays later entries no longer than a PDB would.
             let is_deferred = self.is_in_backoff(node, pod, timer.now) || pod.profile().is_hook_job();
             self.count(state, pod, Some(&from), is_deferred);
         }
@@ -164,7 +165,8 @@ impl<'a> Remaining<'a> {
         let controller = pod.facts.controller.as_ref();
         if let Some(returning) = controller.and_then(|one| self.returning.get_mut(one.uid.as_str())) {
             if ignored.is_some() {
-                // This pod may never end.
+                // This pod may never terminate, so do not wait for it: only a recently ended pod of its controller delays the
+                // drain.
                 returning.is_settling = returning.settled_at().is_some_and(|until| until > timer.now);
             } else if node.is_successor(pod) {
                 returning.present.get_or_insert(pod);
@@ -191,7 +193,8 @@ impl<'a> Remaining<'a> {
         }
     }
 
-    /// Counts the pod. With `from`, that entry waits for it. A deferred pod stalls the entry until it is requested.
+    /// Counts the pod. If `from` is set, that entry waits for the pod. With `is_deferred`, the pod counts as stalled, like a pod
+    /// that a PDB blocks, until its eviction is requested.
     fn count(&mut self, state: &ClusterState, pod: Pod<'a>, from: Option<&TargetedFrom>, is_deferred: bool) {
         if pod.is_tolerant_daemon_set_pod && !(pod.has_opted_in && from.is_some()) {
             let name = pod.facts.controller.as_ref().map_or("", |one| one.name.as_str());

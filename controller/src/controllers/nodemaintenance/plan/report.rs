@@ -1,8 +1,9 @@
 //! The messages that describe a drain to people.
 //!
-//! A maintenance says that others limit it while it has not passed its first entry, or when they are older. A node says
-//! so when the limited maintenance is older or has passed an entry. A node without targeted pods names the maintenances
-//! that its own ones wait for.
+//! A maintenance *limits* another on a shared node if its earlier entry sets the pace there. A maintenance's message names the
+//! maintenances that limit it if it has not passed its first entry, or if they are older. A node's message names them if a
+//! limited maintenance is older than one of them, or has passed an entry. A node without targeted pods names the maintenances
+//! that its limiting maintenances wait for.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -269,7 +270,7 @@ fn describe_excluded(nodes: &[NodeProgress<'_>]) -> Vec<String> {
     texts
 }
 
-/// The own pods that stay on the nodes; `None` when there are none.
+/// Describes Drydock's own pods that stay on the nodes; `None` if there are none.
 fn describe_own(cluster: &Cluster<'_>, nodes: &[NodeProgress<'_>]) -> Option<String> {
     let fates = nodes.iter().flat_map(|one| &one.remaining.own.fates);
     let staying = fates.filter(|(_, fate)| matches!(fate, Fate::Stay(_)));

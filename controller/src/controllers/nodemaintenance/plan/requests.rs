@@ -1,4 +1,5 @@
-//! Plans what to do with the requests of pods. Requests that ended without their pod stand in the way and are replaced.
+//! Plans the changes to pods' EvictionRequests. A finished request whose pod still exists blocks a new request, so it is
+//! replaced.
 
 use drydock_client::nodemaintenance::PodType;
 use jiff::Timestamp;
@@ -16,13 +17,13 @@ use crate::controllers::nodemaintenance::replacement::{LONGEST_DELETION, MAX_REP
 /// What to do with the request of a targeted pod.
 enum Decision {
     Write(RequestAction),
-    /// Write these terms into another requester's entry.
+    /// Write these deadlines and this grace period into another requester's entry.
     Escalate(Terms),
-    /// Nothing before this time, or before a change.
+    /// Do nothing until this time, or until something changes.
     Wait(Option<Timestamp>),
 }
 
-/// The change of the pod's request, with the terms that it writes.
+/// The change to the pod's request, with the grace period and deadlines that it writes.
 pub(super) fn plan<'a>(
     progress: &Progress<'a>,
     holds: &ByNode<Hold>,
@@ -69,7 +70,7 @@ pub(super) fn plan<'a>(
 
 /// Withdraws a request that no drain needs any more.
 fn plan_untargeted(hold: &Hold, pod: Pod<'_>) -> Option<RequestAction> {
-    // A maintenance that is about to become active still wants the eviction. One that vanished does not.
+    // A maintenance that is about to become active still wants the eviction. A maintenance that has vanished does not.
     let is_kept = hold.kept.len() > hold.vanished.len();
     let request = pod
         .request
@@ -77,11 +78,11 @@ fn plan_untargeted(hold: &Hold, pod: Pod<'_>) -> Option<RequestAction> {
     if !request.is_cancellation_forbidden && request.deletion.is_none() {
         return Some(RequestAction::Withdraw);
     }
-    // The requester cannot withdraw, but its escalation must not outlive the drain.
+    // The requester cannot be removed, but its deadlines must not outlive the drain, so clear them.
     (request.terms != Terms::default()).then_some(RequestAction::Amend)
 }
 
-/// Set when a successor may follow the pod: whether it was there before the drain began.
+/// `Some` if the pod's controller may recreate it on the node, with whether the pod existed before the drain began.
 fn origin(node: &Node<'_>, pod: Pod<'_>) -> Option<bool> {
     let is_successor = node.is_successor(pod);
     (is_successor || pod.comes_back.is_some()).then_some(!is_successor)
@@ -120,8 +121,9 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
     }
 }
 
-/// `Forbid` keeps a drain from joining a request, but must not defeat its escalation. Each step goes into another requester's
-/// entry, and only once it is due, since it is not taken back from there.
+/// The cancellation policy `Forbid` keeps a drain from joining a request, but must not defeat the drain's escalation. So each
+/// deadline is written into another requester's entry. That happens only once the deadline is due, because it is never removed
+/// from there.
 fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Decision {
     let earliest =
         |ours: Option<Timestamp>, theirs| ours.filter(|at| *at <= now).into_iter().chain(theirs).min();
@@ -145,7 +147,7 @@ fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Decis
     })
 }
 
-/// Replaces a request that ended without its pod, after a backoff that grows with each replacement.
+/// Replaces a finished request whose pod still exists, after a backoff that grows with each replacement.
 fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Timer) -> Decision {
     let ended = request.ended.unwrap_or(request.created);
     // Replacements of earlier drains do not count.
@@ -160,7 +162,8 @@ fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Ti
     let pause = if has_missed_deadline(node, pod, request, timer) {
         pause(count.min(1))
     } else if count >= MAX_REPLACEMENTS || (count > 0 && pod.has_too_many_interceptors) {
-        // With too many interceptors the next one would be canceled too. The replacements are saved until some are removed.
+        // With too many interceptors, the next request would be canceled too. Save the remaining replacements until some
+        // interceptors are removed.
         return Decision::Wait(None);
     } else {
         pause(count)
@@ -173,8 +176,8 @@ fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Ti
     Decision::Wait(ended.checked_add(pause).ok())
 }
 
-/// Whether the drain skips interceptors by now, and the request was canceled before it could. The next one would skip
-/// whatever canceled it, so no limit may keep it from being created.
+/// Whether the drain's deadline for skipping interceptors has passed, and the request was canceled before it skipped them. The
+/// next request would skip whatever canceled this one, so the limit on replacements must not apply.
 fn has_missed_deadline<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Timer) -> bool {
     let has_skipped = request
         .terms

@@ -1,8 +1,9 @@
-//! Controllers whose pods come back to a node that is drained. The terms are defined in
+//! Controllers that recreate their pods on a node that is being drained. Such a pod is a
 //! [`successor`](crate::controllers::nodemaintenance::successor).
 //!
-//! After a controller has come back several times, its successors are evicted with a growing backoff, and count as left
-//! meanwhile. A node is not drained for a short time after the end of a successor, as the next one may follow.
+//! After a controller has recreated its pod several times, its successors are evicted with a growing backoff, and count against
+//! `Drained` meanwhile. After a successor has ended, the node does not count as drained for a short time, because another may
+//! follow.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,25 +16,25 @@ use crate::controllers::nodemaintenance::successor::{LIVES_UNTIL_PAUSE, Life, SE
 /// The successors of one controller on one node.
 #[derive(Debug, Clone)]
 pub(super) struct Returning<'a> {
-    /// The last of them, for the names in it.
+    /// The most recently requested eviction, which has the names for messages.
     pub(super) last: &'a Life,
-    /// When one ended last.
+    /// When an evicted pod of the controller last ended.
     ended_at: Option<Timestamp>,
-    /// When one ended last, or the eviction of one was requested that has not ended.
+    /// When the backoff begins: the latest end of a pod, or the latest request for a pod that has not ended.
     last_at: Timestamp,
-    /// For how many an eviction was requested. Those that have not ended count: a controller creates the next pod as soon as
-    /// one is being deleted, and that may take long.
+    /// For how many successors an eviction was requested. This includes pods that have not ended: a controller creates the next
+    /// pod as soon as a pod is terminating, and termination may take long.
     pub(super) recreations: u32,
-    /// When the eviction of the first one was requested.
+    /// When the eviction of the first successor was requested.
     pub(super) first_requested_at: Timestamp,
-    /// One that is on the node and is to be evicted.
+    /// A successor that is on the node and is to be evicted.
     pub(super) present: Option<Pod<'a>>,
-    /// Whether one ended only now or is about to end, so that another may follow.
+    /// Whether a pod of the controller has just ended or is about to end, so that another may follow.
     pub(super) is_settling: bool,
 }
 
 impl Returning<'_> {
-    /// Whether it blocks the drain and is to be reported.
+    /// Whether the controller has recreated its pod so often that it is reported as a blocker.
     pub(super) fn is_blocking(&self) -> bool {
         self.recreations >= LIVES_UNTIL_PAUSE && (self.present.is_some() || self.is_settling)
     }

@@ -96,7 +96,8 @@ pub(super) fn of_completion(
     status
 }
 
-/// The nodes whose record was lost and that may have to be released. They stay in the status of a completing maintenance.
+/// The nodes whose record was lost, and that may still have to be released. They stay in the status of a completing maintenance,
+/// so that their record can be recovered.
 fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> HashSet<&'a str> {
     let before = maintenance.cordoned_before();
     cluster
@@ -125,8 +126,8 @@ fn cordoned_before(
     names.into_iter().take(MAX_CORDONED_BEFORE).cloned().collect()
 }
 
-/// The statuses of as many nodes as fit: first nodes with targeted pods, then nodes that wait, then drained nodes. Only
-/// nodes that have a record: a listed node without one has lost it.
+/// The statuses of as many nodes as fit: first nodes with targeted pods, then nodes that wait, then drained nodes. Only nodes
+/// with a record are listed, so that recovery can conclude that a listed node without a record has lost it.
 fn node_statuses(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Vec<NodeStatus> {
     fn order<'a>(one: &NodeProgress<'a>) -> (bool, bool, &'a str) {
         (one.is_drained(), !one.has_targets(), &one.node.facts.name)

@@ -1,7 +1,8 @@
 //! When a node has the drain taint.
 //!
-//! The taint keeps all DaemonSets away, also those that a `podSelector` leaves out. So a selective drain sets it only to
-//! evict a DaemonSet pod, and lifts it while the pod of a DaemonSet that is to stay is missing.
+//! The taint keeps the pods of all DaemonSets off the node, including those that a `podSelector` leaves out. So a drain with a
+//! `podSelector` sets the taint only to evict a DaemonSet pod, and removes it while the pod of a DaemonSet that should stay is
+//! missing.
 //!
 //! With the scheduling gate, the taint waits until the last DaemonSet step has passed.
 
@@ -17,7 +18,8 @@ use super::holds::Hold;
 use super::timer::Timer;
 use crate::runtime::conditions::whole_seconds;
 
-/// How long the taint is lifted on a ready node. The DaemonSet may have been deleted.
+/// How long the taint stays off a ready node while a DaemonSet's pod is missing. The wait is limited because the DaemonSet may
+/// have been deleted.
 const RECREATION_SECONDS: i32 = 60;
 
 /// How often a DaemonSet's pod may come back without the gate before the drain falls back on the taint.
@@ -26,9 +28,9 @@ const MAX_ESCAPES: u32 = 2;
 /// The decision for one node.
 #[derive(Debug, Default)]
 pub(super) struct Taint {
-    /// Whether the node is to have it. DaemonSet pods are not evicted without it or the gate.
+    /// Whether the node should have the taint. DaemonSet pods are evicted only with the taint or the scheduling gate.
     pub(super) is_wanted: bool,
-    /// For the record of the node.
+    /// For the node's record: the UIDs of the DaemonSets that should stay, each with the time since which its pod is missing.
     pub(super) spared: Option<BTreeMap<String, Option<Time>>>,
 }
 
@@ -43,7 +45,8 @@ pub(super) fn uses_gate(node: &Node<'_>) -> bool {
         .any(|rules| rules.has_gate && rules.drains_daemon_sets())
 }
 
-/// Whether the gate suffices for now. Its webhook fails open, and a drain must also end if kube-apiserver cannot reach it.
+/// Whether the scheduling gate is enough for now, without the taint. The gate's webhook fails open, so the drain falls back on
+/// the taint if DaemonSet pods keep coming back, as when kube-apiserver cannot reach the webhook.
 fn is_left_to_gate(one: NodeProgress<'_>) -> bool {
     let mut returning = one.remaining.returning.values();
     uses_gate(one.node)

@@ -17,9 +17,9 @@ use crate::controllers::nodemaintenance::own_pods::fates::Fate;
 /// Why a pod blocks the drain instead of being evicted.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Protected<'a> {
-    /// An option of the maintenance of this name says so.
+    /// An option of the maintenance of this name forbids the eviction.
     ByOption(Protection, &'a str),
-    /// The drain lets it finish.
+    /// The drain waits for the pod to finish.
     Finishing(Wait),
     /// Its pod group has not been read, for this reason.
     GroupUnknown(&'a str),
@@ -63,7 +63,7 @@ impl<'a> Targets<'a> {
     }
 }
 
-/// One maintenance that blocks on a pod protects it, even if another would evict it.
+/// Why the pod must not be evicted now. If one maintenance's options forbid the eviction, that wins over the other maintenances.
 fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<Protected<'a>> {
     node.drains
         .iter()
@@ -74,7 +74,7 @@ fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<Protec
         .or_else(|| waits::of(node, pod, timer).map(Protected::Finishing))
 }
 
-/// What the other Default pods of a node are doing.
+/// The state of a node's Default pods other than Drydock's own.
 #[derive(Debug, Clone, Copy, Default)]
 struct Others {
     are_leaving: bool,
@@ -104,7 +104,7 @@ impl Others {
     }
 }
 
-/// The own pods to evict now: after the other Default pods of their maintenances, and one replica at a time.
+/// Drydock's own pods to evict now: after the other Default pods of their maintenances, and one replica at a time.
 fn due_own_pods(
     cluster: &Cluster<'_>,
     remaining: &ByNode<Remaining<'_>>,
@@ -117,7 +117,8 @@ fn due_own_pods(
     let others = cluster
         .nodes
         .map(|node| Others::of(node, &remaining[node.id], is_targeted));
-    // The PDB of a storage pod may wait for the server's volume, and later entries wait for that pod.
+    // Do not wait for pods that a PDB blocks. A storage pod's PDB may be waiting for the server's volume, and later entries wait
+    // for that storage pod, which would deadlock.
     let may_go = |node: NodeId| {
         let drains = cluster.nodes[node].drains.iter();
         let nodes = drains.flat_map(|drain| &cluster.maintenances[drain.id].nodes);

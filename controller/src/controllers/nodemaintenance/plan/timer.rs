@@ -26,7 +26,7 @@ impl Timer {
         self.next.set(self.next.get().into_iter().chain(later).min());
     }
 
-    /// Whether the time has come. If it is still to come, there is another plan then.
+    /// Whether the time has come. If not, asks for another plan at that time.
     pub(super) fn is_due(&self, at: Option<Timestamp>) -> bool {
         self.plan_again(at);
         at.is_some_and(|at| at <= self.now)

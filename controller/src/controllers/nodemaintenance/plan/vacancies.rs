@@ -9,8 +9,8 @@ use super::volumes;
 use crate::cache::node_state::NodeRecord;
 use crate::controllers::nodemaintenance::model::Vacancy;
 
-/// The nodes that become drained or excluded from load balancers, and all nodes of a maintenance that advances on any of them. By their position in the
-/// cluster state.
+/// The nodes that become drained or excluded from load balancers, and the undrained nodes of each maintenance that advances on
+/// any node. The keys are positions in the cluster state.
 pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
     let nodes = || progress.cluster.nodes.iter().map(|node| progress.node(node.id));
     let advancing: BTreeSet<MaintenanceId> = nodes()
@@ -39,7 +39,7 @@ pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
     nodes().filter(is_relied_on).map(vacancy).collect()
 }
 
-/// Whether the node goes beyond its first or its recorded entry, or the eviction of an own pod begins on it.
+/// Whether the node advances beyond both its first and its recorded entry, or the eviction of a pod of Drydock begins on it.
 fn advances(progress: &Progress<'_>, one: NodeProgress<'_>) -> bool {
     let first = one
         .node

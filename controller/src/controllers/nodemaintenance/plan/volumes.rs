@@ -1,4 +1,5 @@
-//! The wait for volumes to detach. It delays the end of the last Default entry, since a DaemonSet pod unstages a volume.
+//! The wait for volumes to detach. It delays the end of the last Default entry, because the DaemonSet pod that unstages a volume
+//! must still be running.
 
 use drydock_drain::plan::after;
 use jiff::Timestamp;
@@ -24,7 +25,7 @@ pub(super) fn timeout(node: &Node<'_>) -> Option<i32> {
     timeouts.max().filter(|seconds| *seconds > 0)
 }
 
-/// What is attached without a pod that uses it, to a node whose Default pods are gone.
+/// The wait for attached volumes that no pod uses; `None` if there is nothing to wait for. The node's Default pods must be gone.
 pub(super) fn detach<'a>(
     state: &'a ClusterState,
     node: &Node<'a>,

@@ -6,7 +6,7 @@ use super::cluster::{Node, Pod};
 use super::escalation::start_of;
 use super::timer::Timer;
 
-/// The wait of the node's drains for the pod, while it lasts.
+/// Why the node's drains wait for the pod to finish; `None` if they do not, or the wait has timed out.
 pub(super) fn of(node: &Node<'_>, pod: Pod<'_>, timer: &Timer) -> Option<Wait> {
     let drains = node
         .drains
