@@ -1,4 +1,5 @@
-//! Executes a plan: for each rollout the status first, then what follows from it.
+//! Executes a plan. For each rollout it writes the status first, and then the maintenances, Jobs and reboots that follow from the
+//! status.
 
 use std::collections::HashMap;
 
@@ -25,14 +26,14 @@ const CONCURRENCY: usize = 16;
 /// How many nodes a round patches, so that tainting a large pool does not delay the nodes that have started.
 const MAX_NODE_PATCHES: usize = 256;
 
-/// What the writes of a round came to.
+/// The outcome of a round's writes.
 #[derive(Debug, Default)]
 pub(super) struct Executed {
     /// Why a maintenance or Job was not created, by its name.
     pub(super) rejections: HashMap<String, String>,
-    /// The versions of nodes that are patched already, by name. Patching them again would only conflict.
+    /// By node name: the resource version that a successful patch replaced. Patching that version again would only conflict.
     pub(super) patched: HashMap<String, Option<String>>,
-    /// Whether a write lost against another, or was left for the next round.
+    /// Whether a write had a conflict, found its object missing, or was left for the next round.
     pub(super) is_unfinished: bool,
     /// Whether a write failed for another reason.
     pub(super) has_failed: bool,
@@ -49,7 +50,7 @@ impl Executed {
     }
 }
 
-/// Executes the plan. `patched` is that of the last round.
+/// Executes the plan. `patched` is the last round's `Executed::patched`.
 pub(super) async fn execute(
     context: &Context,
     plan: Plan<'_>,

@@ -1,20 +1,20 @@
 //! What has changed since the last round.
 //!
-//! A round visits every node, and every node sends heartbeats. So a heartbeat only has that node's gates and triggers evaluated
-//! again, and a round follows if a result differs.
+//! A round visits every node, so a round for each node heartbeat would be too expensive. A heartbeat only causes that node's
+//! gates and triggers to be evaluated again, and a round follows if a result differs.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::model::{Details, Read};
 
-/// With more heartbeats than this, a round is due: it reads the nodes in batches.
+/// With more heartbeats than this, run a full round instead, which reads the nodes in batches.
 const MAX_HEARTBEATS: usize = 256;
 
 /// The changes that the watches have delivered.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     needs_round: bool,
-    /// The nodes that have not started, and have changed only in what the cache does not keep.
+    /// The nodes that no rollout has started, and whose update changed only fields that the cache drops.
     heartbeats: BTreeSet<String>,
 }
 
@@ -31,8 +31,8 @@ impl Changes {
         }
     }
 
-    /// The reads that show whether the last plan still holds; `None` if it does not. No plan has depended on a node that is
-    /// not among the `known`.
+    /// The node reads that would show whether the last plan is still valid; `None` if a full round is needed anyway. Nodes that
+    /// are not in `known` are skipped, because no plan has depended on their details.
     pub(super) fn reads(self, known: &HashMap<String, Details>) -> Option<BTreeSet<Read>> {
         let nodes = self
             .heartbeats
@@ -42,7 +42,8 @@ impl Changes {
     }
 }
 
-/// Replaces the `known` details with those that were read. Returns whether all `requested` nodes were, with the same results.
+/// Replaces the `known` details with the ones just read. Returns whether all `requested` nodes were read, and their gates and
+/// triggers have the same results as before.
 pub(super) fn refresh(
     known: &mut HashMap<String, Details>,
     read: HashMap<String, Details>,

@@ -32,7 +32,8 @@ pub fn rollout_of(object: &impl Resource) -> Option<&str> {
     object.meta().labels.as_ref()?.get(UID_LABEL).map(String::as_str)
 }
 
-/// The name of the child of an attempt, in its current phase. It fits the value of a label, as that of a Job must.
+/// The name of the maintenance or Job for this attempt at a node, in its current phase. It fits a label value, as a Job's name
+/// must.
 #[must_use]
 pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
     let start = entry.start_time.as_ref().map_or(0, |time| time.0.as_second());
@@ -53,7 +54,8 @@ fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
 
 /// The maintenance of a node: it drains the node, or keeps a failed one cordoned.
 ///
-/// It has no owner, or the garbage collector would uncordon a node in the middle of its action.
+/// The maintenance has no owner reference, or deleting the rollout could make the garbage collector uncordon a node in the middle
+/// of its action.
 #[must_use]
 pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenance {
     let mut spec = maintenance_spec(&rollout.spec, subject(entry));
@@ -67,7 +69,7 @@ pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenanc
             format!("{}/{}", action.namespace, entry.job),
         )
     });
-    // The status does not have the UID of a replacement.
+    // Bind the maintenance to the node's UID, except for a replacement node, whose UID the status does not have.
     let member = entry
         .replacement
         .is_empty()
@@ -97,7 +99,7 @@ pub fn is_ended(child: &NodeMaintenance) -> bool {
     child.spec.stage == Stage::Complete || child.metadata.deletion_timestamp.is_some()
 }
 
-/// Since when it is.
+/// When the maintenance was completed, or else when its deletion began.
 #[must_use]
 pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
     let mut stages = child.status.iter().flat_map(|status| &status.stage_statuses);
@@ -107,13 +109,13 @@ pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
         .or(child.metadata.deletion_timestamp.as_ref())
 }
 
-/// Whether the maintenance may have its node cordoned.
+/// Whether the maintenance still has its finalizer, so that its node may be cordoned.
 #[must_use]
 pub fn is_holding(child: &NodeMaintenance) -> bool {
     child.finalizers().iter().any(|one| one == COMPLETION_FINALIZER)
 }
 
-/// Whether the maintenance has ended and returned its node.
+/// Whether the maintenance has ended and released its node.
 #[must_use]
 pub fn is_released(child: &NodeMaintenance) -> bool {
     is_ended(child) && !is_holding(child)
@@ -148,7 +150,7 @@ pub fn job(
         ..Toleration::default()
     }]);
     if action.expect_reboot == Some(true) {
-        // The reboot kills the pod. Another one would reboot the node again.
+        // The reboot kills the pod. A retry of the pod would reboot the node again.
         pod.restart_policy = Some("Never".to_owned());
         spec.backoff_limit = Some(0);
         spec.pod_failure_policy = None;

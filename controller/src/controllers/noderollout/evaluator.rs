@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use super::children::uid_of;
 
-/// What one trigger says about one version of a node.
+/// The result of one rollout's trigger on one version of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluation {
     /// The UID of the rollout.
     pub rollout: String,
     /// Whether the trigger is true, or why that is unknown.
     pub result: Result<bool, String>,
-    /// What the node's annotation records.
+    /// The trigger's history, from the node's annotation.
     pub record: TriggerRecord,
 }
 

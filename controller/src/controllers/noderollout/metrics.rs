@@ -49,7 +49,7 @@ pub(super) fn counts(store: &Store<NodeRollout>) -> Vec<Counts> {
     if !store.is_synced() {
         return Vec::new();
     }
-    // Alerts read them: they are there before the first rollout, too.
+    // Export these series even at zero, because alerts read them.
     let gauge = |name, label, help, values: &[&str]| {
         let mut counts = Counts::new(name, label, help);
         counts
@@ -104,7 +104,8 @@ fn state(rollout: &NodeRollout) -> &'static str {
     }
 }
 
-/// The gauges that name each rollout and its started nodes, for notifications. The server validates every label value.
+/// The gauges that name each rollout and its started nodes, for notifications. Label values need no escaping, because
+/// drydock-apiserver validates them.
 #[derive(Debug)]
 pub(super) struct Named(pub(super) Store<NodeRollout>);
 

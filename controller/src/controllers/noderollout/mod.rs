@@ -46,16 +46,16 @@ use crate::runtime::api::call;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
 
-/// Collects a burst of changes into one round, and lets the caches see the writes of the last one.
+/// The pause between rounds. It collects a burst of changes into one round, and lets the caches see the last round's writes.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// A round visits every node, so in a large cluster it waits this long per node if that is longer.
+/// The pause between rounds for each node, if that adds up to more than `DEBOUNCE`. A round visits every node.
 const DEBOUNCE_PER_NODE: Duration = Duration::from_micros(200);
-/// When a round follows one whose write lost against another.
+/// The delay after a round that had a write conflict, or left reads or writes undone.
 const CONFLICT_RETRY: Duration = Duration::from_millis(250);
-/// When a round follows one with a failed call.
+/// The delay after a round with a failed call.
 const RETRY: Duration = Duration::from_secs(3);
-/// How often a round reads. What is still missing then waits for the next round, so that a large pool with gates does not
-/// delay the started nodes.
+/// How many batches of reads a round makes. Further reads wait for the next round, so that a large pool with gates does not delay
+/// the nodes that have started.
 const MAX_PASSES: usize = 12;
 
 /// The noderollout controller.
@@ -71,7 +71,7 @@ pub struct Controller {
     memory: Mutex<Memory>,
 }
 
-/// What saves the next round calls. No decision depends on it.
+/// State that saves calls in the next round. No decision depends on it.
 #[derive(Debug, Default)]
 struct Memory {
     gates: Arc<CompiledGates>,
@@ -81,7 +81,7 @@ struct Memory {
     /// How many nodes the last round visited.
     nodes: usize,
     done_writes: DoneWrites,
-    /// When the last round expected the next, if it was completed.
+    /// When the next round is due; `None` if the last round failed or set no timer.
     next: Option<Timestamp>,
 }
 
@@ -115,7 +115,7 @@ impl Controller {
         memory.compile_triggers(&rollouts).await;
         let now = clock.now();
         self.cluster_gates.observe(&rollouts, now);
-        // The proof is taken before the snapshot, so the snapshot is at least as new.
+        // Check that the cache is current before copying its nodes, so that the copy is at least as new.
         let version = |name: &str| stores.nodes.get("", name)?.metadata.resource_version.clone();
         let is_node_cache_current = memory.done_writes.prove_current(now, version);
         let (nodes, maintenances) = (stores.nodes.all(), stores.maintenances.all());
@@ -176,7 +176,8 @@ impl Controller {
         Outcome::Wait(next)
     }
 
-    /// When the next round is due, if only heartbeats have come since the last, and they change no gate or trigger.
+    /// `Some` if this round can be skipped, with the time at which the next is due. That requires that only heartbeats have
+    /// arrived since the last round, and that they change no gate or trigger.
     async fn last_plan_holds_until(&self) -> Option<Timestamp> {
         let (changes, now) = (take(&mut *lock(&self.changes)), self.context.clock.now());
         let (next, reads, reader) = {
@@ -206,7 +207,8 @@ impl Controller {
         }
     }
 
-    /// The slots are in the status of rollouts, so a cache will not do. The list also shows that the server is up.
+    /// Lists the rollouts from the server. Their status has the slots, which must not come from a stale cache. The list also
+    /// shows that the server is up.
     async fn list(&self) -> Result<Vec<NodeRollout>, Outcome> {
         let api: Api<Lean<NodeRollout>> = Api::all(self.context.clients.drydock.clone());
         let list = call(api.list(&ListParams::default())).await.map_err(|error| {
@@ -222,7 +224,7 @@ impl Controller {
 }
 
 impl Memory {
-    /// Compiles the triggers if one has changed, and then forgets what they said of nodes.
+    /// Recompiles the triggers if any has changed, and then drops the cached results for nodes.
     async fn compile_triggers(&mut self, rollouts: &[NodeRollout]) {
         let sources = evaluator::sources(rollouts);
         if sources != self.evaluator.sources {
@@ -232,10 +234,10 @@ impl Memory {
         }
     }
 
-    /// Keeps the results of a round's writes. `done` has the nodes that it was to mark as done.
+    /// Keeps the results of a round's writes. `done` names the nodes that the round planned to annotate as done.
     fn note_writes(&mut self, executed: act::Executed, done: Vec<String>, sent: Timestamp) {
         for name in done {
-            // A node that an earlier round has patched is listed again, but that write is not new.
+            // `patched` also repeats the patches of earlier rounds. Those are not recent writes, so skip them.
             let replaced = executed
                 .patched
                 .get(&name)
@@ -247,7 +249,7 @@ impl Memory {
         self.last = executed;
     }
 
-    /// Compiles the gates if those of a rollout have changed, and then forgets what they said of nodes.
+    /// Recompiles the gates if any rollout's gates have changed, and then drops the cached results for nodes.
     async fn compile(&mut self, rollouts: &[NodeRollout]) {
         let with_gates = rollouts
             .iter()

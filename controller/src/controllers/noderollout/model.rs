@@ -42,7 +42,7 @@ pub struct Cluster<'a> {
     pub pod_store: &'a Store<Pod>,
     /// The cached PDBs.
     pub budgets: &'a Store<PodDisruptionBudget>,
-    /// Which pods are surged.
+    /// Tells which pods would be surged.
     pub surges: &'a Surges,
     /// The compiled selectors of hooks and PDBs.
     pub selectors: &'a Selectors,
@@ -124,9 +124,9 @@ impl GateSet {
 /// Which pods a read lists.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PodScope {
-    /// Those on the node of this name.
+    /// The pods on the node of this name.
     OnNode(String),
-    /// Those in this namespace.
+    /// The pods in this namespace.
     InNamespace(String),
 }
 
@@ -162,12 +162,12 @@ pub enum Read {
     Gates(GateSet),
 }
 
-/// The results of [`Read`]s in this round. One that failed has none.
+/// The results of [`Read`]s in this round. A failed read has no entry.
 #[derive(Debug, Default)]
 pub struct Live {
-    /// All that were tried.
+    /// All reads that were attempted or given up in this round, including the failed ones.
     pub tried: BTreeSet<Read>,
-    /// Why one failed.
+    /// The error of the last failed read.
     pub failure: Option<String>,
     /// By name; `None` if it does not exist.
     pub nodes: HashMap<String, Option<Node>>,
@@ -175,11 +175,11 @@ pub struct Live {
     pub maintenances: HashMap<String, Option<NodeMaintenance>>,
     /// The names of the cordoned nodes.
     pub cordoned: Option<Vec<String>>,
-    /// By the UID of the rollout; or why they may not be read.
+    /// Each rollout's Jobs by the rollout's UID, or why the controller may not list them.
     pub jobs: HashMap<String, Result<Vec<Job>, String>>,
-    /// By the UID of the rollout; or why no Job can be created from it.
+    /// Each rollout's Job template by the rollout's UID, or why no Job can be created from it.
     pub templates: HashMap<String, Result<JobTemplateSpec, Explanation>>,
-    /// `None` if that cannot be known.
+    /// The desired replicas of each workload; `None` if they cannot be read.
     pub replicas: HashMap<WorkloadKey, Option<i32>>,
     /// The nodes that are not ready, with only their metadata.
     pub unready_nodes: Option<Vec<Node>>,
@@ -191,13 +191,13 @@ pub struct Live {
     pub pod_rejections: HashMap<String, Option<String>>,
     /// The first closed gate; `None` if all are open.
     pub gates: HashMap<GateSet, Option<Explanation>>,
-    /// By the name of the node. They are kept across rounds.
+    /// The details of each node, by name. Unlike the other results, these are kept across rounds.
     pub details: HashMap<String, Details>,
     /// Why the last round could not create a maintenance or Job, by its name.
     pub rejections: HashMap<String, String>,
 }
 
-/// What the cache of nodes lacks, at one version of a node.
+/// The facts about one version of a node that the node cache drops.
 #[derive(Debug, Clone, Default)]
 pub struct Details {
     /// The resource version.
@@ -210,9 +210,9 @@ pub struct Details {
     pub heartbeat: Option<Timestamp>,
     /// When that condition last changed.
     pub ready_since: Option<Timestamp>,
-    /// The gates that it fails, by the UID of the rollout.
+    /// The first gate that the node fails, by the rollout's UID and the gate's time.
     pub closed: HashMap<(String, GateTime), Explanation>,
-    /// What the trigger of each rollout says about it.
+    /// The result of each rollout's trigger on the node.
     pub triggers: Vec<Evaluation>,
 }
 
@@ -264,13 +264,13 @@ impl Details {
 /// What to do.
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
-    /// What to read before planning again. Only a plan without any is complete.
+    /// What to read before planning again. The plan is complete only if this is empty.
     pub reads: BTreeSet<Read>,
     /// The oldest rollout first.
     pub rollouts: Vec<RolloutPlan<'a>>,
     /// Merge patches of nodes, the most urgent first.
     pub nodes: Vec<(&'a Node, Value)>,
-    /// The names of the nodes that these patches mark as done.
+    /// The names of the nodes that these patches annotate as done.
     pub done: Vec<String>,
     /// When to plan again without a change.
     pub next: Option<Timestamp>,
@@ -281,7 +281,7 @@ pub struct Plan<'a> {
 pub struct RolloutPlan<'a> {
     /// The rollout. Its resource version is the precondition of the status and the finalizer.
     pub rollout: &'a NodeRollout,
-    /// The new status. Nothing below happens unless it is stored.
+    /// The new status, if it has changed. If that write fails, the fields below are not executed.
     pub status: Option<NodeRolloutStatus>,
     /// What follows from the status, in any order.
     pub writes: Vec<Write>,

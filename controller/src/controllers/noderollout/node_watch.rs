@@ -1,21 +1,22 @@
 //! Whether the cache of nodes is known to be current, which saves listing all nodes before a start.
 //!
-//! A watch delivers changes in order. So once the cache shows a write of the controller, it has every earlier change too. Most
-//! starts follow right after the write that marks the previous node as done, and that write serves as the proof.
+//! A watch delivers changes in order. So once the cache shows one of the controller's own writes, it has every earlier change
+//! too. Most nodes start right after the write that annotates the previous node as done, and that write serves as the proof.
 
 use jiff::{SignedDuration, Timestamp};
 
-/// How long a write proves anything.
+/// How long after it was sent a write counts as proof.
 const MAX_AGE: SignedDuration = SignedDuration::from_secs(1);
 
-/// The recent writes that marked a node as done.
+/// The recent writes that annotated a node as done.
 #[derive(Debug, Default)]
 pub(super) struct DoneWrites(Vec<DoneWrite>);
 
 #[derive(Debug)]
 struct DoneWrite {
     node: String,
-    /// The resource version that the write replaced. It was its precondition, so any other version includes the write.
+    /// The resource version that the write replaced. That version was the write's precondition, so any other cached version
+    /// includes the write.
     replaced: Option<String>,
     sent: Timestamp,
 }

@@ -1,14 +1,15 @@
 //! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
 //!
-//! For each rollout, `advance` moves the started nodes on, `admit` starts the waiting ones that `trigger` and `breaker` allow,
-//! `effects` derives the writes from the new status, and `report` sets the conditions. Then `marks` computes the taints and annotations of all nodes.
+//! For each rollout, `advance` moves the started nodes through their phases, and `admit` starts the waiting nodes that `trigger`
+//! and `breaker` allow. `effects` derives the writes from the new status, and `report` sets the conditions. Then `marks` computes
+//! the taints and annotations of all nodes.
 //!
 //! # Invariants
 //!
-//! - A node holds its slot from the status write that starts it until the one that removes it. Children, Jobs and reboots
-//!   follow from a stored status, and have names that it records, so repeating a round repeats no action.
+//! - A node occupies its slot from the status write that starts it until the status write that removes it. Maintenances, Jobs and
+//!   reboots follow from a stored status, which records their names, so repeating a round repeats no action.
 //! - No node starts or changes its phase on cached data alone. The planner asks for the live reads that it needs.
-//! - A node leaves the status only after its Node records that it is done, so the status stays small.
+//! - A node leaves the status only after its Node object records that it is done, so the status stays small.
 
 mod admit;
 mod advance;
@@ -52,7 +53,7 @@ use super::model::{Cluster, Live, Plan, RolloutPlan, Write};
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::events::EventContent;
 
-/// The longest time without a plan while a rollout runs, in seconds. It notices that a window has closed.
+/// The longest time without a plan while a rollout runs, in seconds. This resync notices when a maintenance window closes.
 const RESYNC: i32 = 60;
 
 /// Plans one round.
@@ -71,7 +72,7 @@ impl<'a> Planner<'a> {
     pub fn plan<'b>(&'b self, live: &'b Live) -> Plan<'b> {
         let index: &Index<'b> = &self.0;
         let pass = Pass::new(index, live);
-        // The limits are computed on first use: that visits every node, and most rounds start none.
+        // The limits are computed on first use, because that visits every node, and most rounds start no node.
         let mut limits = None;
         let mut plan = Plan::default();
         let mut verified = HashMap::new();
@@ -111,7 +112,7 @@ fn stored_status(rollout: &NodeRollout) -> NodeRolloutStatus {
     }
 }
 
-/// The write that adds or removes the finalizer, unless that is done.
+/// The write that adds or removes the finalizer; `None` if nothing has to change.
 fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
     let (ours, mut others): (Vec<_>, Vec<_>) = rollout
         .finalizers()
@@ -122,7 +123,7 @@ fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
     (ours.is_empty() == is_wanted).then_some(Write::Finalizers(others))
 }
 
-/// Plans a rollout that has nodes to take or to finish.
+/// Plans a rollout that still has nodes to start or to finish.
 fn run<'a>(
     pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
@@ -226,7 +227,8 @@ fn start_nodes<'a>(
     Ok(admission)
 }
 
-/// Completes a rollout, or lets it be deleted, once nothing of it is left.
+/// Completes a rollout, or removes its finalizer so that it can be deleted, once its Jobs, ended maintenances, taints and
+/// annotations are gone.
 fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
     let rollout = pool.rollout;
     let mut plan = unchanged(rollout);
@@ -258,7 +260,7 @@ fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) ->
     plan
 }
 
-/// A complete rollout needs no finalizer.
+/// Removes the finalizer of a complete rollout, and keeps its observed generation current.
 fn release(rollout: &NodeRollout) -> RolloutPlan<'_> {
     let mut plan = unchanged(rollout);
     plan.writes.extend(set_finalizer(rollout, false));

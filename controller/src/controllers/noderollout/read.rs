@@ -171,7 +171,7 @@ impl Reader<'_> {
     async fn node(&self, name: String) -> Result<Live, Error> {
         let node: Option<Node> = get(&Api::all(self.context.clients.host.clone()), &name).await?;
         let (gates, evaluator) = (Arc::clone(&self.gates), Arc::clone(&self.evaluator));
-        // Gates may compute for long.
+        // Evaluating gates can take long, so it runs on the blocking pool.
         let evaluated = tokio::task::spawn_blocking(move || {
             let gates = gates.iter().map(|(uid, (_, gates))| (uid.as_str(), gates));
             let details = node.as_ref().map(|node| Details::of(node, gates, &evaluator));

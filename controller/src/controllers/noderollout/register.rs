@@ -127,7 +127,7 @@ impl Register for Flags {
                 context.stores.pods.clone(),
                 registry.own_namespace.clone(),
             ),
-            // The nodemaintenance controller keeps it up to date.
+            // The nodemaintenance controller keeps this index up to date.
             pods: registry.shared(),
             surges: registry.shared(),
             memory: std::sync::Mutex::default(),

@@ -5,18 +5,18 @@ use std::sync::{Arc, OnceLock};
 
 use crate::cache::pod::Pod;
 
-/// What surges pods.
+/// An interceptor that surges pods.
 pub trait Surging: Debug + Send + Sync {
-    /// Whether it would add a pod for this one now.
+    /// Whether the interceptor would create a replacement for this pod before its eviction.
     fn would_surge(&self, pod: &Arc<Pod>) -> bool;
 }
 
-/// Knows of no surge while the workload interceptors are off.
+/// The surging interceptor. While the workload interceptors are off, it is unset, and no pod counts as surged.
 #[derive(Debug, Default)]
 pub struct Surges(OnceLock<Arc<dyn Surging>>);
 
 impl Surges {
-    /// Sets whom to ask.
+    /// Sets the interceptor to ask. Only the first call has an effect.
     pub fn ask(&self, surging: Arc<dyn Surging>) {
         self.0.get_or_init(|| surging);
     }

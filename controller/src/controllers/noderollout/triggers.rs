@@ -1,4 +1,5 @@
-//! Which changes queue a round. Without a rollout that runs, none does.
+//! Which watch events queue a round. While no rollout is running, only a change of a rollout or of a node with leftover taints or
+//! annotations does.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -26,7 +27,8 @@ impl Cached for NodeRollout {
     }
 }
 
-/// What the rollouts wait for. It is updated before the round that a change of a rollout queues, so no change is missed.
+/// Which nodes and workloads the rollouts wait for. A change of a rollout updates this before it queues a round, so no later
+/// event is missed.
 #[derive(Debug, Default)]
 struct Interest {
     is_running: bool,
@@ -67,7 +69,7 @@ impl Interest {
         if self.needs_round(change, node) {
             changes.require_round();
         } else if self.has_gates {
-            // The cache lacks most of what gates and triggers read.
+            // The cache drops most of the fields that gates and triggers read, so any update may change their results.
             changes.add_heartbeat(name_of(&**node));
         } else {
             return false;
@@ -77,7 +79,7 @@ impl Interest {
 
     fn needs_round(&self, change: &Change<Node>, node: &Node) -> bool {
         if !self.is_running {
-            // The rollout that marked it may be gone.
+            // The node may still have taints or annotations of a rollout that is gone.
             return Marks::of(node) != Marks::default();
         }
         let is_unchanged = matches!((&change.old, &change.new), (Some(old), Some(new))
@@ -109,7 +111,7 @@ impl Interest {
     }
 }
 
-/// Whether more than the progress of a drain has changed.
+/// Whether a maintenance has changed in more than the progress counts and messages of its drain.
 fn is_news(change: &Change<NodeMaintenance>) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else {
         return true;

@@ -11,7 +11,7 @@ use crate::cache::pod::Pod;
 use crate::runtime::informer::Change;
 use crate::runtime::sync::lock;
 
-/// The kind whose pods are checked on their node, and not counted.
+/// The kind whose pods are verified on their own node, instead of by counting ready replicas.
 pub const DAEMON_SET: &str = "DaemonSet";
 
 /// How many workloads, DaemonSets or static pods the status records of one node. A kubelet runs fewer pods than that.
@@ -25,11 +25,11 @@ pub type WorkloadKey = (String, String, String);
 /// The pods of a workload that are neither terminating nor finished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Those that are ready.
+    /// How many pods are ready.
     pub ready: i32,
-    /// The others.
+    /// How many pods are not ready.
     pub unready: i32,
-    /// Those of the others that have no node.
+    /// How many of the unready pods have no node.
     pub unscheduled: i32,
 }
 
@@ -37,7 +37,7 @@ pub struct Count {
 #[derive(Debug, Default)]
 pub struct Tally {
     hasher: RandomState,
-    /// By the hash of the workload, since most clusters never run a rollout and should not pay for its names.
+    /// Keyed by the hash of the workload, because most clusters never run a rollout, and should not spend memory on the names.
     counts: Mutex<HashMap<u64, Count>>,
 }
 
@@ -52,13 +52,14 @@ pub fn key_of(workload: &Workload) -> WorkloadKey {
 #[must_use]
 pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
     match pods::workload(&pod.metadata)? {
-        // Argo runs more pods than its replicas during an update. Only each ReplicaSet says how many must come back.
+        // An Argo Rollout runs more pods than its replicas during an update. Only its ReplicaSets say how many pods must come
+        // back.
         ("Rollout", _) => pod.controller_owner(),
         workload => Some(workload),
     }
 }
 
-/// The workload that counts the pod as a replica. A Job does not replace each evicted pod.
+/// The workload that counts the pod as a replica. Jobs are left out, because a Job does not replace each evicted pod.
 #[must_use]
 pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
     let (kind, name) = recorded_owner(pod)?;
@@ -67,7 +68,7 @@ pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
     (can_exist && kind != "Job" && !is_leaving && !pod.is_mirror()).then(|| (pod.namespace(), kind, name))
 }
 
-/// Whether a workload can have this kind or name. An owner reference may have any text, which a status would then repeat.
+/// Whether the text is a plausible kind or name. An owner reference may contain any text, which must not be copied into a status.
 fn is_name(text: &str, max_bytes: usize) -> bool {
     text.len() <= max_bytes
         && text

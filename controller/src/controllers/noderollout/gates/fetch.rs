@@ -12,7 +12,7 @@ use serde_json::Value;
 /// The largest response that is read, in MiB.
 const MAX_RESPONSE_MIB: usize = 4;
 
-/// Why a gate cannot be evaluated. Each text continues a sentence.
+/// Why a gate cannot be evaluated. Each text is a lowercase clause for use inside a message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("no result within {} s", .0.as_secs())]

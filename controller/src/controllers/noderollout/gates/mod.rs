@@ -1,7 +1,8 @@
-//! Evaluates the gates on objects and on Prometheus. The planner requests that when a node could otherwise start or be done,
+//! Evaluates the gates on objects and on Prometheus. The planner asks for them only when a node could otherwise start or finish,
 //! and at most once in a round, so the cost does not depend on the number of nodes.
 //!
-//! A gate that cannot be evaluated is closed. Only closed results are reused, so an open one is never older than its round.
+//! A gate that cannot be evaluated is closed. Only closed results are cached, so an open result always comes from the current
+//! round.
 
 mod fetch;
 mod objects;
@@ -31,7 +32,7 @@ use crate::runtime::sync::lock;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a closed gate is not evaluated again, in seconds.
 const CLOSED_TTL: i32 = 4;
-/// The same for a gate that missed its deadline, so that it does not delay every round.
+/// How long a gate that timed out is not evaluated again, in seconds, so that it does not delay every round.
 const TIMEOUT_TTL: i32 = 29;
 /// How long a message may be, in bytes.
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -45,7 +46,7 @@ pub(super) struct ClusterGates {
 
 #[derive(Debug, Default)]
 struct State {
-    /// When a node of any rollout last returned.
+    /// When a node of any rollout last entered the phase Verifying. A Prometheus gate needs a sample from after that.
     last_return: Option<Timestamp>,
     closed: HashMap<GateSet, Closed>,
 }
@@ -74,7 +75,7 @@ impl ClusterGates {
         }
     }
 
-    /// Notes which nodes have returned, and forgets expired results. Call it in each round, before any evaluation.
+    /// Updates `last_return`, and drops expired results. Call it in each round, before any evaluation.
     pub(super) fn observe(&self, rollouts: &[NodeRollout], now: Timestamp) {
         let returned = rollouts
             .iter()
@@ -83,7 +84,7 @@ impl ClusterGates {
         // Stored times are rounded down.
         let returns = returned.filter_map(|entry| after(entry.phase_time.as_ref()?.0, Some(1)));
         let mut state = lock(&self.state);
-        // A new leader does not know of earlier returns, so it assumes that one has just happened.
+        // A new leader does not know when the last node returned, so it assumes that a node has just returned.
         let known = state.last_return.unwrap_or(now);
         state.last_return = Some(returns.fold(known, Timestamp::max));
         state.closed.retain(|_, closed| closed.expires > Some(now));

@@ -1,5 +1,5 @@
-//! Makes a query for firing alerts find pending ones too. After a restart of Prometheus, an alert whose fault lasts is pending
-//! for its whole `for` again.
+//! Widens a query for firing alerts to pending alerts too. After Prometheus restarts, an alert whose fault persists is pending
+//! again for its whole `for` duration.
 
 const LABEL: &str = "alertstate";
 const QUOTES: [char; 3] = ['"', '\'', '`'];

@@ -1,4 +1,5 @@
-//! Gates on Prometheus: the query must return no series, from a Prometheus whose data shows that it would have.
+//! Gates on Prometheus. A gate is open if its query returns no series, and Prometheus has enough recent data for the empty result
+//! to be trusted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,15 +20,15 @@ use crate::controllers::nodemaintenance::plan::first_names;
 
 /// How long Prometheus may go without a sample, in seconds. It allows for a scrape interval of one minute.
 ///
-/// Together with the default warm-up this is less than the five minutes for which Prometheus finds an old sample. So after a
-/// restart, either the alerts from before are still found, or they are pending again, or the warm-up has not passed.
+/// This gap plus the default warm-up is less than Prometheus's lookback of five minutes. So after a restart of Prometheus, either
+/// the query still finds the earlier alerts, or they are pending again, or the warm-up has not passed.
 const MAX_SAMPLE_GAP: u32 = 90;
 
 /// The Prometheus servers that gates may name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
     pub(crate) by_name: BTreeMap<String, Source>,
-    /// How long a server must have had data. One that has just started has no alerts yet.
+    /// How long a server must have had data before it is trusted. A server that has just started has no alerts yet.
     pub(crate) warm_up: Duration,
 }
 
@@ -38,8 +39,8 @@ pub(crate) struct Source {
     pub(crate) kubeconfig: PathBuf,
     /// Sent with each query, such as the tenant for Mimir.
     pub(crate) headers: HeaderMap,
-    /// The series that show that its data is current; by default `up`. Thanos omits a store that is down without a warning,
-    /// and its other stores still have `up`.
+    /// The selector of the series that show that the server's data is current; by default `up`. That default is not always
+    /// enough: Thanos omits a store that is down without a warning, and its other stores still have `up`.
     pub(crate) freshness: Option<String>,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct Source {
 #[serde(rename_all = "camelCase")]
 struct Response {
     data: Data,
-    /// Thanos and remote read report a store that fails here.
+    /// Thanos and remote read use these to report a store that failed.
     #[serde(default)]
     warnings: Vec<String>,
     /// `VictoriaMetrics` sets it while storage nodes are down.
@@ -105,7 +106,8 @@ impl Sources {
             .and_then(|series| series.value.as_ref()?.1.parse::<f64>().ok());
         let query = with_current_exclusions(&spec.query);
         let mut found = source.query(client, &query).await?;
-        // Both queries must be empty: under `unless` or `absent`, more alerts give fewer series.
+        // Both queries must be empty. The widened query alone is not enough: under `unless` or `absent`, more alerts give fewer
+        // series.
         if found.is_empty()
             && let Some(widened) = including_pending(&query)
         {
@@ -130,8 +132,8 @@ impl Sources {
         Ok(Some(format!("Gate {gate:?} {cause}.")))
     }
 
-    /// The age of the newest sample in seconds, by the clock of Prometheus. It returns nothing unless there were samples at the
-    /// start and in the middle of the warm-up.
+    /// The query for the age of the newest sample in seconds, by the clock of Prometheus. The query returns nothing unless there
+    /// were samples at the start and in the middle of the warm-up.
     fn age_query(&self, source: &Source) -> String {
         let series = source.freshness.as_deref().unwrap_or("up");
         let age = format!("time() - max(timestamp({series}))");
@@ -185,7 +187,7 @@ impl Source {
         let (Data::Vector(series) | Data::Matrix(series)) = data;
         let partial = is_partial.then_some("the server marks it with isPartial");
         match warnings.first().map(String::as_str).or(partial) {
-            // The series may be in the part that is missing.
+            // An empty partial result proves nothing: the series may be in the missing part.
             Some(cause) if series.is_empty() => {
                 Err(Error::Invalid(format!("the result may be incomplete: {cause}")))
             }

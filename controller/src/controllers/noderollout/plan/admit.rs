@@ -1,4 +1,4 @@
-//! Which waiting members start now, or why none does.
+//! Which waiting nodes of a rollout's pool (its *members*) start now, or why none does.
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty};
 use drydock_client::nodemaintenance::DaemonSetPods;
@@ -27,14 +27,15 @@ use crate::controllers::noderollout::model::Explanation;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, MAX_RECORDED};
 use crate::runtime::conditions::whole_seconds;
 
-/// No node starts while the workloads in a status take more bytes. It keeps the status below 1 MiB.
+/// No further node starts while the workloads recorded in the status take more bytes than this. That keeps the status below 1
+/// MiB.
 const MAX_WORKLOAD_BYTES: usize = 192 * 1024;
 /// How many nodes are read at a time for their gates.
 const GATE_BATCH: usize = 32;
-/// How often a start that waits for something without a watch is tried, in seconds.
+/// How often to retry a start that waits for something that triggers no round, in seconds.
 const POLL: i32 = 2;
 
-/// The result of admission.
+/// The result of deciding which nodes start.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     pub(super) starts: Vec<RolloutNode>,
@@ -50,7 +51,7 @@ pub(super) fn failures<'a>(rollout: &NodeRollout, entries: &'a [RolloutNode]) ->
         .collect()
 }
 
-/// Whether so many failed nodes stop the rollout.
+/// Whether this number of failed nodes exceeds `maxFailed`, which stops the rollout.
 pub(super) fn is_stopped(rollout: &NodeRollout, failed: usize) -> bool {
     failed > usize::try_from(rollout.spec.max_failed.unwrap_or_default()).unwrap_or_default()
 }
@@ -70,7 +71,7 @@ pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Optio
     Ok(windows.next_opening(now))
 }
 
-/// Starts as many members as there is room for. `entries` is what has become of the started ones.
+/// Starts as many members as the limits allow. `entries` are the status entries of the started nodes, as updated in this pass.
 pub(super) fn admit<'a>(
     pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
@@ -86,7 +87,7 @@ pub(super) fn admit<'a>(
     };
     let failed = failures(rollout, entries);
     let is_stopped = is_stopped(rollout, failed.len());
-    // A retry is somebody's decision about a failure, so failures do not stop it.
+    // A member with an entry is a retry. A user has asked for it, so `maxFailed` does not stop it.
     let may_start = |member: &Member<'_>| {
         pool.is_waiting(member)
             && (member.entry.is_some() || !is_stopped)
@@ -108,7 +109,8 @@ pub(super) fn admit<'a>(
         pass.poll(POLL);
         return Err(NeedsRead);
     }
-    // Only the order by windows puts other nodes behind that of the server.
+    // No node starts while drydock-apiserver's node is active. Other nodes can be waiting behind that node only if nodes are
+    // ordered by window.
     let is_by_window = rollout.spec.trigger.is_some() && !rollout.spec.windows.is_empty();
     if is_by_window
         && active
@@ -120,7 +122,7 @@ pub(super) fn admit<'a>(
     let postponed = pass.index.postponed(rollout);
     let mut waiting = pool.order(&pass.index.own, &postponed);
     waiting.retain(|member| may_start(member));
-    // The zone of a deleted node is not known.
+    // If all active nodes are deleted, their zone is unknown, so no node can start.
     let known = active.iter().find(|member| member.node.is_some());
     if known.is_none() && !active.is_empty() && !rollout.spec.topology_key.is_empty() {
         return blocked(None);
@@ -139,8 +141,8 @@ pub(super) fn admit<'a>(
     blocked(obstacle)
 }
 
-/// The first zone, and with the order by windows also the first of each later window. A node that cannot start keeps the oldest
-/// window, so its zone would otherwise stop all others for good.
+/// The waiting members of the zones to try: the first zone and, if nodes are ordered by window, the first zone of each later
+/// window. A node that cannot start keeps the oldest window, so its zone would otherwise block all other zones for ever.
 fn next_zones<'w, 'a>(
     pass: &Pass<'a>,
     pool: &Pool<'a>,
@@ -169,7 +171,7 @@ fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle>
     }
 }
 
-/// Goes through the waiting members of a zone, and skips those that cannot start.
+/// Starts the waiting members of one zone in order, and skips the members that cannot start.
 fn choose<'a>(
     pass: &Pass<'a>,
     limits: &mut Limits<'a>,
@@ -198,7 +200,8 @@ fn choose<'a>(
         if is_replacement || (is_server(member) && follows_others(member, &admission.starts)) {
             continue;
         }
-        // The server's node goes alone. If the nodes of later windows kept the slots busy, it never would.
+        // drydock-apiserver's node must run alone. Start nothing more, or the nodes of later windows could keep the slots busy
+        // for ever.
         if is_server(member) && active > 0 {
             break;
         }
@@ -216,7 +219,7 @@ fn choose<'a>(
         }
         match check(pass, limits, pool, member, node) {
             Err(Unmet::NeedsRead) => (is_known, unread) = (false, unread + 1),
-            // The template is the same for all members.
+            // All members share the Job template, so no other member can start either.
             Err(Unmet::Because(reason @ BlockedReason::JobTemplate, explanation)) => {
                 admission.obstacle = Some((reason, explanation));
                 break;
@@ -229,7 +232,7 @@ fn choose<'a>(
                     admission.obstacle = Some((BlockedReason::Gate, closed));
                     break;
                 }
-                // The slot is taken also while the reads are missing, so that those of all starts are asked for at once.
+                // Take the slot even if `start` still needs reads, so that one pass requests the reads of all starts.
                 let start = start(pass, limits, pool, member, node);
                 limits.take(pool, node);
                 queue.start(node);
@@ -328,7 +331,7 @@ fn check(
     Ok(())
 }
 
-/// Describes the other maintenance or rollout that has the node.
+/// Describes the other maintenance or rollout that is working on the node, if any.
 fn other_maintenance(
     limits: &Limits<'_>,
     rollout: &NodeRollout,
@@ -375,7 +378,7 @@ fn start(
         && !Marks::is_done(node, uid_of(rollout))
         && limits.activity.unavailable(node) == limits.activity.unavailable(cached)
         && other_maintenance(limits, rollout, member, node).is_none();
-    // A retry names its attempt by the start time, so no two have the same.
+    // The start time identifies an attempt, so a retry must start at least a second after the failed attempt.
     let earliest = member
         .entry
         .and_then(|entry| after(entry.start_time.as_ref()?.0, Some(1)));

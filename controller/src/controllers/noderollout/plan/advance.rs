@@ -28,16 +28,17 @@ use crate::controllers::noderollout::children::{
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::runtime::conditions::whole_seconds;
 
-/// How often a running Job is read, in seconds. Jobs are not watched: the permission is for single namespaces.
+/// How often a running Job is read, in seconds. Jobs are not watched, because the controller has permission only in certain
+/// namespaces.
 const JOB_POLL: i32 = 2;
 /// How long a node that is going down may still look ready, in seconds.
 const SHUTDOWN_GRACE: i32 = 120;
 /// The reason of a node whose drain waits for a busy pod.
 const BUSY: &str = Reason::BusyPod.as_str();
 
-/// What becomes of the node. `taken` has the nodes that cannot be its replacement.
+/// The next step of a started node. `taken` names the nodes that cannot be its replacement.
 ///
-/// The caches propose a step, and live reads have to confirm one that cannot be taken back.
+/// The step is computed from the caches. If it cannot be undone, live reads have to confirm it.
 pub(super) fn advance(
     pass: &Pass<'_>,
     pool: &Pool<'_>,
@@ -76,7 +77,7 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRea
     if is_restored(rollout) && !is_deleting(rollout) {
         return Ok(attempt.stay());
     }
-    // Only after a restore can a node be done in another phase than Verifying.
+    // Only after a restore can a Node be annotated as done while its entry is in another phase than Verifying.
     let is_done = attempt
         .node
         .is_some_and(|node| Marks::is_done(node, uid_of(rollout)));
@@ -85,7 +86,7 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRea
         _ if is_done => Ok(attempt.enter(Phase::Verifying)),
         (Phase::Failed, _) => Ok(failed(attempt, taken)),
         (Phase::Draining, Some(node)) => draining(attempt, node),
-        // What the status of a backup says about an action may be long past.
+        // A status that was restored from a backup may describe an action that ended long ago.
         (Phase::Acting, Some(_)) if is_restored(rollout) => Ok(attempt.enter(Phase::Pending)),
         (Phase::Acting, Some(node)) => acting(attempt, node),
         (Phase::Draining | Phase::Acting, None) => deleted(attempt),
@@ -95,7 +96,8 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRea
 
 /// The Node was deleted during its drain or its action.
 ///
-/// A Job or an external action may be what replaces nodes. A continuous rollout that took those replacements would never end.
+/// A Job or an external action may be what replaces nodes. Such a replacement needs no action: a continuous rollout that
+/// processed it would never end.
 fn deleted(attempt: &Attempt<'_>) -> Result<Step, NeedsRead> {
     let (rollout, entry) = (attempt.rollout, &attempt.entry);
     let is_acting = entry.phase == Phase::Acting;
@@ -143,13 +145,13 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         blocker(attempt)
     };
     if !is_drained && until(rollout) == Some(Until::Rebooted) {
-        // A reboot before the end of the drain is not the action.
+        // Keep the boot ID current, because a reboot before the end of the drain does not count as the action.
         attempt
             .pass
             .boot_id(rollout, node)?
             .clone_into(&mut step.entry.boot_id);
     }
-    // The wait for busy pods has its own timeout, and that of the drain starts after it.
+    // The wait for busy pods has its own timeout. The drain's timeout starts only after that wait.
     if step.entry.reason == BUSY {
         return Ok(step);
     }
@@ -166,7 +168,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
         let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
         if may_be_acting && until(rollout) != Some(Until::Drained) {
-            // The other program does not wait for a quorum, so the node must stay cordoned.
+            // The external program may act without waiting for Drydock's quorum check, so the node must stay cordoned.
             return Ok(attempt.fail(&NodeReason::ActionTimeout, message.trim_end()));
         }
         return Ok(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
@@ -174,7 +176,8 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     Ok(step)
 }
 
-/// Why a drain that will stop the node's etcd must end. The check before the action would come too late for it.
+/// If the drain will stop the node's etcd, and a quorum check fails: why the drain must be aborted. The usual check before the
+/// action would come too late.
 fn endangered_quorum(attempt: &Attempt<'_>, node: &Node) -> Result<Option<String>, NeedsRead> {
     let etcd = format!("etcd-{}", name_of(node));
     if !Agent::of(node, |_, _| true).is_some_and(|agent| agent.stops("kube-system", &etcd)) {
@@ -246,7 +249,8 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     }
     let mut step = attempt.enter(Phase::Acting);
     if until.is_some() {
-        // The other program does not wait for this write, so the boot ID is that of the drain.
+        // The external program does not wait for this status write. So keep the boot ID from the drain, and count the action from
+        // the drain's end.
         let since = attempt.child.and_then(drained_since);
         // The time that the node waited for a quorum does not count against the action's timeout.
         let was_held = [NodeReason::ControlPlane, NodeReason::OwnStore]
@@ -262,7 +266,7 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     Ok(step.because(NodeReason::Action.as_str(), awaited(attempt)))
 }
 
-/// What ends the action, for people.
+/// The message that says what the action waits for.
 fn awaited(attempt: &Attempt<'_>) -> String {
     let RolloutNode { maintenance, job, .. } = &attempt.entry;
     match (until(attempt.rollout), &attempt.rollout.spec.action.job) {
@@ -315,7 +319,7 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     Ok(step)
 }
 
-/// What the reboot by the node agent waits for.
+/// The step of a node that waits for the node agent to reboot it.
 fn await_reboot(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let is_same_boot = attempt.pass.boot_id(attempt.rollout, node)? == attempt.entry.boot_id;
     if is_same_boot
@@ -338,8 +342,8 @@ fn action_seconds(attempt: &Attempt<'_>) -> i32 {
     seconds.unwrap_or(Timeouts::ACTION_SECONDS)
 }
 
-/// Somebody has ended the maintenance of a node that is to reboot or be deleted. The node may be going down, so it keeps its
-/// slot for a while. If it stays up, it is left in service.
+/// The maintenance was ended while the node still waits for its action, such as a reboot or a deletion. The node may be shutting
+/// down, so it keeps its slot for a while. If it stays up, it is left in service.
 fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
     let is_external = until(attempt.rollout).is_some();
     if is_external && is_deleting(attempt.rollout) {
@@ -406,7 +410,7 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Ste
         (_, Some(failure)) => {
             let message = format!("Job {name} failed: {}", jobs::cause(failure));
             let since = failure.last_transition_time.as_ref();
-            // The shutdown kills the pod.
+            // If the Job reboots the node, the shutdown kills its pod, so a failed Job is expected.
             if expects_reboot && !(is_node_ready(node) && pass.has_passed(since, SHUTDOWN_GRACE)) {
                 attempt.wait(&NodeReason::Action, format!("Waiting for the reboot. {message}"))
             } else {
@@ -456,7 +460,7 @@ fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
             .hold_action()?
             .unwrap_or_else(|| attempt.wait(&NodeReason::Action, awaited(attempt))),
     };
-    // A reboot before the Job is not the Job's.
+    // Keep the boot ID current, because a reboot before the Job exists does not count as the Job's reboot.
     pass.boot_id(attempt.rollout, node)?
         .clone_into(&mut step.entry.boot_id);
     Ok(step)
@@ -476,7 +480,8 @@ fn failed(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Step {
     if is_settled && is_deleting(rollout) {
         return attempt.enter(Phase::Pending);
     }
-    // Such failures would add up over months, until they stop the rollout. The node had no action that could have harmed it.
+    // In a continuous rollout, failed nodes that were deleted would add up over months until they stop the rollout. This node
+    // failed before its action, so the action cannot have harmed it.
     if is_settled && rollout.spec.continuous == Some(true) && attempt.node.is_none() && !holds_slot(entry) {
         return attempt.enter(Phase::Gone);
     }
@@ -490,7 +495,7 @@ fn failed(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Step {
         }
         step.entry.start_time.clone_from(&step.entry.phase_time);
     } else if attempt.node.is_none() {
-        // The maintenance would cordon the next node of this name.
+        // Drop the maintenance, which would cordon the next node of this name.
         step.entry.maintenance.clear();
         step.entry.maintenance_uid.clear();
     }

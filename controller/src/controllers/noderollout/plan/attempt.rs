@@ -1,4 +1,4 @@
-//! One started node as the rules see it, and what can become of it.
+//! One started node of a rollout (`Attempt`), and its next state (`Step`).
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{
@@ -21,9 +21,9 @@ use crate::runtime::conditions::whole_seconds;
 /// What becomes of a started node.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Step {
-    /// Its entry. With the phase Done, Gone, Skipped or Pending it leaves the status.
+    /// The node's new entry. An entry in the phase Done, Gone, Skipped or Pending is removed from the status.
     pub(super) entry: RolloutNode,
-    /// Whether its Node is to record that it is done.
+    /// Whether the node has passed verification, so that it is to be annotated as done.
     pub(super) is_verified: bool,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Attempt<'a> {
     pub(super) pass: &'a Pass<'a>,
     pub(super) pool: &'a Pool<'a>,
     pub(super) rollout: &'a NodeRollout,
-    /// The entry of the status, completed by the UID of the maintenance once that exists.
+    /// The node's entry in the rollout's status, with the UID of the maintenance added once the maintenance exists.
     pub(super) entry: RolloutNode,
     /// The node, or its replacement once it has one. `None` if it is deleted.
     pub(super) node: Option<&'a Node>,
@@ -120,7 +120,7 @@ impl<'a> Attempt<'a> {
             .map_or(!self.entry.maintenance_uid.is_empty(), is_ended)
     }
 
-    /// Whether no maintenance of the rollout has the node any more.
+    /// Whether all of the rollout's maintenances have released the node.
     pub(super) fn is_released(&self) -> bool {
         let nodes = [self.entry.name.as_str(), subject(&self.entry)];
         let others = nodes
@@ -129,7 +129,8 @@ impl<'a> Attempt<'a> {
         others.chain(self.child).all(is_released)
     }
 
-    /// The step of a drained node whose action must not begin now; `None` if it may. Consistent reads decide.
+    /// Checks by consistent reads whether the drained node's action may begin. Returns the waiting step if not, and `None` if it
+    /// may.
     pub(super) fn hold_action(&self) -> Result<Option<Step>, NeedsRead> {
         let (pass, pool) = (self.pass, self.pool);
         let node = pass.node(&self.entry.name)?;
@@ -162,7 +163,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Whether the node's maintenance asks the agent to end the boot that the entry records.
+    /// Whether the node's maintenance asks the agent for a reboot, with the boot ID that the entry records.
     pub(super) fn is_reboot_requested(&self) -> bool {
         let request = self
             .child
@@ -193,7 +194,7 @@ impl<'a> Attempt<'a> {
         Step::of(entry).because("", "")
     }
 
-    /// During a retry's drain, the maintenance that the failed attempt has left.
+    /// While a retry drains the node: the maintenance that is left from the failed attempt.
     pub(super) fn earlier_child(&self) -> Option<&'a NodeMaintenance> {
         let mut children = self
             .pass
@@ -204,7 +205,7 @@ impl<'a> Attempt<'a> {
         earlier.filter(|_| self.entry.phase == Phase::Draining)
     }
 
-    /// A failure before the action. The node returns to service, unless an earlier failure keeps it cordoned.
+    /// Fails the node before its action. The node returns to service, unless an earlier failure keeps it cordoned.
     pub(super) fn abort(&self, reason: &NodeReason, message: &str) -> Step {
         let mut step = self.enter(Phase::Failed);
         let Some(earlier) = self.earlier_child() else {
@@ -219,7 +220,7 @@ impl<'a> Attempt<'a> {
         step.because(NodeReason::ActionFailed.as_str(), message)
     }
 
-    /// A failure that leaves the node cordoned, by a new maintenance if the last one has ended.
+    /// Fails the node and leaves it cordoned. If its maintenance has ended, the entry names a new maintenance for that.
     pub(super) fn fail(&self, reason: &NodeReason, message: &str) -> Step {
         let mut step = self.enter(Phase::Failed).because(reason.as_str(), message);
         if self.node.is_none() {

@@ -1,6 +1,6 @@
 //! The breaker stops a rollout whose trigger is true on too many nodes, since their fault probably has a common cause.
 //!
-//! Its state is in the status. A trip is stored by the same write as the starts of its round.
+//! The breaker's state is in the rollout's status, so one write stores both a trip and the nodes that start in the same round.
 
 use drydock_client::noderollout::{Breaker, BreakerStatus, NodeRollout, NodeStart, RolloutNode};
 use drydock_drain::plan::after;
@@ -26,7 +26,7 @@ pub(super) struct BreakerState<'a> {
 }
 
 impl<'a> BreakerState<'a> {
-    /// The stored state after a reset that is due, without the starts that have expired. `None` without a breaker.
+    /// Loads the stored state, applies a reset that is due, and drops the expired starts. `None` if the rollout has no breaker.
     pub(super) fn of(pass: &Pass<'_>, rollout: &'a NodeRollout) -> Option<Self> {
         let (spec, now) = (rollout.spec.breaker.as_ref()?, pass.now);
         let stored = rollout.status.as_ref().and_then(|status| status.breaker.clone());
@@ -36,7 +36,7 @@ impl<'a> BreakerState<'a> {
             .as_ref()
             .filter(|_| spec.reset_time > status.reset_time);
         match reset {
-            // A time in the future would switch the breaker off until then.
+            // Apply a future reset only once it is due, or it would disable the breaker until then.
             Some(reset) if reset.0 > now => pass.wake(Some(reset.0)),
             Some(reset) => {
                 status.reset_time = Some(reset.clone());
@@ -95,7 +95,8 @@ impl<'a> BreakerState<'a> {
         }
     }
 
-    /// Records the starts. The first that would exceed `maxStarts` trips the breaker, and is removed with those after it.
+    /// Records the starts. The first start that would exceed `maxStarts` trips the breaker, and is removed from `starts` with all
+    /// later ones.
     pub(super) fn count_starts(&mut self, starts: &mut Vec<RolloutNode>) {
         let Some(most) = self.spec.max_starts else { return };
         let mut allowed = 0;

@@ -18,14 +18,14 @@ use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::Cluster;
 use crate::controllers::noderollout::workloads::recorded_owner;
 
-/// The PDBs and the groups of the cluster.
+/// The cluster's PDBs and hook groups.
 #[derive(Debug, Default)]
 pub(super) struct Budgets {
-    /// The nodes with a pod whose PDB allows no disruption, and that no surge frees.
+    /// The nodes with a pod whose PDB allows no disruption, and that would not be surged.
     pub(super) blocked: BTreeSet<String>,
-    /// Those that allow a disruption while their pods are healthy.
+    /// The usage of each PDB and hook group that allows a disruption while all its pods are healthy.
     pub(super) accounts: Vec<Account>,
-    /// By the name of the node.
+    /// For each node name, the PDBs and hook groups that cover its ready pods.
     shares: HashMap<String, Shares>,
 }
 
@@ -35,18 +35,18 @@ type Shares = BTreeMap<usize, usize>;
 /// A PDB or the group of a hook, and what the active nodes use of it.
 #[derive(Debug, Clone)]
 pub(super) struct Account {
-    /// The disruptions that it allows while all its pods are healthy.
+    /// How many disruptions it allows while all its pods are healthy.
     pub(super) margin: usize,
-    /// The disruptions that are left when the draining nodes are empty.
+    /// How many disruptions will be left once the draining nodes are empty.
     room: usize,
-    /// The namespace and the owner of its pods, if they are stateful. Those may have to wait for their node, and use the
-    /// account until then. One workload can have a PDB and several hooks.
+    /// The namespace and the owner of its pods, if they are stateful. An evicted stateful pod may have to wait for its node, and
+    /// uses a disruption until then. One workload can have a PDB and several hooks.
     pub(super) quorum: Option<(String, String)>,
     /// Whether a draining node has or had one of its pods.
     pub(super) is_draining: bool,
-    /// The topology key of a group that takes one zone at a time.
+    /// The topology key of a hook group that disrupts one zone at a time.
     topology_key: Option<String>,
-    /// The zone that it takes now.
+    /// The zone that the group is disrupting now.
     zone: Option<String>,
 }
 
@@ -56,7 +56,7 @@ impl Account {
         self.room == 0 || (self.zone.is_some() && self.zone != self.zone_of(node))
     }
 
-    /// Counts that many pods of a node that is being drained.
+    /// Subtracts `pods` disruptions for a node that is being drained.
     pub(super) fn take(&mut self, node: &Node, pods: usize) {
         self.room = self.room.saturating_sub(pods);
         self.is_draining = true;
@@ -79,7 +79,7 @@ impl Account {
 #[derive(Default)]
 struct Started<'a> {
     draining: HashSet<&'a str>,
-    /// The workloads that they had at their start, and whether such a node is still draining.
+    /// The workloads that those nodes had when they started, each with whether any of its nodes is still draining.
     workloads: HashMap<(&'a str, &'a str, &'a str), bool>,
 }
 
@@ -161,7 +161,7 @@ impl Budgets {
         found
     }
 
-    /// The index of each account that has ready pods on the node, and their number.
+    /// For each PDB or hook group with ready pods on the node: its index in `accounts`, and the number of those pods.
     pub(super) fn shares(&self, node: &str) -> impl Iterator<Item = (usize, usize)> {
         let shares = self.shares.get(node).into_iter().flatten();
         shares.map(|(account, pods)| (*account, *pods))
@@ -208,7 +208,7 @@ const fn account(margin: usize, room: usize) -> Account {
     }
 }
 
-/// `None` if the PDB never allows a disruption.
+/// The usage of a PDB; `None` if the PDB has no status, or never allows a disruption.
 fn of_budget(budget: &PodDisruptionBudget) -> Option<Account> {
     let status = budget.status.as_ref()?;
     let [expected, desired, allowed] = [
@@ -220,7 +220,7 @@ fn of_budget(budget: &PodDisruptionBudget) -> Option<Account> {
     (expected > desired).then(|| account(expected - desired, allowed))
 }
 
-/// `limit` is the group's `maxUnavailable` for a number of members.
+/// The usage of a hook's group. `limit` gives the group's `maxUnavailable` for a number of members.
 fn of_group(
     hook: &EvictionHook,
     selected: &[&Arc<Pod>],
@@ -235,7 +235,8 @@ fn of_group(
         *zones.entry(hooks::group::zone(&hook.spec, node)).or_default() += 1;
     }
     let margin = limit(zones.into_values().min()?)?.max(1);
-    // A slot of a pod that has gone and its unready replacement are one unavailable member.
+    // The slot of a departed pod and that pod's unready replacement are the same unavailable member, so take the maximum and not
+    // the sum.
     let slots = hooks::slots(hook);
     let gone = slots
         .iter()

@@ -16,7 +16,7 @@ fn agrees(is_current: bool) -> Result<(), NeedsRead> {
     is_current.then_some(()).ok_or(NeedsRead)
 }
 
-/// Confirms that the caches lack no unready node and no maintenance that would count against a limit.
+/// Confirms that the caches are not missing an unready node or a maintenance that would count against a limit.
 pub(super) fn availability(pass: &Pass<'_>) -> Result<(), NeedsRead> {
     let (nodes, maintenances) = (unready_nodes(pass), other_maintenances(pass));
     nodes.and(maintenances)
@@ -58,7 +58,8 @@ pub(super) fn pods(pass: &Pass<'_>, node: &str) -> Result<(), NeedsRead> {
     agrees(states(live.iter()) == states(cached.iter().map(|pod| &**pod)))
 }
 
-/// What verification reads of the pods. It ignores those of Jobs, which may come and go all the time.
+/// Each pod's UID and since when it is ready, which is what verification uses. The pods of Jobs are ignored, because they may
+/// come and go all the time.
 fn states<'a>(pods: impl Iterator<Item = &'a Pod>) -> BTreeSet<(&'a str, Option<jiff::Timestamp>)> {
     let counted = pods.filter(|pod| workload_of(pod).is_some() || pod.is_mirror());
     counted.map(|pod| (pod.uid(), pod.ready_since())).collect()

@@ -14,8 +14,9 @@ fn as_count(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }
 
-/// Updates the counts of a status that has its new nodes. Those that are gone are counted when they leave the status, and so are
-/// those that are done, since their Node may be deleted. A continuous rollout takes a node many times, so it counts Nodes.
+/// Updates the counts of a status whose `nodes` are already current. Gone nodes are counted when they leave the status. So are
+/// done nodes, because their Node may be deleted later. A continuous rollout can process a node many times, so it counts the
+/// annotated Nodes instead.
 pub(super) fn update<'a>(
     index: &Index<'a>,
     pool: &Pool<'a>,
@@ -66,7 +67,7 @@ pub(super) fn update<'a>(
     status.still_triggered_nodes = uncured;
 }
 
-/// The nodes that a continuous rollout has been done with, unless they are in another phase now.
+/// The nodes that a continuous rollout has finished at least once, unless they are in another phase now.
 fn done_nodes<'a>(
     nodes: &[&'a Node],
     pool: &Pool<'_>,
@@ -83,7 +84,7 @@ fn done_nodes<'a>(
         .map(|one| one.name)
         .chain(started.map(|one| subject(&one.entry)))
         .collect();
-    // Release 0.2 left only the trigger's record on a node that it was done with.
+    // Release 0.2 left only the trigger's record on a node that it had finished.
     let was_done = |node: &Node| {
         Marks::is_done(node, uid)
             || Marks::is_done(node, &marks.earlier)
@@ -95,7 +96,8 @@ fn done_nodes<'a>(
         .collect()
 }
 
-/// Whether the trigger has not been false since the node's action. That is expected of a node that is retired.
+/// Whether the trigger has stayed true since the node's action. That is expected, and so not reported, if the rollout retires its
+/// nodes.
 fn is_still_triggered(pool: &Pool<'_>, node: &Node, marks: &ContinuousMarks) -> bool {
     let uid = uid_of(pool.rollout);
     TriggerRecord::is_triggered(node, uid)

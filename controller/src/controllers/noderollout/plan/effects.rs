@@ -34,7 +34,7 @@ pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -
             rollout, entry,
         ))));
     }
-    // The maintenance of a failed attempt stays until the retry has drained the node, which it may never do.
+    // Keep the maintenance of a failed attempt until the retry has drained the node, because the retry may never succeed.
     let is_handed_over =
         entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(is_holding));
     let replacement = Some(subject(entry)).filter(|name| *name != entry.name);
@@ -52,7 +52,8 @@ pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -
     if !is_restored(rollout) {
         let write = match entry.phase {
             Phase::Acting => action(&attempt),
-            // An agent that waits for an inhibitor would otherwise reboot the node long after the rollout has moved on.
+            // Withdraw the reboot. An agent that waits for an inhibitor lock would otherwise reboot the node long after the
+            // rollout has moved on.
             Phase::Failed if attempt.is_reboot_requested() => {
                 Ok(attempt.child.map(|child| reboot(child, None)))
             }
@@ -88,7 +89,7 @@ fn action(attempt: &Attempt<'_>) -> Result<Option<Write>, NeedsRead> {
     if !attempt.is_reboot_requested() {
         return Ok(confirmed_drain(attempt)?.map(|child| reboot(child, Some(&entry.boot_id))));
     }
-    // While the agent waits for an inhibitor or restarts, another member of a quorum may go down.
+    // While the agent waits for an inhibitor lock or restarts, another member of a quorum may go down. Withdraw the reboot if so.
     if attempt.node.is_some_and(is_node_ready) {
         pass.poll(REBOOT_POLL);
         if attempt.hold_action()?.is_some() {
@@ -110,7 +111,7 @@ fn confirmed_drain<'a>(cached: &Attempt<'a>) -> Result<Option<&'a NodeMaintenanc
     Ok(drained)
 }
 
-/// Asks the agent to end the boot with this ID, or withdraws the request.
+/// Asks the node agent to reboot the node if it still has this boot ID. `None` withdraws the request.
 fn reboot(child: &NodeMaintenance, boot_id: Option<&str>) -> Write {
     Write::Reboot {
         name: name_of(child).to_owned(),
@@ -151,7 +152,7 @@ pub(super) fn sweep(
             return false;
         };
         let current: HashSet<&str> = entries.iter().map(|one| one.job.as_str()).collect();
-        // Jobs that may not be read must not keep the rollout for ever.
+        // If the controller may not list Jobs, assume that there are none. Otherwise the rollout could never finish.
         for job in jobs.iter().flatten() {
             if !current.contains(name_of(job)) && job.metadata.deletion_timestamp.is_none() {
                 is_clean = false;

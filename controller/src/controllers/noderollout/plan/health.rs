@@ -1,4 +1,5 @@
-//! A returned node is healthy when the DaemonSet pods and static pods that were ready at its start are ready again.
+//! A node that is back from its action is healthy when the DaemonSet pods and static pods that were ready before its drain are
+//! ready again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +40,8 @@ pub(super) fn static_pod(pod: &Pod) -> Option<String> {
         .then(|| format!("{}/{}", pod.namespace(), stem.unwrap_or(pod.name())))
 }
 
-/// What is ready on a node that starts. A retry keeps the record of the failed attempt, which may have broken a pod.
+/// Records what is ready on a node that starts. A retry keeps the record of the failed attempt, because that attempt may have
+/// broken a pod.
 pub(super) fn record(node: &Node, pods: &[Arc<Pod>], failed: Option<&RolloutNode>) -> ReadyAtStart {
     let mut record = failed
         .and_then(|entry| entry.ready_at_start.clone())
@@ -59,14 +61,15 @@ pub(super) fn record(node: &Node, pods: &[Arc<Pod>], failed: Option<&RolloutNode
     record
 }
 
-/// The pods that a returned node is judged by.
+/// The pods that decide whether a node is healthy after its action.
 pub(super) struct NodePods<'a> {
     entry: &'a RolloutNode,
     pub(super) pods: Vec<Arc<Pod>>,
 }
 
 impl<'a> NodePods<'a> {
-    /// Keeps those that were ready at the start. An entry that an older release wrote has no record, so all DaemonSet pods count.
+    /// Keeps the pods that were ready when the node started. An entry from an older release has no such record, so all DaemonSet
+    /// pods count.
     pub(super) fn of(entry: &'a RolloutNode, mut pods: Vec<Arc<Pod>>) -> Self {
         pods.retain(|pod| match &entry.ready_at_start {
             Some(before) => {
@@ -78,7 +81,7 @@ impl<'a> NodePods<'a> {
         Self { entry, pods }
     }
 
-    /// Each pod is ready, and became so at `earliest` or later.
+    /// Checks that each pod is ready, and became ready at `earliest` or later.
     pub(super) fn check_ready(&self, earliest: Option<Timestamp>) -> Result<(), Unmet<NodeReason>> {
         let unready = self
             .pods
@@ -96,7 +99,8 @@ impl<'a> NodePods<'a> {
         Err(Unmet::because(reason, message))
     }
 
-    /// A static pod that was ready, and that the node lacks. The replacement of a worker may rightly have other static pods.
+    /// Describes a static pod that was ready before and is missing now. The replacement of a worker node is not checked, because
+    /// it may rightly have other static pods.
     pub(super) fn missing_static_pod(&self, node: &Node) -> Option<String> {
         let before = self.entry.ready_at_start.as_ref()?;
         if !self.entry.replacement.is_empty() && !before.control_plane {

@@ -19,15 +19,16 @@ use crate::controllers::noderollout::children::{name_of, node_of, rollout_of, ui
 use crate::controllers::noderollout::model::Cluster;
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
-/// The label of the server's pods, for when its Service is not known.
+/// The label of drydock-apiserver's pods, for when the selector of its Service is not known.
 const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
 
-/// The marks of a continuous rollout, besides its UID, that say how it is finished with a node. Each is the UID with a suffix.
+/// The values that a continuous rollout stores in a node's annotation of finished rollouts, besides its plain UID. Each is the
+/// UID with a suffix.
 #[derive(Debug)]
 pub(super) struct ContinuousMarks {
     /// The node stopped matching before it was done.
     pub(super) unmatched: String,
-    /// The node was done, and may be taken again.
+    /// The node was done earlier, and may be processed again.
     pub(super) earlier: String,
 }
 
@@ -40,7 +41,7 @@ impl ContinuousMarks {
     }
 }
 
-/// The UID of the rollout that a mark belongs to.
+/// The UID of the rollout that such an annotation value belongs to.
 pub(super) fn owner_of(mark: &str) -> &str {
     mark.split_once('.').map_or(mark, |(uid, _)| uid)
 }
@@ -63,8 +64,8 @@ pub(super) struct Index<'a> {
     /// The pools of the rollouts that are not complete, the oldest first.
     pub(super) pools: Vec<Pool<'a>>,
     pub(super) activity: Activity<'a>,
-    /// The nodes of Drydock's own pods. To be cheap, this is computed as if the pods had no node to move to, so `pinned` has
-    /// too many nodes. [`Self::pinned`] gives the exact answer.
+    /// The nodes of Drydock's own pods. To save time, this is computed as if the pods had no node to move to, so `pinned` may
+    /// list too many nodes. [`Self::pinned`] gives the exact answer.
     pub(super) own: OwnNodes,
     exact_own: OnceLock<OwnNodes>,
     budgets: OnceLock<Budgets>,
@@ -141,13 +142,14 @@ impl<'a> Index<'a> {
         self.cluster.pods.contents_of(node).pods
     }
 
-    /// The PDBs and the groups of hooks. Only a round with a free slot asks for them, since this reads the pods of their namespaces.
+    /// The PDBs and the hook groups. Only a round with a free slot computes them, because that visits all pods of their
+    /// namespaces.
     pub(super) fn budgets(&self) -> &Budgets {
         self.budgets
             .get_or_init(|| Budgets::of(self.cluster, &self.pools))
     }
 
-    /// The nodes that the rollout takes later.
+    /// The nodes that the rollout should process after the others.
     pub(super) fn postponed(&self, rollout: &NodeRollout) -> Postponed {
         let mut postponed = Postponed {
             blocked: self.budgets().blocked.clone(),

@@ -1,4 +1,4 @@
-//! The slots of all rollouts. A node starts only if every rollout that selects it has room.
+//! The slots of all rollouts. A node starts only if every rollout that selects it has a free slot.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(super) struct Limits<'a> {
 struct Slots<'a> {
     pool: &'a Pool<'a>,
     unavailable: BTreeMap<&'a str, Unavailable<'a>>,
-    /// How many of them a rollout is working on.
+    /// How many of the unavailable nodes a rollout is working on.
     active: usize,
 }
 
@@ -61,10 +61,10 @@ impl<'a> Limits<'a> {
         }
     }
 
-    /// The first pool that has no room for the node.
+    /// The first pool whose `maxUnavailable` keeps the node from starting.
     ///
-    /// A node that is unavailable already takes no further slot. Even so, no more nodes than the limit are worked on at a time: a
-    /// cordoned node still runs its pods.
+    /// A node that is already unavailable needs no further slot. Even so, the number of active nodes must stay within the limit,
+    /// because a cordoned node still runs its pods.
     fn full_pool(&self, pool: &Pool<'_>, node: &Node) -> Option<&Slots<'a>> {
         self.pools.iter().find(|slots| {
             let limit = slots.pool.limit();

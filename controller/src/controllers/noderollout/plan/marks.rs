@@ -16,12 +16,13 @@ use super::pass::Pass;
 use super::trigger;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
-/// Whether the rollout only has to remove its marks.
+/// Whether the rollout has nothing left to do but clean up.
 pub(super) fn is_over(pool: &Pool<'_>) -> bool {
     is_finished(pool.rollout) || (is_deleting(pool.rollout) && entries(pool.rollout).is_empty())
 }
 
-/// The patches of nodes. `verified` has the UIDs of rollouts, by the node that they are done with; those patches come first.
+/// The patches of nodes. `verified` maps the name of each node that has passed verification to its rollout's UID. The patches of
+/// verified and protected nodes come first.
 pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) -> Vec<(&'a Node, Value)> {
     let index = pass.index;
     let pools = index.pools.iter().filter(|pool| !is_over(pool));
@@ -32,7 +33,7 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
             && !is_restored(rollout)
             && rollout.finalizers().iter().any(|one| one == FINALIZER)
     });
-    // A started node keeps the taint, or it would attract the pods that tolerate a cordon.
+    // A started node keeps the taint for pending nodes, or it would attract the pods that tolerate a cordon.
     let pending = running
         .flat_map(|pool| &pool.members)
         .filter(|member| matches!(member.phase, Phase::Pending | Phase::Draining | Phase::Acting));
@@ -66,7 +67,8 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
     patches
 }
 
-/// The nodes that autoscalers must not remove, by name, each with the UID of its rollout. A drained node looks unneeded.
+/// The nodes that autoscalers must not remove, by name, each with its rollout's UID and its entry. To an autoscaler, a drained
+/// node looks unneeded.
 fn protected_nodes<'a>(
     pools: impl Iterator<Item = &'a Pool<'a>>,
 ) -> HashMap<&'a str, (&'a str, &'a RolloutNode)> {
@@ -80,9 +82,9 @@ fn protected_nodes<'a>(
     protected
 }
 
-/// A continuous rollout releases a node that has stopped matching, or whose trigger is false, and so takes it when it matches
-/// again. If that happens while the node is still in the status, the mark `unmatched` remembers it. The mark `earlier` keeps
-/// it counted as done.
+/// Lets a continuous rollout process a node again. When a done node stops matching, or its trigger is false, the rollout's UID in
+/// its annotation is replaced by `earlier`, which keeps the node counted as done. If that happens while the node is still in the
+/// status, `unmatched` remembers it until the node has left the status.
 fn rearm<'a>(
     pool: &Pool<'_>,
     names: &'a ContinuousMarks,

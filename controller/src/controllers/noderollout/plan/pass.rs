@@ -118,7 +118,7 @@ impl<'a> Pass<'a> {
         self.require(self.known_details(node), || Read::Node(name_of(node).to_owned()))
     }
 
-    /// [`Self::details`], without a request for those that are missing.
+    /// Like [`Self::details`], but does not request a read if the details are missing.
     pub(super) fn known_details(&self, node: &Node) -> Option<&'a Details> {
         let name = name_of(node);
         let is_current = |details: &&Details| match self.live.nodes.get(name) {

@@ -1,5 +1,6 @@
-//! The order in which the waiting members of a zone are tried. Among members of one rank it keeps those apart that share a PDB
-//! or a hook's group, also with a node of another rollout: the second would take a slot only to wait for the first.
+//! The order in which the waiting nodes of a zone are tried. Among nodes of equal rank, it postpones a node that shares an
+//! exhausted PDB or hook group with a draining node, even one of another rollout. That node would take a slot only to wait for
+//! the other drain.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,20 +12,22 @@ use super::budgets::{Account, Budgets};
 use super::index::Index;
 use crate::controllers::noderollout::children::name_of;
 
-/// The lowest goes first, and the first field weighs most.
+/// The sort key of a waiting node. The lowest key goes first, and fields are compared in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Priority {
     rank: MemberRank,
-    /// How many of its PDBs have no room. It only grows while members start.
+    /// How many of the member's PDBs and hook groups allow no further disruption. It only grows while members start.
     full_budgets: usize,
-    /// In how many turns the waiting members of its largest quorum can go. Left to the end, they would leave slots idle.
+    /// How many batches the waiting nodes of the member's largest stateful workload need. More batches go first: left to the end,
+    /// those nodes would leave slots idle.
     turns: Reverse<usize>,
     position: usize,
 }
 
 pub(super) struct Queue<'q, 'a> {
     budgets: &'q Budgets,
-    /// They include the members that have started in this pass. Empty for a sole rollout with one slot, whose nodes share nothing.
+    /// The usage of PDBs and hook groups, including the members that have started in this pass. Empty for a sole rollout with one
+    /// slot, whose nodes never drain at the same time.
     accounts: Vec<Account>,
     waiting: BTreeMap<Priority, &'q Member<'a>>,
     /// The first member that was left out because it could deadlock.
@@ -78,7 +81,8 @@ impl<'q, 'a> Queue<'q, 'a> {
         queue
     }
 
-    /// The next member to try. One whose PDBs are full comes too, once no other of its rank is left, unless it could deadlock.
+    /// The next member to try. A member whose PDBs are exhausted is returned after the others of its rank, unless it could
+    /// deadlock.
     pub(super) fn pop(&mut self) -> Option<&'q Member<'a>> {
         while let Some((priority, member)) = self.waiting.pop_first() {
             let full_budgets = self.full_accounts(member).count();
@@ -92,7 +96,7 @@ impl<'q, 'a> Queue<'q, 'a> {
                 );
             } else if self.may_deadlock(member) {
                 self.held_back.get_or_insert(member.name);
-                // Those that are to follow it wait too.
+                // The members of later ranks must not overtake this member, so they wait too.
                 self.waiting.retain(|other, _| other.rank == priority.rank);
             } else {
                 return Some(member);
@@ -101,7 +105,7 @@ impl<'q, 'a> Queue<'q, 'a> {
         None
     }
 
-    /// Takes the node's pods from the room of their accounts.
+    /// Subtracts the node's pods from the disruptions that their PDBs and hook groups allow.
     pub(super) fn start(&mut self, node: &Node) {
         for (number, pods) in self.budgets.shares(name_of(node)) {
             if let Some(account) = self.accounts.get_mut(number) {
@@ -116,8 +120,9 @@ impl<'q, 'a> Queue<'q, 'a> {
         accounts.filter(|account| member.node.is_some_and(|node| account.is_full_for(node)))
     }
 
-    /// Whether it could get the disruption of one quorum and a draining node that of another. With local volumes, neither pod
-    /// runs again before its node is drained, so both drains would wait until their timeout.
+    /// Whether the member competes with draining nodes for two stateful workloads, so that each drain could get the disruption
+    /// that the other needs. With local volumes, neither evicted pod runs again before its node is drained, so both drains would
+    /// wait until their timeout.
     fn may_deadlock(&self, member: &Member<'_>) -> bool {
         let contested = self.full_accounts(member).filter(|account| account.is_draining);
         let quorums: BTreeSet<_> = contested.filter_map(|account| account.quorum.as_ref()).collect();

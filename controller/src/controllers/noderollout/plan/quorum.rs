@@ -15,12 +15,12 @@ use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
-/// A smaller store has no majority without one of its members, so waiting would not protect it.
+/// A store with fewer members loses its majority whenever a single member is down, so waiting would not protect it.
 const MIN_STORE_MEMBERS: usize = 3;
 /// How often a node that waits is checked again, in seconds. Changes of the pods that it waits for queue no round.
 const POLL: i32 = 2;
 
-/// The static pod of a control-plane node that has a quorum.
+/// The static pod of a control-plane node that is a member of etcd.
 const ETCD: &str = "kube-system/etcd";
 
 type Check = Result<(), Unmet<BlockedReason>>;
@@ -29,7 +29,7 @@ type Check = Result<(), Unmet<BlockedReason>>;
 pub(super) struct Quorum<'a> {
     pub(super) pass: &'a Pass<'a>,
     pub(super) pool: &'a Pool<'a>,
-    /// It includes the nodes that have started in this pass.
+    /// The unavailable nodes. During admission, this includes the nodes that have started in this pass.
     pub(super) activity: &'a Activity<'a>,
 }
 
@@ -56,7 +56,8 @@ impl Quorum<'_> {
         }
     }
 
-    /// A control-plane node goes only while all the others are healthy. The size of its etcd is not known, so no margin is used.
+    /// A control-plane node may go down only while all the others are healthy. The size of the cluster's etcd is unknown, so no
+    /// second failure is assumed to be safe.
     fn control_plane(&self, node: &Node) -> Check {
         if !is_control_plane(node) {
             return Ok(());
@@ -76,7 +77,8 @@ impl Quorum<'_> {
                 return unavailable(name_of(other), &cause.to_string());
             }
         }
-        // A Node that is deleted has no labels, and its replacement may not have them yet.
+        // Check the status entries too: a deleted Node has no labels, and its replacement may not have the control-plane label
+        // yet.
         let mut started = pass.index.pools.iter().flat_map(|pool| entries(pool.rollout));
         if let Some(entry) =
             started.find(|one| was_control_plane(one) && holds_slot(one) && subject(one) != name)
@@ -105,7 +107,7 @@ impl Quorum<'_> {
                 pod.is_mirror() && !pod.is_ready() && pod.status.phase.as_deref() != Some("Succeeded")
             };
             let pods = pods?;
-            // A failed action or a drain can have removed the manifest, and then there is no pod that could be unready.
+            // A failed action or a drain may have removed etcd's manifest from a skipped node. No unready pod would show that.
             if self.pool.exempt().contains(other)
                 && !has_etcd(pods)
                 && has_etcd(pass.pods(&PodScope::OnNode(name.to_owned()))?)
@@ -125,7 +127,7 @@ impl Quorum<'_> {
         Ok(())
     }
 
-    /// A node with a member of the store goes only if a majority of the members is available on other nodes.
+    /// A node that runs a member of Drydock's store may go down only if a majority of the members is available on other nodes.
     fn store(&self, store: &WorkloadKey, node: &str) -> Check {
         let (pass, (namespace, kind, name)) = (self.pass, store);
         let (listed, replicas) = (

@@ -18,10 +18,11 @@ use crate::runtime::conditions::whole_seconds;
 /// How many nodes one pass asks to read, so that a new rollout of a large pool does not delay the nodes that have started.
 const READ_BATCH: usize = 256;
 
-/// The trigger on all nodes of a pool, without the skipped ones.
+/// The results of the trigger on all nodes of a pool, except the skipped nodes.
 #[derive(Debug, Default)]
 pub(super) struct Survey<'a> {
-    /// The triggered nodes, each with the time since which it is. That is `None` until its annotation is written.
+    /// The triggered nodes, each with the time since which it has been triggered. The time is `None` until the node's annotation
+    /// is written.
     pub(super) triggered: Vec<(&'a str, Option<&'a Time>)>,
     /// The first node by name on which the trigger cannot be evaluated, and why.
     error: Option<(&'a str, &'a str)>,
@@ -40,7 +41,8 @@ fn evaluation<'a>(pass: &Pass<'a>, rollout: &NodeRollout, node: &Node) -> Result
     all.find(|one| one.rollout == uid_of(rollout)).ok_or(NeedsRead)
 }
 
-/// Requests the nodes that have changed. No node may start until all are known, since any of them could trip the breaker.
+/// Collects the trigger's results, and requests reads of the nodes that have changed. No node may start until all results are
+/// known, since any of them could trip the breaker.
 pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &Pool<'a>) -> Result<Survey<'a>, NeedsRead> {
     let (rollout, mut survey, mut unread) = (pool.rollout, Survey::default(), 0);
     if rollout.spec.trigger.is_none() {
@@ -72,7 +74,7 @@ pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &Pool<'a>) -> Result<Survey<'a>,
     Ok(survey)
 }
 
-/// A retry is somebody's decision, so it is never delayed.
+/// Why the trigger delays the member's start. A retry is never delayed, because a user has asked for it.
 fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>) -> Option<Delay> {
     let trigger = rollout.spec.trigger.as_ref().filter(|_| member.entry.is_none())?;
     let known = member.node.and_then(|node| evaluation(pass, rollout, node).ok());
@@ -93,7 +95,7 @@ pub(super) fn is_due(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>
     delay(pass, rollout, member).is_none()
 }
 
-/// What the trigger keeps from starting.
+/// Why the trigger keeps nodes from starting: an evaluation error, `forSeconds` or a backoff.
 pub(super) fn obstacle(pass: &Pass<'_>, pool: &Pool<'_>, survey: &Survey<'_>) -> Option<Obstacle> {
     let error = survey
         .error
@@ -119,8 +121,8 @@ pub(super) fn has_recovered(pass: &Pass<'_>, rollout: &NodeRollout, node: &Node)
     Ok(evaluation(pass, rollout, node)?.result == Ok(false))
 }
 
-/// Updates the node's record in `marks`, and returns whether the node does not match the selector or its trigger is false.
-/// `is_verified` says that the same patch marks the node as done, so each action counts once for the backoff.
+/// Updates the node's trigger record in `marks`. Returns true if the node does not match the selector, or its trigger is false.
+/// `is_verified` says that the same patch annotates the node as done, so each action counts once for the backoff.
 pub(super) fn remember<'a>(
     pass: &Pass<'_>,
     pool: &Pool<'a>,

@@ -16,7 +16,7 @@ use crate::controllers::noderollout::model::Explanation;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, key_of, workload_of};
 use crate::runtime::conditions::whole_seconds;
 
-/// How long a pod may take to be created or reported, in seconds, where it cannot be known whether that will happen.
+/// How long to wait for a pod to be created or reported, in seconds, when it is unknown whether that will ever happen.
 const CREATION_GRACE: i32 = 30;
 /// How often the replicas of a workload that lacks pods are read, in seconds.
 const REPLICAS_POLL: i32 = 5;
@@ -82,7 +82,8 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
     let mut step = attempt.stay();
     let seconds = rollout.spec.min_ready_seconds.unwrap_or_default();
     if seconds > 0 {
-        // The node may have been unready between two rounds. Its clock may be ahead.
+        // Use the last transition of Ready, because the node may have been unready between two rounds. Ignore a future time: the
+        // node's clock may be ahead.
         let changed = pass.details(node)?.ready_since.filter(|at| *at <= pass.now);
         let since = entry.ready_time.as_ref().map_or(pass.now, |time| time.0);
         step.entry.ready_time = Some(whole_seconds(changed.map_or(since, |at| at.max(since))));
@@ -96,7 +97,8 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
     Ok(step)
 }
 
-/// Whether the node is a replacement that the rollout has yet to take. Neither a reboot nor a retirement replaces a node.
+/// Whether the node is a replacement that the rollout still has to process. A reboot or a retirement never replaces a node
+/// itself, so with those actions every replacement is still to be processed.
 fn is_replacement_pending(attempt: &Attempt<'_>) -> bool {
     let (spec, entry) = (&attempt.rollout.spec, &attempt.entry);
     let never_replaces = spec.action.reboot.is_some() || until(attempt.rollout) == Some(Until::Drained);
@@ -130,7 +132,8 @@ fn not_ready(
     Ok(step)
 }
 
-/// The node that replaces a deleted one: that of the same name, or a selected one that was created after the start.
+/// The node that replaces a deleted node: a new node of the same name, or else the oldest selected node that was created after
+/// the attempt started.
 pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
     let is_new = |node: &&Node| uid_of(*node) != entry.uid && !Marks::is_done(node, uid_of(attempt.rollout));
@@ -171,7 +174,7 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
     if let Some(message) = on_node.missing_static_pod(node) {
         return Err(Unmet::because(NodeReason::StaticPodNotReady, message));
     }
-    // The DaemonSet may have been deleted, or may no longer select the node.
+    // Wait only briefly, because the DaemonSet may have been deleted, or may no longer select the node.
     if let Some(message) = on_node.missing_daemon_set()
         && !attempt.is_overdue(CREATION_GRACE)
     {
@@ -183,7 +186,7 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
     cluster(attempt)
 }
 
-/// The pods of a deleted Node look ready until the garbage collector removes them.
+/// The checks for a deleted Node. Its pods look ready until the garbage collector removes them, so wait for that first.
 fn removed(attempt: &Attempt<'_>) -> Check {
     let pods = attempt.pass.index.pods_on(subject(&attempt.entry));
     let counted = pods
@@ -214,8 +217,8 @@ fn parts(workload: &Workload) -> (&str, &str, &str) {
     (&workload.namespace, &workload.kind, &workload.name)
 }
 
-/// How many other nodes are out, and had a pod of the workload that `workload.ready` includes. Such a pod may have nowhere
-/// else to run, which is no fault of this node.
+/// How many other nodes are out of service, and had a pod of the workload that `workload.ready` includes. Such a pod may have
+/// nowhere else to run, which must not fail this node.
 fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
     let all = attempt
         .pass
@@ -231,7 +234,7 @@ fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
     i32::try_from(included.count()).unwrap_or_default()
 }
 
-/// Each workload has as many ready pods as before, or as it wants now.
+/// Checks that each workload has as many ready pods as before the drain, or as many as it wants now.
 fn workloads(attempt: &Attempt<'_>) -> Check {
     let pass = attempt.pass;
     for workload in attempt
@@ -247,7 +250,7 @@ fn workloads(attempt: &Attempt<'_>) -> Check {
             continue;
         }
         if count.unready == 0 {
-            // It was scaled down or deleted, or its pod is yet to be created.
+            // The workload was scaled down or deleted, or its new pod has not been created yet.
             pass.poll(REPLICAS_POLL);
             let has_all = match pass.replicas(&key_of(workload))? {
                 Some(replicas) => count.ready >= replicas,
