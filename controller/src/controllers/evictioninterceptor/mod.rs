@@ -23,7 +23,7 @@ use rules::{Rule, Rules, blocking};
 
 /// How often matched pods are counted.
 const COUNT_INTERVAL: Duration = Duration::from_mins(1);
-/// How often they are counted where conditions require complete pods from the API.
+/// How often matched pods are counted for a rule with conditions, which needs complete pods from the API.
 const COMPLETE_COUNT_INTERVAL: Duration = Duration::from_mins(5);
 /// How many complete pods are listed per page.
 const PAGE_SIZE: u32 = 500;
@@ -56,7 +56,7 @@ impl Controller {
         }
     }
 
-    /// Returns after how long the status is updated again.
+    /// Returns the delay until the next update of the status; `None` if the object is gone.
     async fn update_status(&self, name: &str) -> Result<Option<Duration>, Error> {
         let Some(object) = self.context.stores.interceptors.get("", name) else {
             return Ok(None);
@@ -119,8 +119,8 @@ impl Controller {
         i32::try_from(matched).unwrap_or(i32::MAX)
     }
 
-    /// Counts the pods that match a rule with conditions, from the API. Without a pod that its selectors match, the API
-    /// is not called.
+    /// Counts the pods that match a rule with conditions, by listing complete pods. Skips the list if the rule's selectors match
+    /// no cached pod.
     async fn count_complete(&self, rule: &Arc<Rule>) -> Result<i32, Error> {
         if self.count(rule) == 0 {
             return Ok(0);
@@ -155,7 +155,7 @@ impl Controller {
     }
 }
 
-/// Queues EvictionInterceptors when their rule changes. Their status is written by this controller itself.
+/// Queues an EvictionInterceptor when its rule changes. Changes of the status are ignored, because this controller writes it.
 pub fn add_handlers(informers: &mut Informers, rules: &Arc<Rules>, queue: &Arc<WorkQueue<String>>) {
     let (queue, rules) = (Arc::clone(queue), Arc::clone(rules));
     informers
@@ -172,7 +172,7 @@ pub fn add_handlers(informers: &mut Informers, rules: &Arc<Rules>, queue: &Arc<W
         });
 }
 
-/// Whether the change is not of the status or the metadata alone.
+/// Whether the object was created, deleted or replaced, or its spec changed.
 fn is_new_rule(change: &Change<EvictionInterceptor>) -> bool {
     match (&change.old, &change.new) {
         (Some(old), Some(new)) => {

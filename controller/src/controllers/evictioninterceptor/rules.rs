@@ -27,9 +27,9 @@ pub struct MatchedInterceptor {
 /// The interceptors that rules register for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Matching {
-    /// These.
+    /// Every rule could be evaluated, and these interceptors match.
     Known(Vec<MatchedInterceptor>),
-    /// It is unknown whether this rule matches. An interceptor is never skipped for that: the pod waits.
+    /// This rule cannot be evaluated for the pod. The pod waits, so that no interceptor is skipped by mistake.
     Unknown(UnusableRule),
 }
 
@@ -39,7 +39,7 @@ pub enum Matching {
 pub struct UnusableRule {
     /// The name of the object.
     pub name: String,
-    /// Why.
+    /// Why the rule cannot be evaluated.
     pub why: String,
 }
 
@@ -72,8 +72,8 @@ impl Rules {
         lock(&self.compiled).remove(uid);
     }
 
-    /// The interceptors whose rules match the pod. An error in a rule must not let a pod be evicted sooner, so that there
-    /// is no answer while a rule is invalid, or cannot be evaluated for the pod.
+    /// The interceptors whose rules match the pod. A faulty rule must not let a pod be evicted sooner, so the result is `Unknown`
+    /// if a rule that may select the pod is invalid or cannot be evaluated.
     ///
     /// # Errors
     ///
@@ -130,7 +130,7 @@ impl Rules {
     }
 }
 
-/// Runs what blocks, such as the evaluation of conditions, beside the tasks of the runtime. `None` when it panicked.
+/// Runs blocking work, such as the evaluation of conditions, on Tokio's blocking pool. `None` if the work panicked.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     tokio::task::spawn_blocking(work).await.ok()
 }
