@@ -35,7 +35,8 @@ pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
     let Err(error) = Box::pin(api::write(&pods, pods.create(&DRY_RUN, &pod))).await else {
         return Ok(());
     };
-    // The error names only the first obstacle, or a permission that the controller lacks.
+    // Prefer the Pod Security warning about the Job. The pod's error names only the first obstacle, or a permission that the
+    // controller lacks.
     let namespace = context.stores.namespaces.get("", namespace);
     let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
     match warnings.iter().find_map(rejection) {
@@ -44,17 +45,19 @@ pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
     }
 }
 
-/// What the failed dry run of a pod says about the real one.
+/// Decides whether a failed dry run of the pod means that the real pod would be rejected.
 fn conclusion(error: Error) -> Result<(), Unusable> {
     match error.status() {
-        // A role that somebody has written for an earlier release allows only Jobs.
+        // A custom role written for an earlier release lets the controller create Jobs, but not pods. That says nothing about
+        // admission.
         Some(status) if status.code == 403 && status.message.contains("cannot create resource") => Ok(()),
         Some(status) if matches!(status.code, 400 | 403 | 422) => Err(Unusable::Pod(status.message.clone())),
         _ => Err(Unusable::Rejected(error)),
     }
 }
 
-/// The pod of the Job as it would be stored, and the warnings about the Job, which `kube::Api` does not show.
+/// Creates the Job in a dry run. Returns the pod that the admitted Job would create, and the response's warnings, which
+/// `kube::Api` does not expose.
 async fn admit(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
     let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
     let request = Request::new(jobs.resource_url()).create(&DRY_RUN, body);
@@ -71,8 +74,8 @@ async fn admit(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String
     Ok((Box::new(pod_of(&admitted)), warnings.collect()))
 }
 
-/// The pod as the Job controller creates it. Some policies reject a pod without an owner. Its name is fixed, since a message
-/// that quotes it must not change with each try.
+/// The pod as the Job controller would create it, with an owner reference, because some policies reject a pod without an owner.
+/// The pod's name is fixed, so that a message that quotes it does not change with each try.
 fn pod_of(job: &Job) -> Pod {
     let template = job.spec.clone().unwrap_or_default().template;
     let metadata = template.metadata.unwrap_or_default();

@@ -19,11 +19,11 @@ use kube::{Api, Client};
 pub use self::admission::dry_run;
 use crate::runtime::api::{self, Error, call};
 
-/// The name of a Job is the value of a label on its pods.
+/// The limit of a label value. It applies because a Job's name becomes the value of a label on its pods.
 const MAX_NAME_LENGTH: usize = 63;
-/// How many digits of a digest tell attempts apart.
+/// How many hex digits of a digest are appended to a Job's name, to tell attempts apart.
 const SUFFIX_LENGTH: usize = 10;
-/// How many bytes of a response a message repeats.
+/// How many bytes of an API error are quoted in a message.
 const MAX_CAUSE_BYTES: usize = 1024;
 
 /// Why no Job can be made from a CronJob.
@@ -31,7 +31,7 @@ const MAX_CAUSE_BYTES: usize = 1024;
 pub enum Unusable {
     /// The CronJob cannot be read.
     Unreadable(Error),
-    /// It would also run on its schedule.
+    /// The CronJob is not suspended, so it would also run on its schedule.
     NotSuspended,
     /// The API rejects the Job.
     Rejected(Error),
@@ -40,7 +40,7 @@ pub enum Unusable {
 }
 
 impl Unusable {
-    /// Whether the pod only has to wait until others have ended.
+    /// Whether a resource quota rejects the pod, so that the pod only has to wait until other pods have ended.
     #[must_use]
     pub fn exceeds_quota(&self) -> bool {
         matches!(self, Self::Pod(cause) if cause.contains("exceeded quota"))
@@ -94,7 +94,7 @@ pub fn name(stem: &str, identity: &str) -> String {
 
 /// The Job of a template, with `labels` on it and on its pods.
 ///
-/// A deployment tool that finds its tracking labels on the Job would prune it, so those are left out.
+/// A deployment tool that finds its tracking labels on the Job would prune the Job, so those labels are left out.
 #[must_use]
 pub fn copy(
     template: &JobTemplateSpec,
@@ -107,7 +107,7 @@ pub fn copy(
     let pod_metadata = spec.template.metadata.get_or_insert_default();
     let pod_labels = pod_metadata.labels.get_or_insert_default();
     pod_labels.extend(labels.clone());
-    // A restore would run the pod again. The Job gets the label below.
+    // Keep the pod out of backups, because a restore would run it again. `of_pod` below adds the same label for the Job.
     pod_labels.insert(NO_BACKUP.0.to_owned(), NO_BACKUP.1.to_owned());
     let mut job_labels = rules.of_pod(&metadata.labels.unwrap_or_default());
     job_labels.extend(labels);
@@ -155,8 +155,8 @@ pub async fn template(host: &Client, namespace: &str, name: &str) -> Result<JobT
     Ok(spec.job_template)
 }
 
-/// Why the pod of the Job with this UID is rejected. The Job has no condition for that, only Events. They improve a message,
-/// so a failure to read them stops nothing.
+/// Why the Job with this UID cannot create its pod. A Job has no condition for that, only `FailedCreate` Events. The Events only
+/// improve a message, so a failure to list them returns `None`.
 pub async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<String> {
     let events: Api<Event> = Api::namespaced(host.clone(), namespace);
     let params = ListParams::default().fields(&format!("involvedObject.uid={uid},reason=FailedCreate"));
@@ -169,7 +169,7 @@ pub async fn pod_rejection(host: &Client, namespace: &str, uid: &str) -> Option<
     last.message
 }
 
-/// Deletes a Job. Its pods end with their grace period; by default they would be orphaned.
+/// Deletes a Job and its pods, which get their grace period. Without a propagation policy, the pods would be orphaned.
 ///
 /// # Errors
 ///

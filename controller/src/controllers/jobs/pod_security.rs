@@ -1,4 +1,4 @@
-//! Whether Pod Security admission would reject the pod of a Job. It only warns about the Job itself.
+//! Whether Pod Security admission would reject the pod of a Job. For the Job itself, that admission only returns a warning.
 
 use std::collections::BTreeMap;
 
