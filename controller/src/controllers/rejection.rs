@@ -4,9 +4,9 @@
 const PREFIX: &str = "Could not evict the pod: ";
 /// What follows the cause, before the number of failed attempts.
 const SUFFIX: &str = ", number of retries: ";
-/// What precedes the names of the budgets in the cause.
+/// What precedes the names of the PDBs in the cause.
 const BUDGETS: &str = "blocked by PodDisruptionBudget ";
-/// What separates the names of budgets.
+/// What separates the names of PDBs.
 const SEPARATOR: &str = ", ";
 
 /// The message for a cause, cut to `max_bytes`.
@@ -18,7 +18,7 @@ pub fn message(cause: &str, retries: i32, max_bytes: usize) -> String {
     format!("{PREFIX}{cause}{suffix}")
 }
 
-/// The cause of a rejection by budgets.
+/// The cause of an eviction that these PDBs have rejected.
 #[must_use]
 pub fn budgets(names: &[&str]) -> String {
     format!("{BUDGETS}{}", names.join(SEPARATOR))
