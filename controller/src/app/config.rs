@@ -44,7 +44,7 @@ pub struct Config {
     pub watch_failure_deadline: Duration,
     /// Which reserved names interceptors may have.
     pub allowed_names: AllowedNames,
-    /// Which labels requests have from their pods.
+    /// Which labels eviction requests copy from their pods.
     pub labels: RequestLabels,
     /// The flags of the controllers.
     pub controllers: Controllers,
@@ -229,7 +229,7 @@ impl Config {
         Self::from_arguments(std::env::args_os().collect(), |name| std::env::var_os(name))
     }
 
-    /// The same from these arguments, of which the first is the program.
+    /// As [`Self::from_process`], from explicit arguments. The first argument is the program's name.
     ///
     /// # Errors
     ///

@@ -14,7 +14,8 @@ use crate::registry::ReadyGrace;
 use crate::runtime::access::Access;
 use crate::runtime::metrics::Metrics;
 
-/// How long a task may wait for its turn before the controllers count as blocked. A relist of a large cluster takes less.
+/// How long a task may wait to be scheduled before `/livez` reports the controllers as blocked. A relist of a large cluster takes
+/// less.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -86,7 +87,8 @@ impl Health {
         }
     }
 
-    /// Whether the controllers' thread runs a task soon. The process exits when a part of it ends.
+    /// Whether the controllers' thread runs a new task in time. Tasks that have ended need no check, since they make the process
+    /// exit.
     async fn is_alive(&self) -> bool {
         let turn = self.controllers.spawn(async {});
         matches!(tokio::time::timeout(LIVENESS_TIMEOUT, turn).await, Ok(Ok(())))

@@ -21,7 +21,7 @@ pub type Port = Box<dyn FnOnce(Arc<Endpoints>, CancellationToken) -> BoxFuture<'
 
 /// The surroundings of a process.
 pub trait Machine {
-    /// A unique name of the process. Before its first `_` it has the name of the pod, if there is one.
+    /// A unique name of the process. If the process runs in a pod, the part before the first `_` is the pod's name.
     fn identity(&self) -> String;
 
     /// The local time.

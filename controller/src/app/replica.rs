@@ -1,8 +1,8 @@
-//! The life of a replica: it follows, leads or pauses, and has one way to exit by choice.
+//! The life cycle of a controller replica: it follows, leads or pauses, and every voluntary exit takes the same steps.
 //!
-//! The webhooks fail open, so a replica must not end while its Service leads to it. It stops its work, awaiting evictions in
-//! flight, releases the Lease, turns unready, and serves until its pod has left the Service. The next process decides again
-//! from the stored objects.
+//! The webhooks fail open, so a replica must not exit while its Service routes to it. The replica stops its work, awaits evictions
+//! in flight, releases the Lease, turns unready, and serves until its pod has left the Service. The next process decides again from
+//! the stored objects.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::watch_health::{READY_GRACE, WatchFailure};
 use crate::runtime::work_queue;
 
-/// How long an exit waits for kube-apiserver. The silence may be a fault of this process, which a restart cures.
+/// How long an exiting replica waits for kube-apiserver to answer. The fault may be in this process, and then a restart cures it.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Why a replica exits by choice.
 #[derive(Debug, thiserror::Error)]
 pub enum Exit {
-    /// Another replica has led, or may have, so what this one remembers is stale.
+    /// Another replica has been the leader, or may have been, so this replica's in-memory state is stale.
     #[error("leadership was lost")]
     LeadershipLost,
     /// A watch failed for longer than the bound. The Lease was given up.
@@ -50,19 +50,19 @@ pub enum Exit {
 pub(super) struct Replica {
     pub(super) context: Arc<Context>,
     pub(super) fence: Arc<LeaseFence>,
-    /// Where the Lease is acquired and renewed.
+    /// The runtime on which the Lease is acquired and renewed.
     pub(super) election: Handle,
     pub(super) watch_failure_deadline: Duration,
     pub(super) pod: OwnPod,
     pub(super) has_webhook: bool,
-    /// Fails the readiness probe.
+    /// Cancelling this token fails the readiness probe.
     pub(super) unready: CancellationToken,
     /// Cancelled by a signal.
     pub(super) shutdown: CancellationToken,
 }
 
 impl Replica {
-    /// Returns when the port may close. Without a candidate there is no election.
+    /// Runs the replica, and returns when the secure port may close. `candidate` is `None` if leader election is off.
     pub(super) async fn run(
         &self,
         candidate: Option<Election>,
@@ -103,7 +103,8 @@ impl Replica {
             reconcile(stores, controllers, work).await;
             return Ok(());
         };
-        // A replica that knows nothing yet, or learns nothing any more, would only keep others from leading.
+        // A replica whose caches have not synced, or whose watches fail, must not take the Lease: it would only keep others from
+        // leading.
         if stop
             .run_until_cancelled(stores.wait_until_synced())
             .await
@@ -111,7 +112,8 @@ impl Replica {
         {
             return Ok(());
         }
-        // A kubelet can start a replica at any moment. A process that is run by hand starts without that delay.
+        // A kubelet can start a replica just after the Lease was deleted, while the old leader still acts. So a replica in a pod
+        // waits before it acts on a Lease that it has created. A process that is run by hand starts without that delay.
         if self.pod.exists() {
             election.mistrust_missing_lease();
         }
@@ -155,7 +157,7 @@ impl Replica {
         ended
     }
 
-    /// A paused leader counts as none, for the alert.
+    /// Logs the leader's pauses, and clears the leader metric during each, so that the alert for a missing leader covers them.
     async fn report_pauses(&self) -> Infallible {
         loop {
             self.context.metrics.set_leader(true);

@@ -2,9 +2,9 @@
 //!
 //! Watches start before leadership is acquired, so that a new leader acts at once. `replica` decides when the process ends.
 //!
-//! Controllers and watches share one thread: they wait for servers most of the time, and threads that wake each other cost
-//! more than they compute. Plans and rules are computed by threads of
-//! their own. The secure port has one too, and so has the election: no amount of work holds up the renewals of the Lease.
+//! Controllers and watches share one thread: they wait for servers most of the time, and threads that wake each other cost more
+//! than they compute. Plans and rules are computed on separate threads. The secure port and the leader election also have a thread
+//! each, so that no amount of work delays the renewals of the Lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ const EVENT_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why the process ends without a signal.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There are no clients.
+    /// The API clients cannot be created.
     #[error(transparent)]
     Connections(#[from] connections::Error),
     /// The secure port cannot be served.
@@ -151,7 +151,8 @@ pub async fn run_until(
     });
 
     let access = Access::new(served.host.clone(), config.open_paths, Arc::clone(&context.clock));
-    // The namespace of a kubeconfig or of the Lease may be open to tenants.
+    // Trust only the service account's namespace as Drydock's own. The namespace of a kubeconfig or of the Lease may be open to
+    // tenants.
     let own_namespace = host.is_none().then(|| unfenced.host.default_namespace());
     let namespace = own_namespace.or(config.election.as_ref().map(|one| &*one.namespace));
     let mut registry = Registry {
@@ -222,7 +223,7 @@ async fn run_parts(
         ended = replica.run(candidate, controllers, tasks.join_next()) => ended,
         _ = serving.join_next() => Err(Exit::PartEnded),
     };
-    // A replica that exits by choice has sent its clients away already.
+    // A replica that exits without a signal has already waited to leave its Service, so only the reviews in flight remain.
     let limit = if replica.shutdown.is_cancelled() {
         SHUTDOWN_TIMEOUT
     } else {
