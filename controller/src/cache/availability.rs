@@ -14,7 +14,7 @@ use crate::runtime::sync::lock;
 pub struct MinReady(Mutex<HashMap<String, i32>>);
 
 impl MinReady {
-    /// Records those of an owner. 0 forgets it.
+    /// Records the `minReadySeconds` of the owner with this UID. 0 removes the entry.
     pub fn set(&self, owner: &str, seconds: i32) {
         if seconds > 0 {
             lock(&self.0).insert(owner.to_owned(), seconds);

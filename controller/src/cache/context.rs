@@ -29,14 +29,14 @@ pub struct Context {
     pub log: ActionLog,
     /// The metrics.
     pub metrics: Metrics,
-    /// Which labels requests have from their pods.
+    /// Which labels eviction requests copy from their pods.
     pub labels: RequestLabels,
     /// The clock. It shows the time of drydock-apiserver, which rejects times that differ from its own.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Context {
-    /// Logs a step of a request, once for each reason and key. The key is what tells a new step from a retry.
+    /// Logs a step of a request, once for each reason and key. A retry has the same key, and is not logged again.
     pub fn log_step(&self, request: &EvictionRequest, pod: &Pod, key: impl Hash, content: &EventContent) {
         self.log_step_on(
             request,
@@ -46,7 +46,7 @@ impl Context {
         );
     }
 
-    /// The same for a pod that may have left this node.
+    /// As [`Self::log_step`], with an explicit node, for a pod that may be gone.
     pub fn log_step_on(&self, request: &EvictionRequest, node: &str, key: impl Hash, content: &EventContent) {
         let subject = Subject {
             namespace: request.metadata.namespace.as_deref().unwrap_or_default(),

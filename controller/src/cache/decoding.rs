@@ -15,9 +15,9 @@ use crate::runtime::informer::Object;
 
 /// A kind that is watched.
 pub trait Cached: Object {
-    /// Whether drydock-apiserver serves it, and not the host.
+    /// Whether drydock-apiserver serves the kind, rather than kube-apiserver.
     const IS_OURS: bool = false;
-    /// Whether its CRD may be missing. Then it is not watched.
+    /// Whether the kind is a custom resource. Such a kind is watched only while its CRD is installed.
     const IS_CUSTOM: bool = false;
 
     /// Decodes an object of the watch. It may skip what no controller reads.

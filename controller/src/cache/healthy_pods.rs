@@ -1,4 +1,4 @@
-//! How many pods of a PDB are healthy. Each of its unready pods asks, so the count of a large PDB is kept.
+//! Counts the healthy pods of a PDB. The count is needed for each unready pod of the PDB, so it is cached for large PDBs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use drydock_machinery::selector::Selector;
 use super::pod::Pod;
 use crate::runtime::store_view::View;
 
-/// How many counts are kept. Forgetting one costs a pass over its namespace.
+/// How many counts are cached. Recomputing a dropped count costs a pass over the pods of its namespace.
 const MAX_COUNTS: usize = 256;
 
-/// Whether the pod counts for a PDB of its namespace with this selector.
+/// Whether a PDB in the pod's namespace with this selector counts the pod as healthy.
 pub(super) fn counts(selector: &Selector, pod: &Pod) -> bool {
     pod.is_ready()
         && !pod.is_terminating()
         && selector.matches(|key| pod.labels().get(key).map(String::as_str))
 }
 
-/// By namespace.
+/// The number of healthy pods for each cached selector, by namespace.
 #[derive(Debug, Default)]
 pub(super) struct HealthyPods(HashMap<String, Vec<(Arc<Selector>, usize)>>);
 
 impl HealthyPods {
-    /// `pods` are all those of the namespace.
+    /// The number of healthy pods that the selector matches. `pods` must be all pods of the namespace.
     pub(super) fn count(
         &mut self,
         namespace: &str,

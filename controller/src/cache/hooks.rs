@@ -30,8 +30,8 @@ pub fn intercepts(selectors: &Selectors, hook: &EvictionHook, pod: &Pod) -> bool
         && (job_of(hook, pod).is_some() || selects(selectors, hook, pod))
 }
 
-/// Whether the hook selects a pod in its namespace. A hook that cannot be compiled does, so that the fault blocks the pod
-/// instead of skipping the hook.
+/// Whether the hook selects a pod in its namespace. A hook that cannot be compiled selects every pod with its `matchLabels`, so
+/// that the fault blocks the pod instead of skipping the hook.
 #[must_use]
 pub fn selects(selectors: &Selectors, hook: &EvictionHook, pod: &Pod) -> bool {
     may_match(hook.spec.pod_selector.as_ref(), pod.labels())

@@ -76,7 +76,7 @@ impl<K: Resource> Index<K> {
         }
     }
 
-    /// One snapshot of these groups: an object that moves between them is in it once.
+    /// The objects of these groups, read under one lock, so that an object that moves between the groups is returned once.
     pub(crate) fn get<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> Vec<Arc<K>> {
         let groups = lock(&self.0);
         let found = keys.into_iter().filter_map(|key| groups.get(key));

@@ -19,7 +19,7 @@ use kube::ResourceExt;
 use super::node_state::is_unschedulable;
 use crate::runtime::store_view::View;
 
-/// For how many sets of label keys the groups are kept. Forgetting one costs a pass over the nodes.
+/// For how many sets of label keys the groups are cached. Rebuilding a dropped grouping costs a pass over the nodes.
 const MAX_GROUPINGS: usize = 32;
 
 pub(super) fn is_schedulable(node: &Node) -> bool {
@@ -30,7 +30,8 @@ pub(super) fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// One grouping for each set of label keys that pods have read. The least recently used is first, and is dropped first.
+/// One grouping for each set of node label keys that pods' scheduling rules use. The least recently used is first, and is dropped
+/// first.
 #[derive(Debug, Default)]
 pub(super) struct NodeGroups(Vec<Grouping>);
 
@@ -68,13 +69,13 @@ impl View<Node> for NodeGroups {
     }
 }
 
-/// The groups for the rules that read these labels.
+/// The node groups for scheduling rules that read the node labels in `keys`.
 #[derive(Debug, Default)]
 struct Grouping {
     keys: Vec<String>,
-    /// Its key is random, so nobody can choose a collision.
+    /// Randomly keyed, so that nobody can craft a hash collision.
     hasher: RandomState,
-    /// The nodes with each label, to tell whether only one has it.
+    /// The nodes with each label and value, to tell whether a value is unique to one node.
     by_label: NodeSets,
     groups: NodeSets,
 }

@@ -14,9 +14,10 @@ use serde_json::{Map, Value, json};
 /// What is out of date in the metadata of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Untidy {
-    /// It has the label without a record, a record without the label, or outdated marks for load balancers or autoscalers.
+    /// The node has `HELD_LABEL` without a maintenance record or the reverse, or its exclusion from load balancers or its
+    /// protection from autoscalers is outdated.
     pub label: bool,
-    /// The maintenances that it was released from by force have ended.
+    /// `RELEASED_ANNOTATION` is obsolete: the maintenances from which the node was released by force have ended.
     pub mark: bool,
 }
 
@@ -37,7 +38,7 @@ pub enum NodeAction {
         /// The record.
         record: NodeRecord,
     },
-    /// Correct this and change nothing else.
+    /// Correct the outdated metadata and change nothing else.
     Tidy(Untidy),
     /// Remove record, taint and labels, and restore its schedulability.
     Release {

@@ -13,9 +13,9 @@ use kube::ResourceExt as _;
 use super::pod::Pod;
 use crate::runtime::sync::lock;
 
-/// How long after a pass the deletion of the pod is put down to it.
+/// For how long after the bridge has admitted an eviction the pod's deletion is attributed to that eviction.
 const PASS_WINDOW: SignedDuration = SignedDuration::from_secs(30);
-/// How many passes are remembered. Further ones are not counted.
+/// How many admitted evictions are remembered. Further ones are not counted.
 const MAX_PASSES: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -28,9 +28,9 @@ struct Requested {
 /// The outcomes of pods.
 #[derive(Debug, Default)]
 pub struct Outcomes {
-    /// Until the pod's request is canceled or deleted.
+    /// What is known about each pod with a request, until that request is canceled or deleted.
     requested: Mutex<HashMap<String, Requested>>,
-    /// The evictions that the bridge has let pass without a request.
+    /// The evictions that the bridge has admitted without a request.
     passes: Mutex<HashMap<String, (Outcome, Timestamp)>>,
     has_bridge: AtomicBool,
 }
@@ -41,8 +41,8 @@ impl Outcomes {
         lock(&self.requested).entry(uid.to_owned()).or_default().surge = Some(outcome);
     }
 
-    /// The account of a pod that leaves under this request. The first call decides: once the pod is terminating, interceptors
-    /// complete without having done anything.
+    /// The outcome of a pod that leaves under this request. The first call's result is kept, because once the pod is terminating,
+    /// interceptors complete without having done anything.
     pub fn of_request(&self, request: &EvictionRequest, pod: Option<&Pod>, now: Timestamp) -> Account {
         let mut requested = lock(&self.requested);
         let own = requested.entry(request.name_any()).or_default();
@@ -51,7 +51,8 @@ impl Outcomes {
         own.account.get_or_insert_with(account).clone()
     }
 
-    /// Corrects the account by a request that shows the controller's own eviction, which was seen later than the pod's deletion.
+    /// Recomputes a `Bypassed` outcome from a request that shows the controller's own eviction. The watch of requests can deliver
+    /// that update after the pod's deletion was seen.
     pub fn revise(&self, request: &EvictionRequest, now: Timestamp) {
         if let Some(own) = lock(&self.requested).get_mut(&request.name_any())
             && own
@@ -73,12 +74,12 @@ impl Outcomes {
         self.has_bridge.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is.
+    /// Whether the bridge is on.
     pub fn has_bridge(&self) -> bool {
         self.has_bridge.load(Ordering::Relaxed)
     }
 
-    /// Notes why the bridge has let an eviction pass. A PDB may still reject it.
+    /// Notes why the bridge has admitted an eviction. A PDB may still reject the eviction.
     pub fn note_pass(&self, uid: &str, outcome: Outcome, now: Timestamp) {
         let mut passes = lock(&self.passes);
         if passes.len() >= MAX_PASSES {
@@ -89,13 +90,13 @@ impl Outcomes {
         }
     }
 
-    /// The outcome of the pass that a pod's deletion follows.
+    /// Why the bridge admitted the pod's eviction, if it did so recently enough to explain a deletion at `now`.
     pub fn pass(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
         let (outcome, at) = *lock(&self.passes).get(uid)?;
         (now.duration_since(at) < PASS_WINDOW).then_some(outcome)
     }
 
-    /// The same, for the last time.
+    /// As [`Self::pass`], and forgets the admitted eviction.
     pub fn take_pass(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
         let outcome = self.pass(uid, now);
         lock(&self.passes).remove(uid);

@@ -1,4 +1,4 @@
-//! The pod of this process, which shows whether its Service still leads to it.
+//! The pod of this process, whose state shows whether the Service still routes to the process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::runtime::api::find;
 const PROPAGATION: Duration = Duration::from_secs(7);
 /// How long a replica serves after it has turned unready in order to exit.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(45);
-/// The part of that which is kept for the reviews in flight.
+/// The part of `LEAVE_TIMEOUT` that is reserved for admission reviews in flight.
 pub(crate) const LAST_REVIEWS: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_secs(1);
 
-/// Where the pod is, if the process has one.
+/// Identifies the pod of this process. The pod does not exist if the process runs outside the cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnPod {
     context: Arc<Context>,
@@ -80,7 +80,7 @@ impl OwnPod {
         if !self.exists() {
             return;
         }
-        // The watch of pods may be the reason for the exit.
+        // Poll kube-apiserver instead of the cache, since a failed watch of pods may be the reason for the exit.
         let pods = Api::<Pod>::namespaced(self.context.clients.host.clone(), &self.namespace);
         let leaving = async {
             while !find(&pods, &self.name)

@@ -1,4 +1,5 @@
-//! The owners of a pod that the caches lack while their watches are behind. Without them the pod would seem to have no surge.
+//! Reads a pod's owners from kube-apiserver while their watches lag. If an owner were missing from the cache, the pod would seem
+//! ineligible for a surge.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::runtime::sync::lock;
 const WORKLOADS: [&str; 4] = ["ReplicaSet", "Deployment", "Rollout", "StatefulSet"];
 /// A ReplicaSet, and its Deployment or Rollout.
 const DEPTH: usize = 2;
-/// After this time without progress nobody waits for a watch, and its cache decides as it is.
+/// After a watch has made no progress for this long, missing owners are no longer fetched, and its cache is used as it is.
 const LONGEST_STALL: Duration = Duration::from_mins(5);
 
 impl Stores {
@@ -38,7 +39,7 @@ impl Stores {
                 .is_none_or(|stall| stall.lasting < LONGEST_STALL)
     }
 
-    /// Reads the pod's owners that a watch which is behind has not delivered. Returns whether there are any.
+    /// Reads those of the pod's owners that a lagging watch has not delivered. Returns whether it has found such an owner.
     ///
     /// # Errors
     ///

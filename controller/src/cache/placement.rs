@@ -19,7 +19,7 @@ impl Stores {
             .view("", |groups: &mut NodeGroups, all| groups.sample(criteria, all))
     }
 
-    /// Nodes that stand for all but this one.
+    /// A sample that represents all nodes except `node`, as far as the criteria can tell nodes apart.
     #[must_use]
     pub fn other_nodes<'a>(&self, mut criteria: NodeCriteria<'a>, node: &'a str) -> Vec<Arc<Node>> {
         criteria.names.insert(node);
@@ -40,7 +40,7 @@ impl Stores {
         constraints.allow_any(nodes.iter().map(Arc::as_ref), hosts.iter().map(Arc::as_ref))
     }
 
-    /// What the other pods mean for a replacement of the pod. The result holds only for the nodes of `replicas`.
+    /// How other pods constrain the placement of the pod's replacement. The result holds only for the nodes of `replicas`.
     pub fn topology<'a>(
         &self,
         constraints: &Constraints,
@@ -113,7 +113,7 @@ impl Stores {
         let Some(selector) = &term.label_selector else {
             return Vec::new();
         };
-        // An invalid one selects every pod.
+        // An invalid selector is taken to select every pod.
         let selector = Selector::try_from(selector).is_ok().then_some(selector);
         let namespaces = match &term.namespaces {
             _ if term.namespace_selector.is_some() => self.pods.namespaces(),

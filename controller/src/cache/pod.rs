@@ -49,7 +49,7 @@ pub struct Pod {
     pub bound_at: Option<jiff::Timestamp>,
 }
 
-/// A pod as sent: what is read of it. Everything else is skipped without being decoded.
+/// The wire form of a pod. Fields that are not listed here are skipped without being decoded.
 #[derive(Deserialize)]
 struct SentPod {
     #[serde(default)]
@@ -138,8 +138,8 @@ impl From<SentPod> for Pod {
     }
 }
 
-/// A text that refers to another object, cut so that it can be copied into a status. What was cut is still too long to
-/// refer to any.
+/// Truncates a reference to another object, so that it can be copied into a status. A truncated reference is still too long to
+/// match any object's name.
 fn reference(text: String) -> String {
     if text.len() <= MAX_NAME_BYTES {
         return text;
@@ -148,7 +148,7 @@ fn reference(text: String) -> String {
 }
 
 impl SentMetadata {
-    /// What controllers read. All pods of a large cluster fit into memory.
+    /// Keeps only the metadata that controllers read, so that all pods of a large cluster fit into memory.
     fn trimmed(self) -> ObjectMeta {
         let annotations: BTreeMap<_, _> = self
             .annotations
@@ -193,7 +193,7 @@ pub struct PodSpec {
     /// The resolved priority; absent is zero.
     #[serde(default)]
     pub priority: Option<i32>,
-    /// The tolerations: those of the drain taint and of unschedulable nodes, or all if one ends after a time.
+    /// The tolerations of the drain taint and of the cordon. All tolerations are kept if any has a time limit.
     #[serde(default)]
     pub tolerations: Vec<Toleration>,
     /// The volumes that hold data.
@@ -303,13 +303,14 @@ pub struct PodStatus {
     pub phase: Option<String>,
     /// When the kubelet accepted it.
     pub start_time: Option<Time>,
-    /// The condition Ready while it is True or Drydock's, `PodScheduled` while it is False, and `DisruptionTarget` unless an eviction set it.
+    /// Only these conditions: `Ready` if it is True or Drydock has set it to False, `PodScheduled` if it is False, and
+    /// `DisruptionTarget` if it is True and the eviction API has not set it.
     pub conditions: Vec<PodCondition>,
     /// The node on which the scheduler is preempting other pods for it.
     pub nominated_node: Option<Box<str>>,
     /// Whether a container has failed to start.
     pub has_failing_container: bool,
-    /// Whether an init container has.
+    /// Whether an init container has failed to start.
     pub has_failing_init_container: bool,
     /// Whether a container has ended without an exit, as in a reboot.
     pub has_lost_container: bool,
@@ -520,19 +521,19 @@ impl Pod {
         pods::comes_back(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)
     }
 
-    /// Its mark, if it is still to finish and is at work.
+    /// The pod's do-not-evict annotation, if the pod is at work and its `restartPolicy` lets it finish.
     #[must_use]
     pub fn busy(&self) -> Option<Busy> {
         if self.spec.can_finish { self.mark() } else { None }
     }
 
-    /// Its do-not-evict mark, if it is at work, whatever its `restartPolicy` is.
+    /// The pod's do-not-evict annotation, if the pod is at work, whatever its `restartPolicy` is.
     #[must_use]
     pub fn mark(&self) -> Option<Busy> {
         self.mark_by(Busy::of)
     }
 
-    /// The same among the marks that `read` knows.
+    /// As [`Self::mark`], but only for the annotations that `read` recognizes.
     #[must_use]
     pub fn mark_by(&self, read: fn(&ObjectMeta, Option<jiff::Timestamp>) -> Option<Busy>) -> Option<Busy> {
         if self.is_terminal() {

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 /// The type of the condition of a pod that is about to be disrupted.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
-/// Its reason for a victim of preemption.
+/// The reason of `DisruptionTarget` on a victim of preemption.
 pub const PREEMPTION_REASON: &str = "PreemptionByScheduler";
 
 /// The message of the condition Ready on a pod that Drydock has marked unready.
@@ -67,7 +67,7 @@ impl PodCondition {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "Option<String>")]
 pub enum Disruptor {
-    /// It preempts the pod.
+    /// The scheduler, which preempts the pod.
     Scheduler,
     /// The eviction API, just before it deletes the pod.
     Eviction,

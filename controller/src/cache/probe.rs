@@ -3,7 +3,7 @@
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
-/// Whether the first of them has a readiness probe.
+/// Whether the pod's first container has a readiness probe.
 pub(super) fn is_probed<'de, D: Deserializer<'de>>(containers: D) -> Result<bool, D::Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]

@@ -1,4 +1,5 @@
-//! Which nodes, pods, PDBs and hooks belong together. Each lookup costs what it finds, not what its namespace has.
+//! Indexed lookups of related nodes, pods, PDBs and hooks. A lookup's cost grows with its result, not with the size of the
+//! namespace.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -26,7 +27,7 @@ use crate::runtime::store_index::{Indexed, Term};
 const UNLABELED: Term<'static> = Term::Class("unlabeled");
 /// A hook that has `group.last`.
 const RANKS: Term<'static> = Term::Class("ranks");
-/// A hook with a call or a Job, whose slots are not all free.
+/// A hook with an HTTP call or a Job, and at least one occupied slot.
 const HANDS_OVER: Term<'static> = Term::Class("hands over");
 /// A pod for which the scheduler has found no node.
 const UNSCHEDULABLE: Term<'static> = Term::Everywhere("unschedulable");
@@ -34,7 +35,7 @@ const UNSCHEDULABLE: Term<'static> = Term::Everywhere("unschedulable");
 const OUT_OF_SERVICE: Term<'static> = Term::Class("out of service");
 /// The name of Drydock's controllers, and of their PDB.
 pub(crate) const CONTROLLER: &str = "drydock-controller";
-/// Up to this many pods of a PDB are counted each time.
+/// A PDB with at most this many candidate pods is recounted at each call. The counts of larger PDBs are cached.
 const FEW_PODS: usize = 64;
 
 /// For each requirement of the selector that names values: the labels of which a selected pod has one.
@@ -56,7 +57,7 @@ fn requirements(selector: Option<&LabelSelector>) -> impl Iterator<Item = Vec<Te
         .chain(labels.map(|(key, value)| vec![Term::Label(key, value)]))
 }
 
-/// A selector is found by one of its requirements. Any pod that it selects meets that one.
+/// Indexes a selector under just one of its requirements. That is enough, since a selected pod meets every requirement.
 fn selector_terms(selector: Option<&LabelSelector>, add: &mut dyn FnMut(Term<'_>)) {
     let terms = requirements(selector).last().unwrap_or_else(|| vec![UNLABELED]);
     terms.into_iter().for_each(add);
@@ -277,8 +278,9 @@ impl Stores {
             .collect()
     }
 
-    /// A PDB as it applies to one of its pods. Its status follows the pods with a delay, so it still counts a pod that has just
-    /// failed a probe. It would then seem to have enough healthy pods without that one, and to let it go.
+    /// The PDB as it applies to one of its pods, with `currentHealthy` corrected if that pod is unready. A PDB's status lags, and
+    /// still counts a pod that has just failed a probe. The PDB would then seem to have enough healthy pods without that pod, and
+    /// to allow its eviction.
     #[must_use]
     pub fn budget_for(
         budget: &Arc<PodDisruptionBudget>,
@@ -299,7 +301,7 @@ impl Stores {
         budget
     }
 
-    /// How many pods of a PDB are healthy, by the pods themselves.
+    /// How many pods of a PDB are healthy, counted from the cached pods rather than read from the PDB's status.
     #[must_use]
     pub fn healthy_pods(&self, budget: &PodDisruptionBudget) -> i32 {
         let (Some(namespace), Some(selector)) =

@@ -1,5 +1,6 @@
-//! What is kept of an eviction request. A map entry or list item takes many times its stored size here, so a requester's
-//! collections are cut to what controllers read. The status of an unfinished request is whole: writes replace its lists.
+//! Trims eviction requests for the cache. A map entry or list item takes many times its stored size in memory, so the collections
+//! that requesters write are cut to what controllers read. The status of an unfinished request is kept whole, because status writes
+//! replace its lists.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -27,14 +28,14 @@ pub const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/de
 /// The requester of nominated pods.
 pub const NOMINATIONS_REQUESTER: &str = "descheduler.k8s.io";
 
-// The interceptors' SDK shares the cached objects, so their type has no field of ours. What stands for the dropped data is in
-// annotations of the cached copy. A key with a space is invalid, so no stored request has one.
+// The interceptors' SDK shares the cached objects, so their type cannot have extra fields. Summaries of the dropped data are
+// therefore annotations of the cached copy. A key with a space is invalid, so no stored request has these keys.
 /// The names of the requesters that were dropped, separated by spaces.
 const DROPPED_REQUESTERS: &str = "dropped requesters";
 /// The [`digest`] of the labels.
 const LABEL_DIGEST: &str = "label digest";
 
-/// The annotations that count after the end of a request.
+/// The annotations that controllers still read after a request has finished.
 const LASTING_ANNOTATIONS: [&str; 5] = [
     GAVE_UP_ANNOTATION,
     PREEMPTION_ANNOTATION,
@@ -42,7 +43,7 @@ const LASTING_ANNOTATIONS: [&str; 5] = [
     REPLACED_ANNOTATION,
     EVICTION_BRIDGE_ANNOTATION,
 ];
-/// Those that count until then.
+/// The annotations that controllers read only until a request has finished.
 const PASSING_ANNOTATIONS: [&str; 4] = [
     RESTORED_ANNOTATION,
     EVACUATORS_ANNOTATION,
@@ -58,7 +59,7 @@ const OWN_REQUESTERS: [&str; 5] = [
 ];
 /// How many requesters are kept whether or not a decision depends on them.
 const REQUESTERS_KEPT: usize = 5;
-/// Finalizers of others are only named in a message.
+/// How many finalizers are kept. Those of other programs are only named in a message.
 const FINALIZERS_KEPT: usize = 8;
 
 /// Drops what no controller reads. Trimming twice changes nothing.
@@ -73,7 +74,8 @@ pub fn trim(request: &mut EvictionRequest) {
     }
     let Some(status) = &mut request.status else { return };
     if is_finished {
-        // The rest is for people. A finished request is kept for its TTL, and a cluster has many of them.
+        // No controller reads the rest of the status. Dropping it saves memory: a cluster keeps many finished requests for their
+        // TTL.
         let mut conditions = std::mem::take(&mut status.conditions);
         conditions.retain(|one| one.status == "True" && (one.type_ == EVICTED || one.type_ == CANCELED));
         *status = EvictionRequestStatus {
@@ -101,7 +103,7 @@ pub fn requester_names(request: &EvictionRequest) -> impl Iterator<Item = &str> 
     kept.chain(dropped.split_whitespace())
 }
 
-/// Stands for a set of labels in comparisons; `None` for no labels. Its key is random, so nobody can choose a collision.
+/// A hash by which sets of labels are compared; `None` for no labels. It is randomly keyed, so that nobody can craft a collision.
 #[must_use]
 pub fn digest(labels: &BTreeMap<String, String>) -> Option<u64> {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -142,7 +144,8 @@ fn trim_metadata(metadata: &mut ObjectMeta, is_finished: bool) {
     }
 }
 
-/// Beyond the first few, keeps our own requesters and one for each of the strictest terms. Returns the names of the others.
+/// Keeps the first few requesters, Drydock's own, and one each with the shortest grace period, the earliest deadline and the
+/// earliest `ignoreBudgetsAfter`. Returns the names of the dropped requesters.
 fn trim_requesters(spec: &mut EvictionRequestSpec) -> Vec<String> {
     let mut grace_period = spec.grace_period_seconds();
     let (mut deadline, mut ignore_budgets_after) = (spec.deadline(), spec.ignore_budgets_after());

@@ -30,7 +30,7 @@ pub struct Selectors {
 }
 
 impl Selectors {
-    /// Forgets the objects that these informers lose.
+    /// Adds handlers that drop the compiled entries of deleted hooks and PDBs.
     pub(super) fn follow(
         self: &Arc<Self>,
         hooks: &mut Informer<EvictionHook>,
@@ -55,7 +55,7 @@ impl Selectors {
             .get(&hook.metadata, || Selection::of(hook).map(Arc::new))
     }
 
-    /// Where the expressions of a hook are kept. Compiling them blocks, so that is left to the caller.
+    /// The cell that caches a hook's compiled expressions. Compiling blocks the thread, so the caller fills the cell.
     pub(super) fn expressions(&self, hook: &EvictionHook) -> Arc<OnceLock<Expressions>> {
         self.expressions.get(&hook.metadata, Arc::default)
     }

@@ -1,4 +1,4 @@
-//! What the pods of drydock-apiserver say about it. Unlike a failed call, that is the same for every replica of the controller.
+//! Infers the health of drydock-apiserver from its pods. Unlike a failed call, the pods look the same to every controller replica.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::runtime::store_index::Term;
 pub(crate) const SERVER: &str = "drydock-apiserver";
 /// How long evictions wait for drydock-apiserver, and for a cluster whose watches fail.
 pub(crate) const PATIENCE: SignedDuration = SignedDuration::from_secs(60);
-/// How long they wait for a leader, and for a server that is on its way back. Its volume may have to move first.
+/// How long evictions wait for a leader, and for a drydock-apiserver that is recovering, whose volume may have to move first.
 pub(crate) const LONG_PATIENCE: SignedDuration = SignedDuration::from_mins(5);
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 
@@ -27,7 +27,7 @@ pub(crate) fn component(pod: &Pod) -> Option<&str> {
     pod.labels().get(NAME_LABEL).map(String::as_str)
 }
 
-/// Whether the pod is not ready, or only since a moment in which kube-apiserver may not have found it.
+/// Whether the pod is unready, or became ready so recently that kube-apiserver may not reach it yet.
 fn may_be_unreachable(pod: &Pod, now: Timestamp) -> bool {
     pod.ready_since()
         .is_none_or(|since| now.duration_since(since) < PATIENCE)
@@ -44,7 +44,7 @@ impl Stores {
         !pods.is_empty() && pods.iter().all(|pod| may_be_unreachable(pod, now))
     }
 
-    /// Whether a new pod of the server has a node that it can keep, and has not failed there.
+    /// Whether a pod of drydock-apiserver is starting, without a failure so far, on a ready node that is not being drained.
     pub(crate) fn is_server_starting(&self, namespace: &str, now: Timestamp) -> bool {
         self.server_pods(namespace).iter().any(|pod| {
             let node = self.node_of(pod);

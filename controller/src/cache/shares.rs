@@ -1,7 +1,7 @@
-//! What the hooks of one namespace may use of the workers and the evaluation threads, which all tenants share.
+//! Limits how much of the shared workers and expression threads the hooks of one namespace may use.
 //!
-//! A namespace has a few workers and one thread. After a burst, its evaluations may take a tenth of the time, and its
-//! reconciles half of the time of the controllers' thread. Only its own hooks wait when it wants more.
+//! A namespace gets a few workers and one thread. After a burst, its evaluations may take a tenth of the time, and its reconciles
+//! half of the time of the controllers' thread. A namespace that needs more is throttled, which delays only its own hooks.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
@@ -24,14 +24,14 @@ use crate::runtime::work_queue::Outcome;
 
 /// How many hooks of a namespace are reconciled at a time.
 const WORKERS: usize = 8;
-/// How long a namespace pays for each unit of time that its evaluations take.
+/// The time that an evaluation takes is multiplied by this factor, and added to the namespace's debt. Debt decays in real time.
 const EVALUATION_PRICE: u32 = 10;
-/// The same for its reconciles, whose time grows with its pods times the size of its selectors.
+/// The factor for a namespace's reconciles, whose time grows with the number of its pods times the size of its selectors.
 const RECONCILE_PRICE: u32 = 2;
-/// How far its payments may reach into the future before it has to rest.
+/// How much debt a namespace may have before it is throttled.
 const CREDIT: Duration = Duration::from_secs(5);
 
-/// By namespace.
+/// The workers in use and the debt of each namespace.
 #[derive(Debug, Default)]
 pub struct Shares(Mutex<HashMap<String, Share>>);
 
@@ -42,7 +42,7 @@ struct Share {
     parked: VecDeque<String>,
     /// Held while an expression is compiled or evaluated.
     thread: Arc<tokio::sync::Mutex<()>>,
-    /// When its work so far is paid for.
+    /// When the namespace's debt will have decayed to zero.
     paid_at: Option<Instant>,
 }
 
@@ -61,7 +61,7 @@ impl Share {
         self.debt() > CREDIT
     }
 
-    /// A namespace that rests keeps one worker, which waits for the end of the rest.
+    /// A throttled namespace keeps one worker, which sleeps until the debt is paid.
     fn free_workers(&self) -> usize {
         let limit = if self.must_rest() { 1 } else { WORKERS };
         limit.saturating_sub(self.workers)
@@ -74,7 +74,8 @@ impl Share {
 }
 
 impl Shares {
-    /// Runs `reconcile` if the hook's namespace has a free worker. Otherwise `queue` gets the key when it has.
+    /// Runs `reconcile` if the hook's namespace has a free worker. Otherwise the key is parked, and queued when a worker becomes
+    /// free.
     pub async fn admit(
         &self,
         key: &ObjectKey,
@@ -89,7 +90,7 @@ impl Shares {
             tokio::time::sleep(rest).await;
         }
         let mut reconcile = pin!(reconcile);
-        // Only the time in which it has the thread counts, not its waits for servers.
+        // Charge only the time in which the reconcile occupies the thread, not its waits for servers.
         let charged = poll_fn(|context| {
             let began = Instant::now();
             let polled = reconcile.as_mut().poll(context);
@@ -119,7 +120,7 @@ impl Shares {
         self.on_thread(&namespace, compile).await
     }
 
-    /// Evaluates the expressions for a complete pod; `None` if the namespace has to rest first.
+    /// Evaluates the expressions for a complete pod; `None` if the namespace is throttled.
     pub async fn evaluate(
         self: &Arc<Self>,
         namespace: &str,
@@ -135,7 +136,7 @@ impl Shares {
         evaluated.unwrap_or_else(|| Some(Evaluation::Error("it panicked".to_owned())))
     }
 
-    /// Whether `spec.when` is true for a complete pod. `None` if the namespace has to rest first, or the evaluation panicked.
+    /// Whether `spec.when` is true for a complete pod. `None` if the namespace is throttled, or the evaluation panicked.
     pub async fn is_when_true(
         self: &Arc<Self>,
         namespace: &str,
@@ -149,8 +150,8 @@ impl Shares {
         self.on_thread(namespace, evaluate).await.flatten()
     }
 
-    /// Runs `work` when no other of the namespace runs; `None` if it panicked. Once begun, it keeps its turn and is
-    /// charged even if the caller stops waiting.
+    /// Runs `work` on a blocking thread, one at a time for each namespace; `None` if it panicked. Once begun, the work keeps the
+    /// namespace's lock and is charged, even if the caller stops waiting.
     async fn on_thread<T: Send + 'static>(
         self: &Arc<Self>,
         namespace: &str,
@@ -165,7 +166,7 @@ impl Shares {
         done.await.ok()
     }
 
-    /// Evaluates at the cost of the namespace, unless that has to rest.
+    /// Runs `evaluate` and charges the namespace for it; `None` if the namespace is throttled.
     fn charged<T>(
         &self,
         namespace: &str,
@@ -193,7 +194,7 @@ impl Shares {
     }
 }
 
-/// Takes a worker and returns how long it has to rest first, or parks the hook.
+/// Takes a worker and returns how long that worker must sleep first. Without a free worker, parks the hook and returns `None`.
 fn enter(share: &mut Share, hook: &str) -> Option<Duration> {
     if share.free_workers() == 0 {
         if !share.parked.iter().any(|parked| parked == hook) {
@@ -210,7 +211,7 @@ fn enter(share: &mut Share, hook: &str) -> Option<Duration> {
     })
 }
 
-/// Returns a worker, and names the parked hooks that can have one now.
+/// Releases a worker, and returns the parked hooks that can get a worker now.
 fn leave(share: &mut Share) -> Vec<String> {
     share.workers = share.workers.saturating_sub(1);
     let count = share.free_workers().min(share.parked.len());

@@ -39,13 +39,14 @@ use crate::runtime::recovery::{Need, Recovery};
 use crate::runtime::sync::lock;
 use crate::runtime::watch_health::WatchFailure;
 
-/// How often it is looked whether the initial lists are complete.
+/// How often to check whether the initial lists are complete.
 const SYNC_POLL: Duration = Duration::from_millis(50);
-/// How often it is looked whether a watch fails.
+/// How often to check whether a watch fails.
 const FAILURE_POLL: Duration = Duration::from_secs(1);
 /// How long the list of an optional kind is waited for without progress.
 const LIST_PATIENCE: Duration = Duration::from_mins(1);
-/// How long the last known PDBs count while their watch makes no progress. One that was closed must not block a hook for ever.
+/// How long the cached PDBs are used while their watch makes no progress. A stale PDB that allows no disruption must not block a
+/// hook for ever.
 const STALE_BUDGETS: Duration = Duration::from_mins(5);
 /// The annotations of a node that controllers read.
 const NODE_ANNOTATIONS: [&str; 7] = [
@@ -80,7 +81,7 @@ macro_rules! watched_kinds {
             $($(#[$doc])* pub $field: Store<$kind>,)*
             /// The optional watches of single controllers, which hold the stores themselves.
             pub registered: RegisteredWatches,
-            /// Whether their servers are back after an outage, and the stores have caught up.
+            /// Whether each API server is back after an outage, and the stores have caught up with it.
             pub servers: Servers,
             /// The compiled selectors of hooks and budgets.
             pub selectors: Arc<Selectors>,
@@ -183,7 +184,7 @@ impl Stores {
         BTreeSet::from_iter(self.collect(|watch, _| Some(watch.resource().into_owned())))
     }
 
-    /// The kinds whose initial list is waited for: an optional one only while it may come.
+    /// The kinds whose initial list is still awaited. An optional kind is left out once its list is unlikely to succeed.
     #[must_use]
     pub fn unsynced(&self) -> Vec<String> {
         let outage_end = self
@@ -243,7 +244,8 @@ impl Stores {
         self.pods.state().reviewed();
     }
 
-    /// For how long kube-apiserver is known to run: since its first answer or review after a silence, and zero during one.
+    /// For how long kube-apiserver is known to have been up: since its first response or admission review after an outage, and zero
+    /// during an outage.
     #[must_use]
     pub fn host_uptime(&self) -> Duration {
         let (pods, nodes) = (self.pods.state(), self.nodes.state());
@@ -260,8 +262,9 @@ impl Stores {
         Some(stall)
     }
 
-    /// Why the process should leave its Service. While kube-apiserver is silent nobody evicts, and a kubelet could report an
-    /// unready pod only just when evictions resume. While drydock-apiserver is down for everybody, its kinds do not count.
+    /// Why the process should fail its readiness probe, and so leave its Service. Time in which kube-apiserver is down does not
+    /// count: nobody can evict then, and a kubelet could report the pod unready only just as evictions resume. While
+    /// drydock-apiserver is down for all replicas, the watches of its kinds do not count either.
     #[must_use]
     pub fn not_serving(&self, grace: Duration, is_server_down: bool) -> Option<String> {
         let ours = [
@@ -331,8 +334,8 @@ impl Stores {
         self.budgets.unavailable()
     }
 
-    /// Why surges and hooks must do without PDBs. Through an outage or a relist they rely on the last known ones: unlike an eviction,
-    /// a hook's call is not checked by kube-apiserver, and a skipped surge is not repeated.
+    /// Why surges and hooks must do without PDBs. During an outage or a relist they rely on the cached PDBs, because kube-apiserver
+    /// does not check a hook's call as it checks an eviction, and a skipped surge is not repeated.
     #[must_use]
     pub fn unusable_budgets(&self) -> Option<String> {
         self.unwatched_budgets().filter(|_| {
@@ -392,7 +395,7 @@ fn trim_node(node: &mut Node) {
         }))
         .collect();
     let is_usual = is_ready(node) && conditions.len() <= 1;
-    // Hooks never call these addresses.
+    // Keep the node's IP addresses, so that hooks can refuse to call them.
     let mut addresses = node.status.take().and_then(|status| status.addresses);
     if let Some(addresses) = &mut addresses {
         addresses.retain(|one| one.address.parse::<IpAddr>().is_ok());
@@ -405,7 +408,7 @@ fn trim_node(node: &mut Node) {
     });
 }
 
-/// No controller reads these, and a tenant may fill them with a megabyte.
+/// Drops the metadata of a hook that no controller reads. A tenant may fill it with a megabyte.
 fn trim_hook(hook: &mut EvictionHook) {
     let metadata = &mut hook.metadata;
     (metadata.managed_fields, metadata.owner_references) = (None, None);
