@@ -26,7 +26,8 @@ pub(super) enum Error {
 
 pub(super) struct Stored {
     api: Api<ConfigMap>,
-    /// The resource version at which it is known not to have a later format. Each write depends on it.
+    /// The resource version at which the `ConfigMap` is known not to have a newer release's format. It is the next write's
+    /// precondition.
     version: Option<String>,
     /// For Events.
     pub(super) reference: Option<ObjectReference>,
@@ -46,12 +47,12 @@ impl Stored {
         self.version.is_some()
     }
 
-    /// The resource version that it has after the last read or write.
+    /// The resource version of the `ConfigMap` after the last read or write.
     pub(super) fn version(&self) -> Option<&str> {
         self.version.as_deref()
     }
 
-    /// Whether somebody else has changed or deleted it. A failed read shows nothing.
+    /// Whether somebody else has changed or deleted the `ConfigMap`. A failed read does not count as a change.
     pub(super) async fn is_modified(&mut self) -> bool {
         let found = call(self.api.get_metadata_opt(CONFIG_MAP)).await;
         if found.is_ok_and(|found| found.and_then(|one| one.metadata.resource_version) != self.version) {
@@ -60,7 +61,7 @@ impl Stored {
         self.version.is_none()
     }
 
-    /// Reads the history. The inner error is one that a write may cure.
+    /// Reads the history. The inner error means that the content is empty or corrupt, which the next write may repair.
     pub(super) async fn read(&mut self) -> Result<Result<History, Unreadable>, Error> {
         let found = match call(self.api.get_opt(CONFIG_MAP)).await? {
             Some(found) => found,
@@ -76,7 +77,7 @@ impl Stored {
         }
     }
 
-    /// For standalone mode. The chart's roles do not allow it: `create` cannot be limited to one name.
+    /// Creates the `ConfigMap`, for standalone mode. The chart's roles forbid this, since RBAC cannot limit `create` to one name.
     async fn create(&self) -> Result<ConfigMap, Error> {
         let empty = ConfigMap {
             metadata: ObjectMeta {

@@ -21,7 +21,7 @@ use crate::cache::stores::{Stores, is_ready};
 use crate::interceptors::workloads::replicas::Replicas;
 use crate::runtime::informer::Watch as _;
 
-/// How long after its return kube-apiserver may be what keeps the server from answering.
+/// For how long after an outage of kube-apiserver the failures of drydock-apiserver are still blamed on kube-apiserver.
 const HOST_START: Duration = Duration::from_secs(30);
 
 pub(super) fn is_own(pod: &Pod, own_namespace: &str) -> bool {
@@ -29,24 +29,27 @@ pub(super) fn is_own(pod: &Pod, own_namespace: &str) -> bool {
     pod.namespace() == own_namespace && component().is_some_and(|name| name.starts_with("drydock-"))
 }
 
-/// Whether the pod counts. Those of DaemonSets and static pods belong to their node, and Drydock's own show in the causes.
+/// Whether the history records the pod. It omits DaemonSet and static pods, which belong to their node, the pods of hooks' Jobs,
+/// and Drydock's own pods, which show up as the causes of outcomes.
 pub(super) fn is_recorded(pod: &Pod, own_namespace: &str) -> bool {
     let is_of_hook = pod.spec.can_finish && pod.labels().contains_key(evictionhook::NAME_LABEL);
     !(pod.is_daemon_set_pod() || pod.is_mirror() || is_own(pod, own_namespace) || is_of_hook)
 }
 
-/// The controller does not watch Services, so a readiness probe shows that a pod serves.
+/// Whether the pod is a serving replica. The controller does not watch Services, so a readiness probe is the sign that a pod
+/// serves.
 pub(super) fn is_replica(pod: &Pod) -> bool {
     history::is_replica(&pod.metadata, pod.spec.can_finish, pod.spec.is_probed)
 }
 
-/// Such a pod is never harmed by a drain. Unlike a DaemonSet's, it has to go before its node counts as drained.
+/// Whether the pod serves only its own node, so that a drain never harms it. Unlike a DaemonSet's pod, it has to leave before the
+/// node counts as drained.
 pub(super) fn serves_only_its_node(pod: &Pod) -> bool {
     let chosen_node = pod.spec.node_name.as_deref().filter(|_| pod.is_placed_by_creator);
     history::serves_only_its_node(&pod.metadata, chosen_node, is_replica(pod))
 }
 
-/// `None` for a node in service.
+/// Describes the node's drain; `None` if the node is not being drained.
 pub(super) fn site(stores: &Stores, node: &Node) -> Option<Site> {
     let rollout_of = |name: &str| {
         stores
@@ -65,7 +68,7 @@ pub(super) fn request_of(stores: &Stores, pod: &Pod) -> Option<Arc<EvictionReque
     request.filter(|request| !request.is_finished() || request.is_evicted())
 }
 
-/// Whether a hook or an interceptor of the application has had its turn, and so may have ended the pod's readiness.
+/// Whether a hook or an interceptor of the application has been activated for the pod, and so may have made the pod unready.
 pub(super) fn has_begun_hand_over(stores: &Stores, pod: &Pod) -> bool {
     request_of(stores, pod).is_some_and(|request| {
         let mut reports = request.status.iter().flat_map(|status| &status.interceptors);
@@ -73,7 +76,7 @@ pub(super) fn has_begun_hand_over(stores: &Stores, pod: &Pod) -> bool {
     })
 }
 
-/// Whether the server does not answer, and kube-apiserver is not to blame.
+/// Whether drydock-apiserver does not answer, and kube-apiserver is not to blame.
 pub(super) fn is_server_unavailable(stores: &Stores) -> bool {
     stores.requests.state().answered_for().is_none() && stores.pods.state().answered_for() >= Some(HOST_START)
 }
@@ -82,24 +85,24 @@ pub(super) fn is_server_unavailable(stores: &Stores) -> bool {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Leaving {
-    /// Its last state before.
+    /// The pod's last state before the change.
     pub(super) pod: Arc<Pod>,
     pub(super) at: Timestamp,
     pub(super) revision: u64,
     pub(super) node: Option<Arc<Node>>,
     pub(super) request: Option<Arc<EvictionRequest>>,
-    /// Why the bridge of this replica let it pass.
+    /// Why the bridge of this replica admitted the pod's eviction.
     pub(super) pass: Option<Outcome>,
     pub(super) is_evicted: bool,
-    /// Whether the scheduler, its kubelet, a taint or a reboot has stopped it.
+    /// Whether the scheduler, the kubelet, a taint or a reboot has stopped the pod.
     pub(super) was_stopped: bool,
-    /// Whether it has failed without a deletion, as in a node's shutdown.
+    /// Whether the pod has reached the phase Failed or Succeeded without being deleted, as in a node's shutdown.
     pub(super) has_ended: bool,
-    /// Whether it is a task that has ended by itself.
+    /// Whether the pod is a task that has ended by itself.
     pub(super) has_finished: bool,
-    /// Whether it has only ceased to be ready.
+    /// Whether the pod has only become unready, and stays on its node.
     pub(super) stays: bool,
-    /// Whether a new list has shown it, so that it has left at an unknown time before `at`.
+    /// Whether only a relist has shown the change, so that the pod has left at an unknown time before `at`.
     pub(super) is_listed: bool,
     pub(super) is_preempted: bool,
     pub(super) was_server_unavailable: bool,
@@ -114,8 +117,8 @@ impl Leaving {
         }
     }
 
-    /// `None` if the pod stays, or the node was in service. `marked` is the node as it was last seen in this drain.
-    /// `is_alone` says that no other pod left the node at that moment.
+    /// The pod's departure from a drained node; `None` if the pod stays, or the node was not being drained. `marked` is the node as
+    /// it was last seen in this drain. `is_alone` says that no other pod left the node at that moment.
     pub(super) fn departure(
         &self,
         stores: &Stores,
@@ -153,14 +156,14 @@ impl Leaving {
             was_stopped: self.was_stopped || self.is_preempted,
             is_isolated: is_alone && is_mere_cordon,
             is_evicted: self.is_evicted,
-            // A task that a list lacks may have run to its end.
+            // A task that is missing from a relist may have run to completion.
             was_running: !self.pod.is_pending()
                 && (!self.is_listed || !is_task || self.is_evicted || self.was_stopped),
             impact: self.impact,
             account: if self.has_finished {
                 Account::default()
             } else if self.is_listed {
-                // Its request shows the present, and not what was done when it left.
+                // The request shows its present state, not what had been done when the pod left.
                 self.pass.unwrap_or_default().into()
             } else {
                 self.account(stores, replicas)
@@ -199,14 +202,14 @@ impl Leaving {
                 .filter(|skip| is_inherent(*skip))
                 .unwrap_or(Outcome::Unknown);
         }
-        // Such a request may have ended before it listed any interceptor.
+        // A request that has hit its deadline may have ended before it listed any interceptor.
         if account.outcome == Outcome::Deadline && account.hook == Hook::None && has_hook() {
             account.hook = Hook::NotRun;
         }
         account
     }
 
-    /// Why the bridge had no say.
+    /// Why the pod left without being reviewed by the bridge, if a cause is known.
     fn bypass(&self, stores: &Stores) -> Option<Outcome> {
         if !self.is_evicted {
             let is_lost = self.has_ended || self.node.as_ref().is_none_or(|node| !is_ready(node));
@@ -223,7 +226,7 @@ impl Leaving {
         (self.was_server_unavailable || is_server_unavailable(stores)).then_some(Outcome::ServerUnavailable)
     }
 
-    /// Why the pod gets no surge. Only a workload that is down needs the reason, which is expensive.
+    /// Why the pod gets no surge. The reason is expensive to compute, so it is only computed for a workload that is down.
     fn skipped_surge(&self, replicas: &Replicas) -> Option<Outcome> {
         self.impact.down_since?;
         replicas
@@ -231,7 +234,7 @@ impl Leaving {
             .map(Outcome::from)
     }
 
-    /// The outcome of a pod without a request. Another replica may have let it pass.
+    /// The outcome of a pod without a request. The bridge of another replica may have admitted its eviction.
     fn unrequested(&self, stores: &Stores, replicas: &Replicas, has_hook: bool) -> Outcome {
         let (is_down, skip) = (self.impact.down_since.is_some(), self.skipped_surge(replicas));
         let inherent = skip.filter(|skip| is_inherent(*skip));
@@ -246,7 +249,7 @@ impl Leaving {
     }
 }
 
-/// Whether no protection would have helped.
+/// Whether the surge was skipped because of the workload's own strategy or volume, so that no protection would have helped.
 const fn is_inherent(skip: Outcome) -> bool {
     matches!(skip, Outcome::Strategy | Outcome::Volume)
 }

@@ -12,9 +12,10 @@ use super::marks::Marks;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
 
-/// A victim that ends at once makes room before it is seen to have left. The time of a binding has whole seconds.
+/// For how long a newly bound pod may be a preemptor. A victim that ends at once frees its capacity before it is seen to have left,
+/// and the time of a binding has only whole seconds.
 const JUST_BOUND: SignedDuration = SignedDuration::from_secs(5);
-/// How many pods are considered as the preemptor of one.
+/// How many pods are considered as possible preemptors of one victim.
 const MAX_PREEMPTORS: usize = 8;
 /// How long after one of Drydock's own pods has left a node another counts as its replacement.
 const OWN_MOVE: SignedDuration = SignedDuration::from_mins(10);
@@ -40,7 +41,7 @@ pub(super) struct Surroundings<'a> {
 }
 
 impl Surroundings<'_> {
-    /// Most ticks need no pass over the pods, and none needs two.
+    /// Returns a function that describes a pod's loss. It scans all pods lazily and at most once, since most ticks need no scan.
     pub(super) fn losses(&self) -> impl Fn(&Leaving) -> Option<Loss> {
         let placement = OnceCell::new();
         move |leaving| self.loss(leaving, || placement.get_or_init(|| self.placement()))
@@ -112,7 +113,7 @@ impl Surroundings<'_> {
             Some(found).filter(|found| !found.is_empty())
         };
         let preemptors = is_preempted.then(|| preemptors(Some(name.clone())).or_else(|| preemptors(None)));
-        // Kubernetes marks the pods of a node right after the node.
+        // Kubernetes sets a node's pods to unready right after the node itself.
         let is_node_down = self
             .stores
             .nodes

@@ -1,7 +1,8 @@
 //! Which drain a change of a pod belongs to, although the watches of pods and nodes may lag behind each other.
 //!
-//! Changes that are seen within [`LAG`] belong together. Beyond that, resource versions give their order, since pods and nodes
-//! nearly always share one etcd. Where they do not, a version of one kind is not likely to lie between two recent ones of the other.
+//! Changes that are seen within [`LAG`] of each other count as simultaneous. Beyond that, resource versions give their order, since
+//! pods and nodes nearly always share one etcd. With separate etcds, a pod's version is unlikely to fall between two recent
+//! versions of a node.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
@@ -18,7 +19,7 @@ pub(super) const LAG: SignedDuration = SignedDuration::from_millis(500);
 const MEMORY: SignedDuration = SignedDuration::from_mins(5);
 /// How many ended drains of one node are kept.
 const MAX_ENDED: usize = 4;
-/// How many changes of pods on nodes in service are kept.
+/// How many changes of pods on nodes without a known drain are kept, in case the watch of nodes reveals a drain later.
 const MAX_DISMISSED: usize = 8192;
 
 pub(super) fn revision(object: &impl Resource) -> u64 {
@@ -38,7 +39,7 @@ pub(super) struct Moment {
 /// A drain whose node has returned to service, or was deleted.
 #[derive(Debug)]
 struct Ended {
-    /// As it was before.
+    /// The node as it was last seen during the drain.
     node: Arc<Node>,
     at: Timestamp,
     /// A change of a pod belongs to the drain if it is in either range.
@@ -49,17 +50,18 @@ struct Ended {
 /// The nodes that are being drained, or were recently.
 #[derive(Debug, Default)]
 pub(super) struct Marks {
-    /// Each with the change that marked it.
+    /// The nodes that are being drained, each with the change that first showed its drain.
     current: HashMap<String, (Arc<Node>, Moment)>,
     ended: HashMap<String, VecDeque<Ended>>,
     /// The changes of pods whose node seemed to be in service, in order.
     dismissed: VecDeque<(String, Moment)>,
-    /// The resource version of the last of them that was forgotten.
+    /// The resource version of the last entry that was dropped from `dismissed`.
     forgotten: u64,
 }
 
 impl Marks {
-    /// Follows a change of a node. If it shows a drain too late, returns when the first pod that was missed had left.
+    /// Records a change of a node. If it reveals a drain after some of the node's pods were taken for unrelated to any drain,
+    /// returns when the first of those pods left.
     pub(super) fn observe(
         &mut self,
         old: Option<&Arc<Node>>,
@@ -110,12 +112,12 @@ impl Marks {
             .min()
     }
 
-    /// Notes that these changes of pods were taken to have happened on nodes in service.
+    /// Remembers changes of pods that were not attributed to any drain.
     pub(super) fn dismiss(&mut self, changes: Vec<(String, Moment)>) {
         self.dismissed.extend(changes);
     }
 
-    /// The node with its marks, if it was being drained when a pod changed.
+    /// The node as it was during its drain, if it was being drained when a pod changed.
     pub(super) fn during(&self, node: &str, change: Moment) -> Option<&Arc<Node>> {
         let ended = || self.ended.get(node).into_iter().flatten();
         let by_order = ended().find(|one| one.revisions.contains(&change.revision));

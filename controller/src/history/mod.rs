@@ -4,9 +4,9 @@
 //! pods, nodes ──▶ observer (every replica) ──▶ recorder (holder of its Lease) ──▶ ConfigMap, Events
 //! ```
 //!
-//! The outage of Drydock's server is what must be reported, and no controller leads during a long one. So the recorder has a
-//! Lease of its own, and needs only pods and nodes. Every replica remembers the last two minutes, and so a change of the holder
-//! leaves no gap. Nothing waits for the recorder.
+//! The history must report outages of drydock-apiserver, and no controller leads during a long outage. So the recorder has a
+//! separate Lease, and needs only pods and nodes. Every replica remembers the last two minutes, so that a change of the Lease's
+//! holder leaves no gap. Nothing waits for the recorder.
 
 mod config_map;
 mod leaving;
@@ -52,8 +52,9 @@ impl Candidate {
     }
 }
 
-/// Adds the history to the process, before the controllers: it reads the passes that the bridge's counter then takes.
-/// `namespace` applies without a service account. Without a candidate there is no election.
+/// Adds the history to the process. Call it before the controllers register: the observer must read the bridge's admitted evictions
+/// before the bridge's counter removes them. `namespace` applies without a service account. Without a candidate there is no
+/// election.
 pub fn register(registry: &mut Registry, namespace: String, candidate: Option<Candidate>) {
     let namespace = registry.own_namespace.clone().unwrap_or(namespace);
     let observer = Observer::register(registry, namespace);
@@ -77,7 +78,7 @@ pub fn register(registry: &mut Registry, namespace: String, candidate: Option<Ca
     });
 }
 
-/// Waits for the Lease, and records until it is lost or this replica cannot see any more.
+/// Waits for the recorder's Lease, and records until the Lease is lost or this replica's watch of pods or nodes is unavailable.
 async fn serve_term(
     observer: &Observer,
     host: &Client,

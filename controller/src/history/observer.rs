@@ -1,4 +1,4 @@
-//! Follows pods and nodes in every replica, and knows since when it has missed nothing.
+//! Observes pods and nodes in every replica, and tracks the period for which its observations are complete.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,7 +31,7 @@ use crate::runtime::sync::lock;
 
 /// How often the observer and the recorder work.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// A process that did not run for this long has seen everything late.
+/// A longer pause between two ticks is a gap in the history, because the process has seen all changes late.
 const STALL: SignedDuration = SignedDuration::from_secs(10);
 /// How long observations are kept for a change of the recorder, whose last write may be a heartbeat ago.
 const MEMORY: SignedDuration = SignedDuration::from_mins(2);
@@ -46,41 +46,41 @@ pub(super) struct Seen {
     marks: Marks,
     /// The last drained node that one of Drydock's own pods has left.
     own_departure: Option<(Site, Timestamp)>,
-    /// The pods that have left or stopped serving, on any node, for [`LAG`].
+    /// The pods that have left or stopped serving, on any node. Each waits here for [`LAG`] before it becomes an observation.
     leaving: VecDeque<Leaving>,
-    /// Those that the recorder has not taken.
+    /// The observations that the recorder has not taken yet.
     pub(super) observations: VecDeque<Observation>,
-    /// Since when nothing is missing from them; `None` while pods or nodes are not watched.
+    /// Since when the observations are complete; `None` while pods or nodes are not watched.
     pub(super) complete_since: Option<Timestamp>,
-    /// Until when.
+    /// Until when the observations are complete.
     pub(super) complete_until: Timestamp,
-    /// Since when something was missing after all, and when a late watch showed that.
+    /// A gap that a lagging watch of nodes has revealed afterwards: when the gap began, and when it was noticed.
     pub(super) missed: Option<(Timestamp, Timestamp)>,
     last_tick: Timestamp,
     /// When it last seemed that no replica could record. Observations age only from then.
     troubled_at: Timestamp,
-    /// The resource version up to which pods are known, and the highest in the list whose changes are being told.
+    /// The resource version up to which pods are known, and the highest version so far in the relist that is being handled.
     revisions: (u64, u64),
     /// The resource version of the last list that has shown a departure.
     listed_revision: Option<u64>,
     is_listing_pods: bool,
     is_listing_nodes: bool,
-    /// The resource version of the deletion that the handlers are being told.
+    /// The resource version of the pod deletion that is being handled.
     deletion: u64,
     /// The hooks and interceptors whose deletion a watch has reported.
     pub(super) deleted_hooks: HashSet<String>,
-    /// Whether one was created or has gone.
+    /// Whether a hook or an interceptor was created or has disappeared.
     pub(super) have_hooks_changed: bool,
 }
 
 impl Seen {
-    /// The resource version that a list has brought the observations up to, once.
+    /// Takes the resource version of the last relist, once all pods that the relist showed as leaving have been interpreted.
     pub(super) fn take_listed_revision(&mut self) -> Option<u64> {
         self.listed_revision
             .take_if(|_| !self.leaving.iter().any(|one| one.is_listed))
     }
 
-    /// The changes of a list come in no order, so only its end shows what they mean for each workload. One whose ready pods are
+    /// Corrects the impact on each workload at the end of a relist, whose changes come in no order. A workload whose ready pods are
     /// all new may have been down meanwhile, and counts neither as down nor as served.
     fn end_list_of_pods(&mut self, stores: &Stores) {
         self.revisions = (self.revisions.1, 0);
@@ -100,7 +100,8 @@ impl Seen {
         }
     }
 
-    /// Takes the resource version of the change that is being told. That of a list is only known to follow the end of the watch.
+    /// The resource version of the change that is being handled. A change from a relist is only known to be later than the end of
+    /// the watch, so it gets the version after that.
     fn revision_of(&mut self, new: Option<&Arc<Pod>>) -> u64 {
         let deletion = std::mem::take(&mut self.deletion);
         let own = new.map_or(deletion, |pod| revision(&**pod));
@@ -112,7 +113,7 @@ impl Seen {
         own
     }
 
-    /// Notes that something up to this time is missing.
+    /// Notes that the observations up to this time are incomplete.
     pub(super) fn miss(&mut self, until: Timestamp) {
         self.complete_since = self.complete_since.map(|since| since.max(until));
     }
@@ -123,7 +124,7 @@ pub(super) struct Observer {
     /// Drydock's namespace.
     pub(super) namespace: String,
     replicas: Arc<Replicas>,
-    /// That of the controllers. While nobody can hold their Lease, that of the recorder may be vacant too.
+    /// The fence of the controllers' Lease. While no replica can hold that Lease, the recorder's Lease may be vacant too.
     fence: Arc<LeaseFence>,
     seen: Mutex<Seen>,
 }
@@ -135,7 +136,7 @@ fn target_of(stores: &Stores, request: &EvictionRequest) -> Option<Arc<Pod>> {
     pod.filter(|pod| pod.metadata.uid == request.metadata.name)
 }
 
-/// As the inventory names a hook or an interceptor.
+/// The name of a hook or an interceptor in the history's inventory: `namespace/name`, or only the name without a namespace.
 fn qualified<K: Resource>(object: &K) -> String {
     let prefix = object.namespace().map(|namespace| namespace + "/");
     prefix.unwrap_or_default() + &object.name_any()
@@ -197,7 +198,7 @@ impl Observer {
         })
     }
 
-    /// A new list follows a watch that has lost changes, so the time until its end is a gap.
+    /// Records each relist as a gap until its end, since a relist follows a watch that has lost changes.
     fn follow_lists<K: Object>(
         self: &Arc<Self>,
         informer: &mut Informer<K>,
@@ -217,7 +218,7 @@ impl Observer {
         let own = Arc::clone(self);
         informer.add_deletion_handler(move |object| {
             let mut seen = own.seen();
-            // Only the recorder empties it.
+            // Only the recorder takes these names, so the set must be bounded in the other replicas.
             if seen.deleted_hooks.len() >= CAPACITY {
                 seen.deleted_hooks.clear();
             }
@@ -250,7 +251,8 @@ impl Observer {
             .as_ref()
             .filter(|new| new.metadata.uid == old.metadata.uid)
         {
-            // The cache keeps little of a finished request, and this watch may be ahead of that of pods.
+            // Compute the outcome now: the cache keeps little of a finished request, and the watch of requests may be ahead of the
+            // watch of pods.
             Some(new) if new.is_evicted() && !old.is_finished() => {
                 let pod = target_of(stores, old);
                 stores.outcomes.of_request(old, pod.as_deref(), clock.now());
@@ -388,7 +390,7 @@ impl Observer {
         };
         let loss = surroundings.losses();
         let mut dismissed = Vec::new();
-        // After an outage, the cordon may come much later than the pods that it has moved.
+        // After an outage, the watch of nodes may deliver a cordon long after a relist of pods has shown the drain's evictions.
         let knows_nodes =
             !seen.is_listing_nodes && (stores.nodes.failure().is_none() || stores.nodes.state().is_current());
         let is_due = |leaving: &mut Leaving| leaving.at <= until && (knows_nodes || !leaving.is_listed);

@@ -1,4 +1,4 @@
-//! Asks the host about a workload. The answers are optional: pods and nodes are enough for the history.
+//! Reads a workload's scale from kube-apiserver. The reads may fail: pods and nodes are enough for the history.
 
 use drydock_drain::history::{Wanted, Workload};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
@@ -30,7 +30,7 @@ async fn scale(host: &Client, workload: &Workload) -> Option<Result<Scale, Error
     })
 }
 
-/// Whether its owner wants pods of the workload.
+/// Whether the workload should still have pods, judged by its namespace and its desired replicas.
 pub(super) async fn wanted(host: &Client, stores: &Stores, workload: &Workload) -> Wanted {
     let namespace = stores.namespaces.get("", &workload.namespace);
     let is_deleted = namespace.is_none_or(|one| one.metadata.deletion_timestamp.is_some());

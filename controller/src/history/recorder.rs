@@ -25,15 +25,15 @@ const BYTES_PER_SECOND: usize = 64 * 1024;
 const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// How often it is checked that nobody else has changed the `ConfigMap`.
 const CHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
-/// How often the host is asked about a workload without pods.
+/// How often the scale of a workload without pods is read.
 const INQUIRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
-/// How many such questions, and how many Events, a tick has.
+/// The limit of reads of a scale in one tick, and also of Events about workloads.
 const CALLS_PER_TICK: usize = 10;
 const ACTION: &str = "Record";
 
 type Annotations = Vec<(String, String)>;
 
-/// The watermark, as the annotations of the Lease.
+/// The Lease's annotation with the watermark, which says up to when the stored history is complete.
 pub(super) fn annotation(watermark: &Watermark) -> Annotations {
     vec![(WATERMARK_ANNOTATION.to_owned(), json!(watermark).to_string())]
 }
@@ -43,12 +43,12 @@ pub(super) struct Recorder<'a> {
     host: &'a Client,
     stored: Stored,
     history: History,
-    /// Whether `history` continues the stored one. Until then it only yields Events.
+    /// Whether the stored history has been loaded into `history`. Until then `history` only yields Events.
     is_continued: bool,
     has_changed: bool,
-    /// The observations that it has taken and not written, for a later term.
+    /// The observations that were taken from the observer and are not written yet. They go back to the observer when the term ends.
     unsaved: Vec<Observation>,
-    /// Since when nothing is missing from them.
+    /// Since when `unsaved` is complete.
     unsaved_since: Timestamp,
     /// When the last write was tried, and how long the next must wait.
     written: (Timestamp, SignedDuration),
@@ -88,7 +88,7 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    /// Tells through these annotations how far the stored history is complete.
+    /// Makes the recorder publish, in these annotations of its Lease, up to when the stored history is complete.
     pub(super) fn publishing(self, holder: &str, annotations: watch::Sender<Annotations>) -> Self {
         let lease = (holder.to_owned(), annotations);
         Self { lease, ..self }
@@ -98,7 +98,7 @@ impl<'a> Recorder<'a> {
         self.observer.context.clock.now()
     }
 
-    /// Records until cancelled, or until this replica is blind. It writes only while the fence is open.
+    /// Records until cancelled, or until the watch of pods or nodes is unavailable. Writes only while the Lease's fence is open.
     pub(super) async fn run(mut self, fence: &LeaseFence, cancel: &CancellationToken) {
         let recording = async {
             self.take_over().await;
@@ -116,7 +116,7 @@ impl<'a> Recorder<'a> {
         self.give_back();
     }
 
-    /// Returns what it could not write to the observer.
+    /// Returns the unwritten observations to the observer.
     fn give_back(&mut self) {
         let mut seen = self.observer.seen();
         for observation in self.unsaved.drain(..).rev() {
@@ -132,7 +132,8 @@ impl<'a> Recorder<'a> {
 
     async fn read(&mut self) -> Result<(), Error> {
         let read = self.stored.read().await?;
-        // Later the history in memory is the better one: it repairs what others have removed or damaged.
+        // Only the first read loads the stored history. Afterwards the copy in memory wins, and repairs what others have removed or
+        // corrupted.
         if !std::mem::replace(&mut self.is_continued, true) {
             match read {
                 Ok(stored) => {
@@ -183,7 +184,8 @@ impl<'a> Recorder<'a> {
         let nodes = self.observer.progress(now);
         let mut seen = self.observer.seen();
         if let Some(since) = seen.complete_since {
-            // A recorder that has written since then has had its own chance to notice.
+            // Reopen a gap that was noticed late, unless a recorder has written since then and so had its own chance to notice the
+            // gap.
             if let Some((missed, shown)) = seen.missed.take_if(|_| self.is_continued)
                 && self.history.observed_until <= shown
             {
@@ -221,7 +223,7 @@ impl<'a> Recorder<'a> {
         empty
     }
 
-    /// Asks about those that have waited longest.
+    /// Checks whether workloads without pods should still have any, beginning with those that were checked least recently.
     async fn inquire(&mut self, mut empty: Vec<Workload>) {
         let (now, stores, host) = (self.now(), &self.observer.context.stores, self.host);
         let current: HashSet<_> = empty.iter().collect();
@@ -298,7 +300,8 @@ impl<'a> Recorder<'a> {
         let now = self.now();
         self.written = (now, RETRY_INTERVAL);
         let mut written = self.try_write(fence, now).await;
-        // Somebody has edited or replaced it. If this is the last write of a term, nobody else has the history.
+        // Somebody has edited or replaced the `ConfigMap`. Retry at once: if this is the term's last write, no other replica has
+        // the history.
         if matches!(&written, Err(Error::Api(error)) if error.is_conflict() || error.is_not_found()) {
             written = self.try_write(fence, now).await;
         }
@@ -319,7 +322,7 @@ impl<'a> Recorder<'a> {
         } else {
             self.read().await
         };
-        // It bounds the memory too, so it comes before any error.
+        // Compaction also bounds the memory, so it runs even if the read has failed.
         let data = self.history.compact(now);
         read?;
         if fence.is_open() {
