@@ -41,7 +41,7 @@ pub trait Register: clap::Args {
         Ok(())
     }
 
-    /// Adds the controller to the process. One that is off adds no watch.
+    /// Adds the controller to the process. A disabled controller adds no watch.
     fn register(self, registry: &mut Registry);
 }
 
@@ -72,7 +72,7 @@ pub struct Registry {
 /// What was registered.
 #[derive(Default)]
 pub(crate) struct Parts {
-    /// By the name of their type too, so that watches start in the same order in every build.
+    /// The optional informers. The key begins with the type's name, so that watches start in the same order in every build.
     watches: BTreeMap<(&'static str, TypeId), Box<dyn AnyInformer>>,
     shared: Extensions,
     pub(crate) leading: Vec<Task>,
@@ -127,22 +127,23 @@ impl Registry {
             .unwrap_or_else(|| unreachable!("informers are keyed by their type"))
     }
 
-    /// The one value of a type that controllers share.
+    /// The shared instance of `T`, created on first use.
     pub fn shared<T: Default + Send + Sync + 'static>(&mut self) -> Arc<T> {
         Arc::clone(self.parts.shared.get_or_insert_default())
     }
 
-    /// Sets that value, before any controller has asked for it.
+    /// Sets the shared instance of `T`. Call it before any controller has asked for that instance.
     pub(crate) fn share<T: Send + Sync + 'static>(&mut self, value: T) {
         self.parts.shared.insert(Arc::new(value));
     }
 
-    /// Publishes a setting of the leader on its Lease, for other programs. An empty value says that it is off.
+    /// Publishes a setting of the leader as an annotation of the Lease, for other programs. An empty value means that the setting
+    /// is off.
     pub fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.parts.lease_annotations.set(&key.into(), value.into());
     }
 
-    /// A queue that is named so in metrics. `is_gone` says of a key whether its object is gone.
+    /// Creates a work queue with this name in the metrics. `is_gone` tells whether a key's object no longer exists.
     pub fn queue<K>(
         &self,
         name: &'static str,
@@ -217,8 +218,8 @@ impl Registry {
         });
     }
 
-    /// Reconciles wait while the leader is paused or its caches catch up.
-    /// After a restore, a reconcile that compared a new kind with an old one would cancel what is still wanted.
+    /// Wraps `reconcile` so that it waits while the leader is paused or its caches catch up. After a restore of drydock-apiserver,
+    /// a reconcile that compared a relisted kind with a stale kind would cancel what is still wanted.
     fn on_current_caches<C, K, R>(
         &self,
         controller: C,
@@ -258,7 +259,7 @@ impl Registry {
         self.parts.leading.push(Box::new(|cancel| run(cancel).boxed()));
     }
 
-    /// Runs a loop in every replica. The process exits if it ends before it is cancelled.
+    /// Runs a loop in every replica. If the loop ends before it is cancelled, the process exits.
     pub fn in_background<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
     where
         R: Future<Output = ()> + Send + 'static,

@@ -39,25 +39,25 @@ impl From<Duration> for ReadyGrace {
 }
 
 impl ReadyGrace {
-    /// Its length now.
+    /// The current grace period.
     #[must_use]
     pub fn get(&self) -> Duration {
         *lock(&self.length)
     }
 
-    /// Changes it.
+    /// Sets the grace period.
     pub fn set(&self, grace: Duration) {
         *lock(&self.length) = grace;
     }
 
-    /// Whether the watches of Drydock's kinds may fail for any time. No other replica could serve better then, and the drain that
-    /// follows the server's return must find one in the Service.
+    /// Whether drydock-apiserver is down for all replicas, so that failing watches of its kinds do not make this replica unready.
+    /// No other replica could serve better, and a drain that follows the server's return must find a replica in the Service.
     #[must_use]
     pub fn is_server_down(&self) -> bool {
         self.is_server_down.load(Ordering::Relaxed)
     }
 
-    /// Changes that.
+    /// Sets [`Self::is_server_down`].
     pub fn set_server_down(&self, is_down: bool) {
         self.is_server_down.store(is_down, Ordering::Relaxed);
     }
