@@ -1,8 +1,8 @@
-//! Who may read what this process serves: health is open, metrics are for clients whose token the host authenticates and who
-//! may `get` the path, as with the controllers of Kubernetes.
+//! Authorizes requests to the secure port, as Kubernetes' own controllers do. Health is open. Metrics need a token that
+//! kube-apiserver authenticates, of a user who may `get` the path.
 //!
-//! Every request is reviewed by the host. Scrapers ask a few times a minute, so nothing is cached; a limit keeps strangers
-//! from making this process flood the host with reviews.
+//! Each such request causes a `TokenReview` and a `SubjectAccessReview`. Scrapers ask a few times a minute, so nothing is cached. A
+//! rate limit keeps unauthenticated clients from making this process flood kube-apiserver with reviews.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::runtime::token_bucket::TokenBucket;
 
 /// The paths that need no review by default.
 pub const DEFAULT_OPEN_PATHS: &str = "/healthz,/readyz,/livez";
-/// Reviewed requests a second, and at once.
+/// The rate limit of reviewed requests: `RATE` a second, with bursts of `BURST`.
 const RATE: f64 = 5.0;
 const BURST: f64 = 20.0;
 /// The longest token that is reviewed, in bytes.
@@ -48,7 +48,7 @@ impl Debug for Access {
 pub type Refusal = (StatusCode, String);
 
 impl Access {
-    /// Reviews by this host of all paths but those that are open.
+    /// Has `host` review the requests for all paths except `open_paths`.
     #[must_use]
     pub fn new(host: Client, open_paths: Vec<String>, clock: Arc<dyn Clock>) -> Self {
         let reviews = TokenBucket::new(RATE, BURST, clock.now());
@@ -60,7 +60,7 @@ impl Access {
         }
     }
 
-    /// Allows a GET of the path, or says why not. `authorization` is that header.
+    /// Allows a GET of the path, or says why not. `authorization` is the value of the `Authorization` header.
     ///
     /// # Errors
     /// 401 without a valid token, 403 for a user who may not, 429 above the limit, 500 if the host cannot be asked.
@@ -93,7 +93,7 @@ impl Access {
         Err((StatusCode::FORBIDDEN, text))
     }
 
-    /// The user of a bearer token. `authorization` is that header, and `path` is asked for.
+    /// The user of the bearer token in `authorization`, the value of the `Authorization` header. `path` is only used in the log.
     ///
     /// # Errors
     /// 401 without a valid token, 429 above the limit, 500 if the host cannot be asked.
@@ -183,7 +183,7 @@ fn failed(what: &str, error: &crate::runtime::api::Error) -> Refusal {
     (StatusCode::INTERNAL_SERVER_ERROR, text.to_owned())
 }
 
-/// The token of the header, if it is one.
+/// The token in an `Authorization` header, if its scheme is `Bearer`.
 fn bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.split_once(' ')?;
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)

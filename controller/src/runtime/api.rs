@@ -71,7 +71,7 @@ impl Error {
         self.status().is_some_and(|status| status.code == 409)
     }
 
-    /// Whether an apply named a value for a field that another manager has given another value.
+    /// Whether a server-side apply conflicts with a field that another manager owns.
     #[must_use]
     pub fn is_field_conflict(&self) -> bool {
         let details = self.status().and_then(|status| status.details.as_ref());
@@ -82,7 +82,7 @@ impl Error {
             })
     }
 
-    /// Whether this program lacks a right.
+    /// Whether the controller lacks a permission.
     #[must_use]
     pub fn is_forbidden(&self) -> bool {
         self.status().is_some_and(|status| status.code == 403)
@@ -120,8 +120,9 @@ pub fn call<T>(call: impl Future<Output = kube::Result<T>>) -> impl Future<Outpu
     within(CALL_DEADLINE, call)
 }
 
-/// As [`call`], for a write through `api`. Like kubectl, it lets kube-apiserver finish. A write that is canceled earlier never
-/// passes a slow admission webhook, and a canceled eviction can use up a PDB for two minutes without deleting the pod.
+/// As [`call`], for a write through `api`. Like kubectl, it waits for kube-apiserver to finish. A write that is canceled earlier
+/// never passes a slow admission webhook, and a canceled eviction can use up a PDB's allowed disruption for two minutes without
+/// deleting the pod.
 ///
 /// # Errors
 ///
@@ -130,7 +131,8 @@ pub fn write<K: kube::Resource, T>(
     api: &Api<K>,
     call: impl Future<Output = kube::Result<T>>,
 ) -> impl Future<Output = Result<T, Error>> {
-    // Behind the aggregator, only the short deadline ends a call to a server that has lost power.
+    // Calls to drydock-apiserver keep the short deadline. Behind the aggregator, nothing else ends a call to a server that has lost
+    // power.
     let is_drydock = api.resource_url().starts_with(SERVED_BY_DRYDOCK);
     within(
         if is_drydock {
@@ -380,7 +382,7 @@ fn json_of(status: &impl Serialize) -> String {
     serde_json::to_string(status).unwrap_or_default()
 }
 
-/// The members of an object; none of anything else.
+/// The members of a JSON object; empty for any other JSON.
 fn members(json: &str) -> BTreeMap<String, &RawValue> {
     serde_json::from_str(json).unwrap_or_default()
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// The delay after a first failure.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest delay after the first [`EARLY_FAILURES`], which take over ten minutes. A server can refuse writes while its
-/// watches stay open, and then nothing announces that it is back.
+/// The longest delay during the first [`EARLY_FAILURES`], which take over ten minutes. It is short because a server can refuse
+/// writes while its watches stay open, and then nothing announces that the server is back.
 const LONGEST_EARLY_RETRY: Duration = Duration::from_secs(25);
 const EARLY_FAILURES: u32 = 40;
 /// The longest delay after many failures.

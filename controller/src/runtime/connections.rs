@@ -24,17 +24,18 @@ use self::fallback::Route;
 use crate::runtime::api::Clients;
 use crate::runtime::transport::TransportLayer;
 
-/// For how long nothing may come over a shared connection with calls in flight before a ping is sent, and how long the
-/// answer may take. Together less than the deadline of a call, so that the next one does not wait on a dead connection.
+/// How long a shared connection with calls in flight may be silent before a ping is sent, and how long the reply may take. The sum
+/// is less than a call's deadline, so that the next call does not wait on a dead connection.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// The deadline of DNS, TCP and TLS together on the direct route. It leaves a call time for the aggregator.
+/// The deadline of DNS, TCP and TLS together on the direct route. It is short, so that a call has time to fall back to the
+/// aggregator.
 const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for the bridge, whose calls have one second.
+/// As `DIRECT_CONNECT_TIMEOUT`, for the bridge, whose calls have a deadline of one second.
 const SERVED_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The user agent names this program as the manager of the fields it writes.
 const CLIENT: Options = Options::new(concat!("drydock-controller/", env!("CARGO_PKG_VERSION")));
 
-/// Why there are no clients.
+/// Why the clients cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A kubeconfig cannot be used.
@@ -122,7 +123,7 @@ async fn target(path: &Path) -> Result<Target, Error> {
         })
 }
 
-/// A client whose calls share a connection, and pass `transport`.
+/// A client whose calls share one HTTP/2 connection, and go through the `transport` middleware.
 fn sharing(target: &Target, mut options: Options, transport: &TransportLayer) -> Client {
     options.protocol = Protocol::Http2 { ping: PING_INTERVAL };
     target.builder(options).with_layer(transport).build()

@@ -2,9 +2,9 @@
 //! equals an earlier one is published once an hour at most, so that heartbeats and retries do not flood the API. An
 //! Event that could not be written does not count as published.
 //!
-//! The course of a drain is told in the status of requests and maintenances. Events about the usual course of pods and
-//! requests are published at a limited rate, so that a large drain does not cost the host more Events than evictions.
-//! Warnings, and what concerns nodes and maintenances, are not limited.
+//! The status of requests and maintenances shows the progress of a drain. Normal Events about namespaced objects, such as pods and
+//! requests, are rate limited, so that a large drain does not cost kube-apiserver more Events than evictions. Warnings, and Events
+//! about nodes and maintenances, are not limited.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -37,11 +37,11 @@ const MAX_REMEMBERED: usize = 50_000;
 const MAX_NAME_PREFIX: usize = 200;
 /// The longest note that the API accepts, in bytes.
 pub(super) const MAX_NOTE: usize = 1024;
-/// How many Events about the usual course of pods and requests are published at once.
+/// The burst of the rate limit for Normal Events about namespaced objects.
 const USUAL_BURST: f64 = 100.0;
-/// How many of them are published a second after that.
+/// How many such Events are published a second after the burst.
 const USUAL_RATE: f64 = 2.0;
-/// How many Events are written at a time: each takes until the next wakeup.
+/// How many Events are written concurrently. Each write lasts at least until the writer's task is next polled.
 const CONCURRENT_WRITES: usize = 8;
 /// The deadline of one write.
 const WRITE_DEADLINE: Duration = Duration::from_secs(10);
@@ -116,14 +116,14 @@ pub fn node_reference(name: &str) -> ObjectReference {
     }
 }
 
-/// The hash of what makes two Events equal: UID and name of the object, reason, and note or cause. Two Events of the same
-/// hash cost one of them.
+/// The hash of what makes two Events equal: UID and name of the object, reason, and note or cause. A hash collision only drops one
+/// Event.
 type EventKey = u64;
 
 /// When Events were last published.
 type Published = Arc<Mutex<HashMap<EventKey, Timestamp>>>;
 
-/// How many Events about the usual course may be published now: a bucket of tokens.
+/// The token bucket that limits Normal Events about namespaced objects.
 #[derive(Debug, Default)]
 struct UsualRate {
     used: f64,
@@ -151,7 +151,7 @@ impl UsualRate {
 pub struct QueuedEvent {
     event: Event,
     key: EventKey,
-    /// Where it counts as published until its write fails.
+    /// The recorder's deduplication map, from which the Event is removed if its write fails.
     published: Published,
 }
 
@@ -191,13 +191,13 @@ impl EventRecorder {
         (recorder, queued)
     }
 
-    /// Queues an Event about an object, unless an equal one was published within the last hour, or it tells the usual
-    /// course of a pod or request and too many have. Never blocks.
+    /// Queues an Event about an object, unless an equal Event was published within the last hour, or the rate limit for Normal
+    /// Events about namespaced objects is reached. Never blocks.
     pub fn publish(&self, regarding: &ObjectReference, content: EventContent) {
         self.publish_per_cause(regarding, self.hasher.hash_one(&content.note), content);
     }
 
-    /// The same for an Event whose note keeps changing: Events with the same cause count as equal.
+    /// As [`Self::publish`], for an Event whose note keeps changing: Events with the same cause count as equal.
     pub fn publish_per_cause(&self, regarding: &ObjectReference, cause: impl Hash, content: EventContent) {
         let now = self.clock.now();
         let key = self.hasher.hash_one((
@@ -278,7 +278,7 @@ impl EventRecorder {
     }
 }
 
-/// Events that were published before do not count any more.
+/// The start of the deduplication period. Earlier Events no longer suppress equal ones.
 fn oldest(now: Timestamp) -> Timestamp {
     now.checked_sub(DEDUPLICATION_PERIOD).unwrap_or(Timestamp::MIN)
 }

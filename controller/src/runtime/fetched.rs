@@ -14,7 +14,7 @@ use crate::runtime::sync::lock;
 
 /// How long an object is not read again.
 const FRESH: Duration = Duration::from_secs(30);
-/// How long it is kept. The difference is time for the caller's further reads.
+/// How long a fetched object is kept. It exceeds `FRESH`, so that the object stays available during the caller's further reads.
 const KEPT: Duration = Duration::from_secs(90);
 
 /// When an object was read, and what was found.
@@ -69,7 +69,7 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned> Fetched<K> {
 
     async fn read(client: &Client, namespace: &str, name: &str) -> kube::Result<Option<K>> {
         let kind = kube::core::Request::new(K::url_path(&(), Some(namespace)));
-        // Of the workloads, the roles allow a get only for this one.
+        // The controller's roles allow `get` only on ReplicaSets, so other workloads are listed by name.
         if K::kind(&()) == "ReplicaSet" {
             let get = kind.get(name, &GetParams::default());
             return client.request(get.map_err(kube::Error::BuildRequest)?).await;

@@ -133,7 +133,7 @@ where
         self
     }
 
-    /// Joins the other watches of its server.
+    /// Registers this watch with its server's recovery state, which all watches of that server share.
     #[must_use]
     pub fn of_server(mut self, server: &Arc<Recovery>, need: Need) -> Self {
         server.add_watch(Arc::clone(&self.health), need);
@@ -158,14 +158,14 @@ where
         self.handlers.push(Box::new(handler));
     }
 
-    /// Adds a handler for the deletions that the watch reports. Objects that a new list lacks are not among them: a list may
-    /// be older than what was known before. It is called before those for changes, and must not block either.
+    /// Adds a handler for the deletions that the watch reports. It is not called for objects that are missing from a relist, since
+    /// a list may be older than the cache. It runs before the change handlers, and must not block either.
     pub fn add_deletion_handler(&mut self, handler: impl Fn(&K) + Send + Sync + 'static) {
         self.deletion_handlers.push(Box::new(handler));
     }
 
-    /// Adds a handler that is told `true` when a list begins, and `false` after the changes that it has brought. These are in
-    /// no order, and what came and went since the watch ended is not among them.
+    /// Adds a handler that is called with `true` when a list begins, and with `false` after the list's changes were handled. Those
+    /// changes are unordered, and omit objects that were both created and deleted since the watch ended.
     pub fn add_list_handler(&mut self, handler: impl Fn(bool) + Send + Sync + 'static) {
         self.list_handlers.push(Box::new(handler));
     }
@@ -368,7 +368,7 @@ where
             self.notify_deleted(gone);
         }
         self.notify_list(false);
-        // Last, since handlers build indexes that other threads read.
+        // Mark the store as synced last, since the handlers build indexes that other threads read.
         self.synced.send_replace(true);
     }
 

@@ -33,7 +33,8 @@ use crate::runtime::lease_fence::LeaseFence;
 const LEASE: &str = "drydock-controller";
 /// How long an attempt to acquire the Lease may go on after shutdown was requested.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many renewals in a row may be stored without a response in time. They keep out the followers, while this leader cannot act.
+/// The leader gives up after this many renewals in a row were stored without a timely response. Such renewals keep the followers
+/// out, while this leader cannot act.
 const MAX_UNCONFIRMED: u8 = 5;
 
 /// The durations of leader election, named as in client-go.
@@ -52,7 +53,7 @@ pub struct ElectionTiming {
 pub enum Leadership {
     /// This candidate holds the Lease.
     Leading,
-    /// It has created the Lease, and the holder of a deleted one may still act.
+    /// This candidate has created the Lease, but waits because the holder of a deleted Lease may still act.
     Waiting,
     /// Another candidate holds it.
     Following {
@@ -72,12 +73,12 @@ pub enum LeadershipEnd {
 
 /// The annotations that the leader keeps on its Lease. Clones share them.
 ///
-/// A change is written by the next renewal. A write of its own would conflict with the renewals, and could cost the Lease.
+/// The next renewal writes a change. A separate write would conflict with the renewals, and could cost the Lease.
 #[derive(Debug, Clone, Default)]
 pub struct LeaseAnnotations(watch::Sender<Vec<(String, String)>>);
 
 impl LeaseAnnotations {
-    /// Sets one. An empty value removes it.
+    /// Sets an annotation. An empty value removes it.
     pub fn set(&self, key: &str, value: String) {
         self.0.send_modify(|all| {
             all.retain(|(other, _)| other != key);
@@ -97,7 +98,7 @@ struct Observed {
     lease: Lease,
     /// From when another candidate may acquire it.
     expires_at: Instant,
-    /// Whether that was put off, which happens once for each version.
+    /// Whether `expires_at` was extended after an outage, which happens at most once for each version of the Lease.
     is_extended: bool,
 }
 
@@ -113,7 +114,7 @@ pub struct Election {
     observed: Option<Observed>,
     /// Whether the last call was answered with the Lease.
     is_in_touch: bool,
-    /// How long it does not act after it has found no Lease.
+    /// How long this candidate waits before it acts, after it has found no Lease.
     first_wait: Duration,
     acts_from: Instant,
     annotations: watch::Receiver<Vec<(String, String)>>,
@@ -201,7 +202,7 @@ impl Election {
         self.observed.as_ref().map(|observed| &observed.lease)
     }
 
-    /// A later response could not open the fence any more.
+    /// Limits a call to the renew deadline. A later response would be too old to allow any writes.
     async fn in_time<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let limit = self.timing.renew_deadline;
         timeout(limit, request)
@@ -213,8 +214,8 @@ impl Election {
         let was_in_touch = std::mem::take(&mut self.is_in_touch);
         let stored = self.in_time(find(&self.leases, self.name)).await?;
         self.is_in_touch = true;
-        // The holder of a deleted Lease may not have noticed, so a deletion counts as its last change.
-        // It lasts only the usual duration then: the uninstall's Lease never expires, and a reinstall deletes it.
+        // The holder of a deleted Lease may not have noticed, so the deletion counts as a last renewal. That renewal lasts only the
+        // configured duration, because the Lease that an uninstall writes never expires, and a reinstall deletes it.
         let deleted = || {
             Some(Lease {
                 metadata: ObjectMeta::default(),
@@ -227,7 +228,8 @@ impl Election {
         if let Some(lease) = stored.clone().or_else(deleted) {
             self.observe(lease);
         }
-        // The leader has probably had the same outage. If it resumes, no replica has to restart.
+        // After an outage, give the leader one more renew deadline. It has probably had the same outage, and if it resumes, no
+        // replica has to restart.
         if let Some(observed) = self
             .observed
             .as_mut()
@@ -239,7 +241,8 @@ impl Election {
         Ok(stored)
     }
 
-    /// Writes the Lease as its holder, unless it has changed since `stored`. Returns until when that allows it to act.
+    /// Writes the Lease with this candidate as its holder, unless the Lease has changed since `stored`. Returns until when this
+    /// candidate may act.
     async fn write(&mut self, stored: Option<&Lease>) -> Result<Instant, Error> {
         let (sent, held, params) = (Instant::now(), self.held_lease(stored), PostParams::default());
         self.is_in_touch = false;
@@ -320,7 +323,7 @@ impl Election {
             return;
         };
         match self.clear_holder(lease.clone()).await {
-            // A renewal that was dropped on the way may have been written.
+            // A renewal that was cancelled in flight may still have been written, so read the Lease and try again.
             Err(error) if error.is_conflict() => {}
             ended => return log_release(ended),
         }
@@ -345,9 +348,9 @@ impl Election {
             .map(|_| true)
     }
 
-    /// Tries until this candidate holds the Lease; `false` when cancelled before. It only reads while `why_not` names a
-    /// reason why this process could not act. An attempt is not dropped on the way: if it has written the Lease, others would
-    /// wait until that expires, since nobody would release it.
+    /// Tries until this candidate holds the Lease; `false` when cancelled before. While `why_not` names a reason why this process
+    /// could not act, the Lease is only read. An attempt in flight gets time to finish after cancellation: if it has written the
+    /// Lease and nobody releases it, the other replicas must wait for its expiry.
     pub async fn acquire(
         &mut self,
         why_not: impl Fn() -> Option<String>,
@@ -405,8 +408,9 @@ impl Election {
         }
     }
 
-    /// Renews the Lease until its term ends or `cancel` is cancelled. A missed renew deadline only closes the fence. It opens
-    /// again with a renewal, which is made once `is_current` says that the caches are.
+    /// Renews the Lease until its term ends or `cancel` is cancelled. A missed renew deadline only closes the fence, which pauses
+    /// all writes. Renewals then wait for `is_current` to report that the caches have caught up, and the next renewal reopens the
+    /// fence.
     pub async fn hold(&mut self, is_current: impl Fn() -> bool, cancel: &CancellationToken) -> LeadershipEnd {
         let renewing = async {
             let (mut begun, mut unconfirmed) = (Instant::now(), 0);
@@ -450,7 +454,7 @@ impl Election {
             match self.write(Some(&lease)).await {
                 Err(error) if !must_read && (error.is_conflict() || error.is_not_found()) => must_read = true,
                 Err(error) => return Err(error),
-                // An update creates a Lease that does not exist.
+                // An update recreates a Lease that was deleted. The new UID then ends the term.
                 Ok(_) if self.known().map(term) != Some(term(&lease)) => return Ok(false),
                 Ok(until) => {
                     *unconfirmed = 0;

@@ -14,7 +14,7 @@ use crate::runtime::sync::lock;
 /// Until when this process may write.
 #[derive(Debug)]
 pub struct LeaseFence {
-    /// When it closes, or has closed. `None` without an election.
+    /// When the fence closes, or has closed. `None` without an election.
     until: watch::Sender<Option<Instant>>,
     /// When another replica was last seen to renew the Lease.
     other_leader: Mutex<Option<Instant>>,
@@ -38,12 +38,12 @@ impl LeaseFence {
         fence
     }
 
-    /// Opens it until this instant.
+    /// Allows writes until this instant.
     pub fn open_until(&self, until: Instant) {
         self.until.send_replace(Some(until));
     }
 
-    /// Closes it.
+    /// Forbids writes from now on.
     pub fn close(&self) {
         if self.is_open() {
             self.open_until(Instant::now());
@@ -56,13 +56,13 @@ impl LeaseFence {
         self.until.borrow().is_none_or(|until| Instant::now() < until)
     }
 
-    /// Waits until it is open.
+    /// Waits until writes are allowed.
     pub async fn until_open(&self) {
         let mut changes = self.until.subscribe();
         while !self.is_open() && changes.changed().await.is_ok() {}
     }
 
-    /// Waits until it is closed.
+    /// Waits until writes are forbidden.
     pub async fn until_closed(&self) {
         let mut changes = self.until.subscribe();
         while self.is_open() {

@@ -33,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 pub use self::files::{CertificateFiles, TlsFiles};
 use crate::runtime::sync::lock;
 
-/// How many connections are served at a time; beyond that old ones make way. kube-apiserver calls webhooks over HTTP/1.1, so it
-/// needs one for each eviction in flight, and an eviction whose connection is closed passes unprotected.
+/// How many connections are served at a time; beyond that, old ones are closed. kube-apiserver calls webhooks over HTTP/1.1, so it
+/// needs a connection for each eviction in flight. If that connection is closed, the webhook fails open.
 const MAX_CONNECTIONS: usize = 2048;
 /// How many requests of one connection are served at a time, over HTTP/2.
 const MAX_STREAMS: u32 = 250;
@@ -42,7 +42,7 @@ const MAX_STREAMS: u32 = 250;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time a client is asked to open a new connection, which may reach another replica.
 const MAX_CONNECTION_AGE: Duration = Duration::from_mins(5);
-/// How long the last requests of an HTTP/2 connection may take after that.
+/// How long the requests in flight on an HTTP/2 connection may take after its GOAWAY.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
 /// How long open connections are served at shutdown. Autoscalers retry their evictions every 10 s, and a review takes up to 2 s.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -97,7 +97,7 @@ pub trait Respond: Send + Sync + 'static {
         peer: &Peer,
     ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
-    /// Whether clients should keep their connections. A Service only diverts new ones from a replica that has left it.
+    /// Whether clients should keep their connections. When a replica leaves its Service, only new connections go elsewhere.
     fn is_in_service(&self) -> bool {
         true
     }
@@ -182,8 +182,8 @@ struct Open {
     is_trusted: Arc<Mutex<bool>>,
 }
 
-/// Ends a connection if there are too many: the oldest of the address that has the most, but none with a client certificate.
-/// Probes have few and are answered at once, so they always find room.
+/// At the limit, closes the oldest connection of the address that has the most, but never one with a client certificate. The
+/// kubelet's probes use few connections and are answered at once, so they always get through.
 fn make_way(open: &mut VecDeque<Open>, limit: usize) {
     open.retain(|one| !one.connection.is_finished());
     if open.len() < limit {
@@ -214,7 +214,7 @@ async fn serve_connection(
         .await?
         .map_err(handshake_error)?;
     let session = stream.get_ref().1;
-    // The handshake has verified it.
+    // The handshake has already verified the client's certificate.
     let certificate = session.peer_certificates().and_then(|chain| chain.first());
     let peer = Peer {
         address,

@@ -215,11 +215,11 @@ impl Default for Metrics {
     }
 }
 
-/// How long the keys that workers process have been processed, of all queues. It is read at every scrape.
+/// The age of the running reconciles of all queues. It is read at every scrape.
 #[derive(Clone, Default)]
 struct UnfinishedWork(Arc<Mutex<Vec<(&'static str, UnfinishedWorkSource)>>>);
 
-/// Returns how long each of the keys that workers process has been processed.
+/// Returns the age of each running reconcile of one queue.
 type UnfinishedWorkSource = Box<dyn Fn() -> Vec<SignedDuration> + Send + Sync>;
 
 impl fmt::Debug for UnfinishedWork {
@@ -303,8 +303,7 @@ impl Metrics {
         self.clock_skew.set(skew.as_secs_f64());
     }
 
-    /// Adds a queue to the metrics of unfinished work. `processing` returns how long each key that is processed has
-    /// been processed.
+    /// Adds a queue to the metrics of unfinished work. `processing` returns the age of each running reconcile.
     pub fn add_unfinished_work(
         &self,
         queue: &'static str,

@@ -1,7 +1,8 @@
 //! What all watches of one server know together: that it is back after an outage, and whether the caches have caught up with it.
 //!
-//! Each watch and each failed reconcile has a backoff of its own. After an outage they would return one by one, over a minute or
-//! more. After a restore, the kinds that return first would then be compared with others as they were before it.
+//! Each watch and each failed reconcile has its own backoff. Without this shared state they would resume one by one after an
+//! outage, over a minute or more. After a restore, controllers would then compare relisted kinds with kinds that are still cached
+//! from before the restore.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,9 +18,9 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 /// Whether the process can act without knowing the objects of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// It cannot.
+    /// The process cannot act without this kind.
     Essential,
-    /// It can.
+    /// The process can act without this kind.
     Optional,
 }
 

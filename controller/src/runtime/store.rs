@@ -135,7 +135,7 @@ impl<K> Store<K> {
         *self.synced.borrow()
     }
 
-    /// The failure of the watch that fills the store, unless it works.
+    /// The current failure of the watch that fills the store; `None` while the watch works.
     #[must_use]
     pub fn failure(&self) -> Option<WatchFailure> {
         self.health.failure()
@@ -185,13 +185,14 @@ pub trait Watch: Debug + Send + Sync {
     fn resource(&self) -> Cow<'static, str>;
     /// Whether the initial list is complete.
     fn is_listed(&self) -> bool;
-    /// Whether it works.
+    /// The health of the watch.
     fn state(&self) -> &WatchHealth;
     /// The kind.
     fn kind(&self) -> Cow<'static, str>;
-    /// The metadata of an object that it has delivered.
+    /// The metadata of an object that the watch has delivered.
     fn metadata(&self, namespace: &str, name: &str) -> Option<ObjectMeta>;
-    /// Reads an object that it has not delivered. Only [`Store::get`] finds that afterwards: no index has it, and no handler is told.
+    /// Reads from the server an object that the watch has not delivered. Only [`Store::get`] finds the object afterwards: it is not
+    /// indexed, and no handler is called.
     fn fetch<'a>(
         &'a self,
         client: &'a Client,

@@ -1,4 +1,4 @@
-//! Finds the objects of a store by what they have in common, so that the work for a few does not grow with their namespace.
+//! An index of a store by labels, owners and other terms, so that the cost of a lookup does not grow with the namespace.
 //!
 //! The index is built at the first lookup. A controller that never looks pays nothing.
 
@@ -25,7 +25,7 @@ pub enum Term<'a> {
     Node(&'a str),
     /// A property that the kind defines.
     Class(&'static str),
-    /// The same, for objects of every namespace.
+    /// A property that the kind defines. Unlike `Class`, it finds objects of every namespace.
     Everywhere(&'static str),
     /// An IP address.
     Address(IpAddr),
@@ -55,8 +55,8 @@ impl<K> Default for LazyIndex<K> {
     }
 }
 
-/// Terms and objects are known by hashes, which takes less memory than their names. The key is random, so nobody can choose a
-/// collision.
+/// Stores terms and objects under their hashes, which take less memory than their names. The hasher is randomly keyed, so that
+/// nobody can craft a collision.
 #[derive(Debug)]
 pub(super) struct Index<K> {
     terms: Terms<K>,

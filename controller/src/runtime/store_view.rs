@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use crate::runtime::sync::lock;
 
-/// Starts empty, and is filled by its readers. Unlike what a handler keeps, it is never behind its store.
+/// A cached result that starts empty, and is filled by its readers. It is updated under the store's lock, so unlike a change
+/// handler's state it never lags behind the store.
 pub trait View<K>: Any + Debug + Send {
     /// Follows the change of one object.
     fn update(&mut self, old: Option<&Arc<K>>, new: Option<&Arc<K>>);

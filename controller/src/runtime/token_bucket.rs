@@ -1,4 +1,4 @@
-//! A limit of a rate: so many at once, and so many a second.
+//! A rate limit with a burst size and a refill rate.
 
 use std::sync::Mutex;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::runtime::sync::lock;
 
-/// What is left at a time.
+/// A token bucket. Its state is the number of tokens, and when they were last counted.
 #[derive(Debug)]
 pub struct TokenBucket {
     per_second: f64,
@@ -25,7 +25,7 @@ impl TokenBucket {
         }
     }
 
-    /// Takes one, if there is one.
+    /// Takes a token; `false` if there is none.
     #[must_use]
     pub fn take(&self, now: Timestamp) -> bool {
         let mut state = lock(&self.state);

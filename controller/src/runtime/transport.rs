@@ -1,5 +1,5 @@
-//! What every call to an API passes: writes are refused unless the Lease is held, and responses of drydock-apiserver
-//! teach its time.
+//! Middleware of the controllers' API clients. It refuses writes unless the Lease is held, and learns the time of drydock-apiserver
+//! from that server's responses.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -10,14 +10,14 @@ use crate::runtime::watch_health::{LONGEST_PAUSE_IN_OUTAGE, is_unavailable};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(800);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// After this time without an error, the next one is a first again.
+/// After this time without an error, the backoff starts over.
 const RESET_AFTER: Duration = Duration::from_mins(2);
 
 /// The errors of one watch.
 #[derive(Debug, Default)]
 pub(super) struct WatchBackoff {
     errors: u32,
-    /// When the last one came, and its status code.
+    /// When the last error came, and its status code.
     last: Option<(Instant, Option<u16>)>,
     /// Whether the kind was ever listed.
     pub(super) was_listed: bool,

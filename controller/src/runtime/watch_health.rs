@@ -1,5 +1,5 @@
-//! Whether the watch of a kind works. A watch that was refused or cannot be opened is opened again and again, and nothing
-//! that it would have delivered is known meanwhile: a leader in this state would look healthy and do nothing.
+//! Tracks whether the watch of a kind works. A watch that cannot be opened is retried for ever, and its cache goes stale meanwhile.
+//! Without this tracking, such a leader would look healthy and do nothing.
 //!
 //! A server whose store was emptied, or restored from a backup, accepts a watch from a revision that it has not reached,
 //! and delivers nothing. So before a watch is resumed the server is asked how far it is; see [`observed_client`].
@@ -26,14 +26,15 @@ const STABLE_AFTER: Duration = Duration::from_secs(5);
 pub(super) const RESUME_TIME: Duration = Duration::from_secs(1);
 /// The longest pause of a watch whose server is unavailable.
 pub(super) const LONGEST_PAUSE_IN_OUTAGE: Duration = Duration::from_secs(10);
-/// Within this time after its last error, such a watch has tried again, and counts as working if that has succeeded.
+/// Within this time after its last error, a watch of an unavailable server has retried, and counts as working if the retry
+/// succeeded.
 pub(crate) const LAST_ATTEMPT: Duration =
     Duration::from_secs(LONGEST_PAUSE_IN_OUTAGE.as_secs() + STABLE_AFTER.as_secs() + 1);
 /// How long a server may take to begin the response to a list. A watch that is resumed has the deadline of a call.
 const OPEN_DEADLINE: Duration = Duration::from_mins(1);
 /// How long the rest of a page may take. kube-apiserver gives up sooner, but a proxy may not.
 const PAGE_DEADLINE: Duration = Duration::from_secs(90);
-/// How long a first list is waited for while an overloaded server or its load balancer turns it away.
+/// How long the process waits for a kind's first list while an overloaded server or its load balancer rejects the requests.
 const OVERLOAD_GRACE: Duration = Duration::from_mins(2);
 
 /// The server did not respond to a list or a watch in time.
@@ -54,7 +55,7 @@ pub struct WatchFailure {
 #[derive(Debug, Default)]
 pub struct WatchHealth(Mutex<State>);
 
-/// Whether an error with this status code, or without a response, says that the server serves nobody.
+/// Whether an error with this status code, or without a response, means that the server is unavailable to all clients.
 pub(super) fn is_unavailable(code: Option<u16>) -> bool {
     code.is_none_or(|code| code == 429 || code >= 500)
 }
@@ -70,7 +71,7 @@ struct State {
     was_delivered: bool,
     /// When the first list was complete, if errors came before it.
     listed_late_at: Option<Instant>,
-    /// The last error that waiting is not likely to cure.
+    /// When the last error came that waiting is not likely to cure.
     given_up_at: Option<Instant>,
     list: Option<List>,
     last_error: Option<Instant>,
@@ -129,7 +130,8 @@ impl WatchHealth {
     pub fn opened(&self) {
         let now = Instant::now();
         let mut state = lock(&self.0);
-        // Watches are renewed every few minutes. That must not bring back a failure that a quiet one had outlived.
+        // Watches are renewed every few minutes. A renewal must not revive an old failure of a watch that has since been stable
+        // without delivering any event.
         if state.is_stable(now) {
             state.failing = None;
         }
@@ -159,7 +161,7 @@ impl WatchHealth {
         list.received = Some(0);
     }
 
-    /// It has brought an object.
+    /// The list in progress has delivered an object.
     pub fn received(&self) {
         let mut state = lock(&self.0);
         state.answered();
@@ -176,7 +178,7 @@ impl WatchHealth {
         }
     }
 
-    /// Whether it is still being received.
+    /// Whether a list is being received.
     #[must_use]
     pub fn is_listing(&self) -> bool {
         lock(&self.0)
@@ -185,7 +187,7 @@ impl WatchHealth {
             .is_some_and(|list| list.received.is_some())
     }
 
-    /// The same, if no attempt at it has failed.
+    /// Whether a list is being received, and no attempt at it has failed.
     #[must_use]
     pub fn is_listing_without_error(&self) -> bool {
         lock(&self.0).list.as_ref().is_some_and(|list| !list.has_failed)
@@ -217,7 +219,7 @@ impl WatchHealth {
         }
     }
 
-    /// The time since the first such review of this failure.
+    /// The time since the first admission review during the watch's current failure.
     #[must_use]
     pub fn reviewed_for(&self) -> Option<Duration> {
         let state = lock(&self.0);
@@ -262,7 +264,7 @@ impl WatchHealth {
         }
     }
 
-    /// The same, with this status code or without a response.
+    /// A list or a watch failed with this status code, or without a response.
     pub fn failed_with(&self, code: Option<u16>, cause: String) {
         let grace = match code {
             Some(403 | 404) => Duration::ZERO,
@@ -317,9 +319,9 @@ impl WatchHealth {
     }
 }
 
-/// A client for the lists and watches of one kind. Successful starts of watches are told to `health` and `opened`, and the head of each
-/// response has a deadline: a server that accepts connections and never responds fails like one that is away. A watch
-/// from a resource version that the server has not reached ends at once with 410, and so with a new list.
+/// A client for the lists and watches of one kind. It reports each successful start of a watch to `health` and `opened`. The head
+/// of each response has a deadline, so that a server that accepts connections and never responds counts as unavailable. A watch
+/// from a resource version that the server has not reached ends at once with 410, which causes a relist.
 #[must_use]
 pub fn observed_client(
     client: Client,
@@ -378,7 +380,8 @@ fn resumed_from(query: &str) -> Option<u64> {
     version.parse().ok().filter(|version| *version > 0)
 }
 
-/// Whether the server says that it has not reached this version. When it does not respond, the watch will tell.
+/// Whether the server reports an older resource version than `version`. `false` if this check fails, since the watch that follows
+/// reports any error of the server.
 async fn is_behind(client: &Client, path: &str, version: u64) -> bool {
     let Ok(request) = Request::get(format!("{path}?limit=1")).body(Vec::new()) else {
         return false;

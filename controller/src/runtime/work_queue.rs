@@ -33,7 +33,7 @@ use crate::runtime::sync::lock;
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
 /// The longest delay of [`Outcome::Batch`].
 const LONGEST_DELAY: Duration = Duration::from_secs(15);
-/// Up to how many ready keys none is forgotten while no worker runs.
+/// While no worker runs, the keys of deleted objects are dropped only once this many keys are ready.
 const FORGET_FROM: usize = 1024;
 
 /// When a key is reconciled again.
@@ -84,7 +84,7 @@ impl<K: std::fmt::Debug> std::fmt::Debug for WorkQueue<K> {
 struct State<K> {
     /// Whether workers take keys.
     is_run: bool,
-    /// With how many ready keys it is looked next which of them are gone.
+    /// The number of ready keys at which the keys of deleted objects are next dropped.
     forget_at: usize,
     /// Keys for the next workers, in order.
     ready: VecDeque<K>,
@@ -154,7 +154,8 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     pub fn end_backoffs(&self) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
-        // One that is being processed may yet fail by the outage, and is then retried after the shortest delay.
+        // Also reset the failures of a key that is being processed. If the outage still fails it, it is retried after the shortest
+        // delay.
         let failed = state
             .keys
             .iter_mut()
@@ -189,7 +190,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
         self.ready.notify_one();
     }
 
-    /// Forgets the ready keys whose objects are gone. Objects that exist are looked at again only when there are twice as many.
+    /// Drops the ready keys whose objects are gone. The next pass waits until the number of ready keys has at least doubled.
     fn forget_gone(&self, state: &mut State<K>) {
         let State { ready, keys, .. } = state;
         ready.retain(|key| {
@@ -214,7 +215,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
         }
     }
 
-    /// How long each key that a worker processes has been processed.
+    /// The age of each running reconcile.
     #[must_use]
     pub fn processing(&self) -> Vec<SignedDuration> {
         let now = self.clock.now();
@@ -292,11 +293,11 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
             Some(at) => state.deadlines.set(key.clone(), at),
             None => state.deadlines.clear(key),
         }
-        // The timer sleeps until the earliest time, so it has to know only of a new one.
+        // The timer sleeps until the earliest wakeup, so it must be notified only of an earlier one.
         let is_earliest = state
             .next_wakeup()
             .is_some_and(|next| earliest.is_none_or(|earliest| next < earliest));
-        // A change during processing may be the cause of a failure and may recur: it does not cut the delay.
+        // A change during processing does not shorten the backoff, since the change may have caused the failure, and may recur.
         if known.is_dirty && outcome != Outcome::Retry {
             self.enqueue(&mut state, key.clone(), now);
         }

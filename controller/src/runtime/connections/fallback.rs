@@ -65,7 +65,7 @@ impl Route {
             tracing::warn!(%error, cause, "the direct route to drydock-apiserver failed; using the aggregator");
             tokio::spawn(probe(Arc::downgrade(&self), direct));
         }
-        // A write that had a connection may have been applied.
+        // Repeat only reads, and requests that never got a connection. Any other write may already have been applied.
         if failure.is_connect() || head.method.is_safe() {
             aggregator.send(request()).await
         } else {

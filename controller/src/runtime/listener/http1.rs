@@ -1,7 +1,7 @@
 //! One HTTP/1.1 connection, as kube-apiserver opens them to a webhook behind a Service. The client closes first.
 //!
-//! Go does not repeat a POST that it has sent on a connection that the server was closing, and the webhook then fails open.
-//! So a connection ends by `Connection: close` on a response, or when Go has long dropped it.
+//! Go's HTTP client does not retry a POST that it has sent on a connection that the server was closing, and the webhook then fails
+//! open. So the server ends a connection only by `Connection: close` on a response, or long after Go's own idle timeout.
 
 use std::convert::Infallible;
 use std::io;
@@ -39,7 +39,8 @@ enum Stage {
     Answering,
 }
 
-/// Serves until the connection ends. A response is its last one from `old_at`, out of service, and after `shutdown`.
+/// Serves until the connection ends. A response has `Connection: close` from `old_at` on, while the replica is out of its Service,
+/// and after `shutdown`.
 pub(super) async fn serve<R: Future<Output = Response<Full<Bytes>>>>(
     stream: impl AsyncRead + AsyncWrite,
     respond: impl Fn(Request<Incoming>) -> R,
