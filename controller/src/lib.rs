@@ -26,7 +26,8 @@
 //! - Pure code has no clock.
 //! - Nothing is decided before every initial list is complete, except those of optional kinds that cannot be listed.
 //! - Every decision is made from stored objects, so a crash between any two steps only restarts some timers.
-//! - Nothing is written without the Lease, except by webhooks, by the recorder under a Lease of its own, for own pods and to remove scheduling gates, and a process whose watches fail does not keep it.
+//! - Nothing is written without the Lease, except by webhooks, by the history's recorder under a separate Lease, for Drydock's own
+//!   pods, and to remove scheduling gates. A process whose watches fail gives up the Lease.
 //! - No pod is evicted before the intent is written to its request, under the version that was decided on.
 
 pub mod app;
