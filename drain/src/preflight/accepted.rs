@@ -1,4 +1,4 @@
-//! Findings that somebody has accepted, by an annotation or by `--ignore`. They do not count.
+//! Findings that a user has accepted, by an annotation or by `--ignore`. They do not affect a workload's outcome.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,7 +18,7 @@ const ANY: &str = "*";
 /// A value of `--ignore`: `CHECK`, `NAMESPACE/WORKLOAD` or `NAMESPACE/WORKLOAD:CHECK`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ignore {
-    /// The namespace, and `*`, a name, or a name after its kind.
+    /// The namespace and the workload. The workload is `*`, `NAME` or `KIND/NAME`.
     workload: Option<(String, String)>,
     check: Option<Check>,
 }
@@ -26,10 +26,10 @@ pub struct Ignore {
 /// A text that is no [`Ignore`].
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidIgnore {
-    /// It has the form of a check.
+    /// The text has no `/`, or ends in `:CHECK`, but names no known check.
     #[error("{0}. To name a workload, write NAMESPACE/NAME, or NAMESPACE/* for all workloads of a namespace")]
     Check(#[from] UnknownCheck),
-    /// It lacks a part.
+    /// The namespace or the workload is empty.
     #[error("must be CHECK, NAMESPACE/WORKLOAD or NAMESPACE/WORKLOAD:CHECK")]
     Form,
 }

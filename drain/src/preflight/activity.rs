@@ -12,9 +12,9 @@ use crate::times::timestamp;
 pub enum Heard {
     /// It has reported, last at this time.
     Last(Timestamp),
-    /// It had a turn and reported nothing: since when, in how many requests.
+    /// The interceptor was activated and never reported: since when, and in how many requests.
     Silent(Timestamp, usize),
-    /// No request has been its turn.
+    /// No request has activated the interceptor, or only too recently to tell.
     NeverAsked,
     /// The controller or the eviction API: part of Drydock.
     BuiltIn,

@@ -1,7 +1,7 @@
 //! Which nodes the scheduler's filters cannot distinguish for a pod.
 //!
-//! They have the same taints, and agree in the labels that the pod and its volumes read, apart from values that identify a node,
-//! such as its hostname. Only a pod or a volume that names such a value treats a node differently from the rest of its group.
+//! Nodes form a group if they have the same taints, and agree in the labels that the pod and its volumes select on. Label values
+//! that identify one node, such as its hostname, are ignored: they matter only to a pod or volume that names such a value.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
@@ -39,11 +39,11 @@ pub(super) fn volume_selectors<'v>(
 pub(super) struct Alike<'a> {
     /// All nodes, sorted by name.
     nodes: Vec<&'a Node>,
-    /// The keys of the labels whose values identify no node.
+    /// The label keys that do not identify a node: several nodes share a value, or a value is a number.
     shared: HashSet<&'a str>,
     /// The positions of nodes, by the values that identify them.
     identified: HashMap<&'a str, Vec<usize>>,
-    /// By the keys of the labels that are read.
+    /// The cached groups, by the label keys that a pod selects on.
     groupings: Memo<Vec<String>, NodeGroups>,
 }
 
@@ -104,7 +104,7 @@ impl<'a> Alike<'a> {
         })
     }
 
-    /// The nodes that the rules name.
+    /// The positions of the nodes that `criteria` name, by node name or by a label value that identifies the node.
     pub(super) fn named(&self, criteria: &NodeCriteria<'_>) -> BTreeSet<usize> {
         let values = criteria.labels.values().flatten().chain(&criteria.names);
         values
@@ -114,7 +114,7 @@ impl<'a> Alike<'a> {
             .collect()
     }
 
-    /// Nodes that stand for all but the `excluded` ones.
+    /// A sample that represents all nodes except `excluded`: one node of each group, and every node that `criteria` name.
     pub(super) fn sample(&self, criteria: &NodeCriteria<'_>, excluded: &BTreeSet<usize>) -> Vec<&'a Node> {
         let (groups, named) = (self.groups(criteria), self.named(criteria));
         let special = &named | excluded;

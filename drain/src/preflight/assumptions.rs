@@ -1,4 +1,4 @@
-//! What the prediction of an upgrade rests on, or cannot see. Each is stated only where it decides a finding.
+//! What the prediction of an upgrade assumes, or cannot see. An assumption is printed only if a finding depends on it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,7 +19,7 @@ pub enum Assumption {
     NoSpareNode,
     /// Some pods have volumes on their nodes, and no spare node was asked for.
     NodesReturn,
-    /// Some pods are surged.
+    /// Some pods are surged, which assumes that a replacement can become ready while the old pod runs.
     ReadyBesideOldPod,
     /// These workloads stay up, and have neither a Service nor a readiness probe.
     OnlyStarted(Vec<String>),
@@ -29,7 +29,7 @@ pub enum Assumption {
     OtherScheduler,
     /// Some replacements that a drain waits for have `ResourceClaims`.
     Devices,
-    /// Some pods are waited for because of a mark, and other programs drain too.
+    /// Drydock's own drains wait for some pods because of a do-not-evict annotation, but other programs drain too.
     MarksNeedOwnDrain,
     /// Hooks wait, and the upgrade has this time limit.
     Deadline(SignedDuration),
@@ -38,7 +38,7 @@ pub enum Assumption {
 }
 
 impl Assumption {
-    /// Those that findings of these checks rest on. `has_bridge` says whether other programs drain through Drydock.
+    /// The assumptions behind the findings of these checks. `has_bridge` says whether other programs drain through Drydock.
     pub(super) fn behind(checks: &BTreeSet<Check>, lacks_spares: bool, has_bridge: bool) -> BTreeSet<Self> {
         let all = [
             (Check::NoRoom, lacks_spares, Self::NoSpareNode),

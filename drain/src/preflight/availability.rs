@@ -30,14 +30,14 @@ pub(super) struct Move<'a> {
     pub(super) is_blocked_by_budget: bool,
     /// Whether a hook limits how many pods like it are evicted at a time.
     pub(super) has_group: bool,
-    /// That limit and the name of the hook, if it holds for the whole drain.
+    /// The hook's limit and its name, if the limit holds for the whole drain.
     pub(super) group_limit: Option<(usize, &'a str)>,
-    /// Whether a hook waits for it for good, as long as an expression fails or the pod is broken.
+    /// Whether a hook blocks the eviction for as long as its expression fails or the pod is broken.
     pub(super) may_stay_for_hook: bool,
     pub(super) work: Work,
-    /// Whether its PDB keeps it until an operator has made it dispensable.
+    /// Whether the pod's PDB blocks the eviction until an operator relaxes the PDB.
     pub(super) is_up_to_operator: bool,
-    /// Whether the handover rests on an assumption about the controller's `--surge`.
+    /// Whether the predicted surge, or its absence, rests on an assumption about the controller's `--surge`.
     pub(super) is_assumed: bool,
 }
 
@@ -80,7 +80,8 @@ fn no_second_writer(volume: &str) -> String {
     format!("no replacement starts first, since two pods would write to the volume named {volume}")
 }
 
-/// Adds to the finding of a PDB that a surge would open, if only the consent to a second writer is missing.
+/// Extends the finding of a blocking PDB if a surge would satisfy the PDB, but the workload has not opted in to a second writer on
+/// its volume.
 pub(super) fn with_opt_in(
     cluster: &Cluster<'_>,
     pod: &Pod,
@@ -164,7 +165,7 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
             "If two instances may share the data, use a ReadWriteMany volume, and annotate the workload with \
                 evictionrequest.coordination.k8s.io/surge=true."
         }
-        // With a second PDB, the eviction API would reject its pods.
+        // Do not advise a second PDB: the eviction API rejects a pod that has two.
         _ if !is_alone && last.budget.is_some() => {
             "Give the PDB maxUnavailable: 1, and remove any minAvailable."
         }
@@ -174,7 +175,7 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
     })
 }
 
-/// The limit and the name of the hook that keeps a pod of a workload whose `ready` replicas are all evicted without a surge.
+/// The limit and the name of a hook that keeps at least one replica running, when all `ready` replicas are evicted without a surge.
 fn pacing<'a>(moves: &[&Move<'a>], ready: usize) -> Option<(usize, &'a str)> {
     let (limit, hook) = moves.first()?.group_limit?;
     let is_paced = |one: &&Move<'a>| !one.handover.is_surged() && one.group_limit == Some((limit, hook));
@@ -219,7 +220,8 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
             .because("each replacement starts before the old pod is evicted");
     };
     let why = why_not_surged(&exposed, exposed.len() == moves.len());
-    // A PDB that covers other applications too may allow all of this one to go. So may one that covers only its leader.
+    // A PDB protects the workload only if it allows fewer disruptions than there are ready members. A PDB that also covers other
+    // applications, or only the leader, may let every replica go.
     let keeping = |one: &&&Move<'a>| {
         one.budget.filter(|budget| {
             let members = ready.max(cluster.applications.ready(one.pod, budget));

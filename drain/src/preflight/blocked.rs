@@ -1,4 +1,4 @@
-//! The nodes that a rollout takes later, by the rules that its controller follows.
+//! Predicts which nodes a rollout postpones because PDBs block them, by the same rules as the rollout's controller.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,7 +14,7 @@ use crate::plan::Rules;
 use crate::pod_fields;
 use crate::rollout::{BlockedNodes, Guarded};
 
-/// The nodes with a pod whose PDB allows no disruption, and that no surge frees.
+/// The nodes with a pod whose PDB allows no disruption, unless a surge would make the PDB allow that pod's eviction.
 #[must_use]
 pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
     let (cluster, rules) = (Cluster::new(facts, now), Rules::of(&facts.spec));

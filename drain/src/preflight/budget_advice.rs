@@ -28,7 +28,7 @@ pub(super) fn relaxing<'a>(
     pod: &'a Pod,
     budget: &'a PodDisruptionBudget,
 ) -> Option<Operator<'a>> {
-    // The step of a workflow needs nobody to hand over to: its PDB is deleted when it ends.
+    // A workflow's step needs no other instance to fail over to: its PDB is deleted when the step ends.
     let can_go = || {
         !cluster.applications.is_sole_instance(pod, budget)
             || cluster.webhooks.deciding(pod).is_some()
@@ -37,7 +37,7 @@ pub(super) fn relaxing<'a>(
     operators::of_budget(budget, pod, &cluster.facts.workloads).filter(|_| can_go())
 }
 
-/// `has_room` says whether another node can run a further replica.
+/// Adjusts the finding of a PDB's rejection for operators and HPAs. `has_room` says whether another node can run a further replica.
 pub(super) fn finding(
     cluster: &Cluster<'_>,
     pod: &Pod,
@@ -94,7 +94,7 @@ pub(super) fn finding(
         );
         return finding.because(cause).with_remedy(ADD_INSTANCE);
     }
-    // It names no PDB, so that it covers all of this operator's.
+    // The text names no PDB, so that the findings for all PDBs of this operator merge.
     let state = match cause {
         Cause::Unready | Cause::OthersFail => {
             "the PDB allows no eviction while other pods are missing or failing"

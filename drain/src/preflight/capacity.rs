@@ -15,12 +15,12 @@ use super::resident::Resident;
 use super::resources::{Amounts, HOST_PORT, ONE, amounts, merge};
 use crate::pod_fields;
 
-/// A node that takes pods.
+/// A node that is ready and not cordoned, with its free resources.
 pub(super) struct OpenNode<'a> {
     pub(super) name: &'a str,
     pub(super) node: &'a Node,
     allocatable: Amounts,
-    /// By the priority of the pods.
+    /// The summed requests of the node's pods, by priority.
     used: BTreeMap<i32, Amounts>,
 }
 
@@ -43,7 +43,8 @@ impl<'a> OpenNode<'a> {
         );
     }
 
-    /// A resource that is short with these further pods, even after preempting the pods below this priority.
+    /// The first resource in `needed` that does not fit once the `added` requests are placed too, even after preempting the pods
+    /// below `priority`.
     pub(super) fn lacks<'n>(
         &self,
         needed: &'n Amounts,
@@ -111,12 +112,13 @@ impl<'a> Capacity<'a> {
         }
     }
 
-    /// The node at this position, if it takes pods.
+    /// The node at this position in the sorted list, if it is ready and not cordoned.
     pub(super) fn open_at(&self, position: usize) -> Option<&OpenNode<'a>> {
         self.open.get(name(self.alike.at(position)?))
     }
 
-    /// The arguments are those of [`OpenNode::lacks`], which names only the first resource that is short.
+    /// Reduces a pod's requests to a cache key for the search for room. The key ends at a resource that every node lacks, since
+    /// [`OpenNode::lacks`] names only the first resource that is short.
     pub(super) fn demand(&self, needed: &Amounts, priority: i32) -> Demand {
         let mut shortages = Vec::new();
         for (resource, amount) in needed {

@@ -154,8 +154,8 @@ fn outcomes<'d>(
     if in_turn.scarce.is_empty() {
         return judged(drain, in_turn);
     }
-    // Workloads compete for room, and the scheduler's order is unknown. What happens to one even if it is placed first is certain.
-    // What happens only if it is placed last may happen.
+    // Workloads compete for capacity, and the scheduler's order is unknown. A finding is certain if it occurs even when the
+    // workload is placed first, and only possible if it occurs only when the workload is placed last.
     let [mut first, last] = [SchedulingOrder::First, SchedulingOrder::Last(&in_turn.scarce)].map(|order| {
         let drain = Drain {
             order,

@@ -30,7 +30,7 @@ pub(super) struct Cluster<'a> {
     pub(super) ready: Ready<'a>,
     /// Namespace and name of the claims that only one node can mount.
     pub(super) exclusive: BTreeSet<(&'a str, &'a str)>,
-    /// The same of the claims that several nodes can write to.
+    /// Namespace and name of the `ReadWriteMany` claims.
     pub(super) shared: BTreeSet<(&'a str, &'a str)>,
     services: Selecting<'a>,
     pub(super) now: Timestamp,
@@ -80,8 +80,8 @@ impl<'a> Cluster<'a> {
         services.find(|one| surge::is_backend(one, labels))
     }
 
-    /// Whether a Service says that the pod serves. The workers of a distributed job have a headless Service only to find each
-    /// other, and no readiness probe.
+    /// Whether a Service shows that the pod serves traffic. A headless Service does not count for a pod without a readiness probe:
+    /// the workers of a distributed job use such a Service only to find each other.
     pub(super) fn is_behind_service(&self, pod: &Pod) -> bool {
         self.service_of(pod).is_some_and(|service| {
             let address = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());

@@ -1,7 +1,8 @@
 //! The pods that a pod's spreads, anti-affinity and host ports count, by node.
 //!
-//! If they are few, each of their nodes is [special](super::node_groups). If they are many, the nodes are grouped by them too,
-//! once for all replicas: otherwise each replica of a large workload would count all the others.
+//! If there are few such pods, each of their nodes is evaluated individually, as a [special](super::node_groups) node. If there are
+//! many, the node groups are also split by these pods, once for all replicas: otherwise each replica of a large workload would
+//! count all the others.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,12 +21,12 @@ use crate::surge::{Constraints, TEMPLATE_LABEL};
 /// Up to this many pods, counting them for each replica is cheaper than a pass over all nodes.
 const FEW_PODS: usize = 32;
 
-/// The counted pods of one pod, before any drain.
+/// The pods that one pod's scheduling constraints count, before any drain.
 pub(super) struct Counted {
-    /// The positions of the pods, by that of their node; `None` for nodes that are not known.
+    /// The positions of the pods in the index, keyed by their node's position. The key is `None` for unknown nodes.
     by_node: BTreeMap<Option<usize>, Vec<usize>>,
     pub(super) groups: Rc<NodeGroups>,
-    /// The nodes that differ from their group by these pods.
+    /// The nodes that are evaluated individually, because counted pods run on them. Empty if the groups were split instead.
     pub(super) special: Vec<usize>,
 }
 

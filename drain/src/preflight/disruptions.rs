@@ -149,7 +149,7 @@ impl Account<'_> {
             .matches(|key| pod.labels.as_ref()?.get(key).map(String::as_str))
     }
 
-    /// The response of the eviction API with so many more healthy pods.
+    /// Why the eviction API would reject the eviction if the PDB had `more` additional healthy pods. `more` may be negative.
     fn rejection(&self, health: Health, more: i32) -> Option<Reason> {
         let mut budget = PodDisruptionBudget {
             metadata: ObjectMeta {
@@ -201,7 +201,8 @@ impl<'a> Budgets<'a> {
         }
         let index = Selecting::new(&required);
         for pod in all_pods {
-            // A StatefulSet replaces a pod only once it is gone; others have done so already.
+            // A StatefulSet replaces a terminating pod only once it is gone. Other controllers have already created the
+            // replacement.
             let is_replaced = pod.metadata.deletion_timestamp.is_some()
                 && pods::controller(&pod.metadata).is_none_or(|owner| owner.kind != "StatefulSet");
             if !(pod.is_ready || pod.is_terminal || is_replaced || pod.is_stuck(now)) {
@@ -263,7 +264,8 @@ impl<'a> Disruptions<'a> {
         }
     }
 
-    /// What its PDBs do to the pod's eviction: it is blocked, waits (a warning), or is given up (a note).
+    /// What the pod's PDBs do to its eviction: block it, delay it (a warning), or make the drain leave a DaemonSet pod on the node
+    /// (a note). `None` if they allow the eviction.
     pub(super) fn check(&self, pod: &Pod, is_surged: bool) -> Option<Rejection> {
         let (health, namespace) = (Health::of(pod), pod_fields::namespace(pod));
         let selecting = self.of(pod);

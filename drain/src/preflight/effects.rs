@@ -62,7 +62,7 @@ impl<'a> Effects<'a> {
         self.group_limits.extend(limits);
     }
 
-    /// Adds what happens to pods that are tied to their nodes, if the upgrade replaces those.
+    /// Adds the findings for pods that are tied to their nodes, if the upgrade replaces those nodes.
     pub(super) fn add_replaced_nodes(&mut self, tied: &Tied<'_>) {
         let bridge = self.scenario.bridge.as_ref();
         for packed in &tied.pods {

@@ -84,7 +84,7 @@ pub struct Facts {
     pub surges_rollouts: bool,
     /// The controller's `--daemonset-gate`.
     pub has_gate: bool,
-    /// Why no controller acts.
+    /// Why no Drydock controller is active, if none is.
     pub controller_down: Option<String>,
 }
 
@@ -153,7 +153,7 @@ impl Facts {
         ))
     }
 
-    /// Whether the controller surges, but not the pods of this kind.
+    /// Whether surges are on, but not for this kind of workload: Argo Rollouts need `--surge-argo-rollouts`.
     pub(super) fn leaves_out(&self, kind: Owner) -> bool {
         self.surge != Mode::Off && kind == Owner::Rollout && !self.surges_rollouts
     }
@@ -176,7 +176,7 @@ impl Facts {
             && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed(one))
     }
 
-    /// A label of a namespace. That with its name is known also if namespaces cannot be read.
+    /// A label of a namespace. The label `kubernetes.io/metadata.name` is known even if namespaces cannot be read.
     #[must_use]
     pub fn namespace_label<'a>(&'a self, namespace: &'a str, key: &str) -> Option<&'a str> {
         if key == "kubernetes.io/metadata.name" {
@@ -213,7 +213,7 @@ impl Facts {
             )
     }
 
-    /// The known pods. Those to drain may come twice.
+    /// All known pods. A pod on a node to drain may appear twice.
     pub fn residents(&self) -> impl Iterator<Item = &Resident> {
         self.all_pods
             .iter()

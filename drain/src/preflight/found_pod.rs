@@ -80,7 +80,7 @@ impl FoundPod {
         })
     }
 
-    /// Whether it names the interceptor of Deployments, which opts in.
+    /// Whether the pod declares the Deployment interceptor, and so opts in to a surge.
     pub(crate) fn names_surge(&self) -> bool {
         Declarations::of_pod(&self.outline()).names(DEPLOYMENT_INTERCEPTOR)
     }

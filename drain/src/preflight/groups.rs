@@ -1,5 +1,5 @@
-//! The group of a hook as the drain uses it up: a slot is freed only by a replacement that runs. [`Group`] decides, as it
-//! does in the controller.
+//! Simulates the slots of a hook's group during a drain: an evicted pod frees its slot only if its replacement can run. [`Group`]
+//! decides who gets a slot, as it does in the controller.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -33,7 +33,7 @@ pub(super) enum NoSlot {
 #[derive(Default)]
 pub(super) struct Owners<'a> {
     pods: HashMap<String, Vec<&'a Resident>>,
-    /// How many pods each wants, where that is known.
+    /// Each owner's desired number of replicas, where that is known.
     replicas: HashMap<String, usize>,
 }
 
@@ -96,14 +96,14 @@ pub(super) struct Roster<'a> {
     replicas: HashMap<String, usize>,
 }
 
-/// The members under one assumption about those that are unavailable.
+/// The group under one assumption, best case or worst case, about whether its unavailable members recover.
 struct Outlook<'a> {
     members: Vec<Member<'a>>,
-    /// Without it, no slot is taken and no pod is missing.
+    /// The group's current slots and replica counts. With `None`, no slot counts as taken and no pod as missing.
     roster: Option<&'a Roster<'a>>,
-    /// Those that were evicted, and whose replacement cannot run.
+    /// The members that were evicted, and whose replacement cannot run.
     lost: Vec<Member<'a>>,
-    /// Those that are broken, and whose hook is retried without end.
+    /// The members that are broken, and whose hook is retried without end.
     failing: Vec<Member<'a>>,
     group: Group,
 }
@@ -181,7 +181,7 @@ impl<'a> Groups<'a> {
     /// Records that the pod is evicted, and that no replacement runs.
     pub(super) fn lose(&mut self, pod: &'a Pod) {
         let member = member(self.spec, self.capacity, pod);
-        // A Job may be done, or else it creates a pod that counts as a member.
+        // A Job's pod is lost only in the worst case: the Job may be done, or else it creates a pod that counts as a member.
         let is_task = crate::pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
         let is_replacement_due = group::owner(&pod.metadata).is_some() && member.needs_replacement();
         for (outlook, is_lost) in [
@@ -241,7 +241,8 @@ impl<'a> Groups<'a> {
         for member in &outlook.failing {
             group.take(member, FAILING);
         }
-        // These count only by their slots, and the extra pod frees one of those.
+        // A lost member with `is_ungrouped_replica` counts only through its slot. The surge's extra pod frees one such slot, so
+        // skip the first.
         for member in outlook.lost.iter().filter(|one| one.is_ungrouped_replica).skip(1) {
             group.take(member, LOST);
         }

@@ -29,17 +29,17 @@ const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replace
 /// What a workload interceptor does for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SurgeOutcome {
-    /// It waits for a replacement, perhaps in spite of an obstacle.
+    /// The interceptor starts a replacement and waits for it, perhaps in spite of a scheduling obstacle.
     Surged(Option<Obstacle>),
-    /// It raises `minReplicas` of the HPA, and waits for the extra pod.
+    /// The interceptor raises `minReplicas` of the HPA, and waits for the extra pod.
     Raised,
-    /// It lets a few pods go at a time.
+    /// The interceptor releases a few pods at a time for eviction, without an extra pod.
     Paced(Option<Obstacle>),
-    /// It aborts the surge, since the replacement cannot start for this reason.
+    /// The interceptor aborts the surge, since the replacement cannot start for this reason.
     Aborted(String),
-    /// It waits for the whole timeout, although the replacement cannot start for this reason.
+    /// The interceptor waits for the whole timeout, although the replacement cannot start for this reason.
     TimesOut(String, Option<FullWait>),
-    /// It does not surge this pod of a Deployment.
+    /// The pod belongs to a Deployment or Rollout, but gets no surge.
     Skipped(Skip),
     /// No workload interceptor acts, for this reason.
     None(String),
@@ -64,7 +64,7 @@ impl SurgeOutcome {
         }
     }
 
-    /// What the surge costs. `service` selects the pod.
+    /// The findings about the surge's delays and risks. `service` is a Service that selects the pod.
     pub(super) fn findings(&self, pod: &Pod, service: Option<&Service>) -> Vec<Finding> {
         let unschedulable = |message| {
             let finding = Warns.finding(Check::ReplacementUnschedulable, message);
@@ -141,7 +141,7 @@ fn names_hpa(declared: &Declared) -> bool {
         .any(|one| one.name == HPA_INTERCEPTOR)
 }
 
-/// The warning for a pod without a surge whose HPA has opted in to no effect.
+/// Warns if the pod gets no surge, and Drydock ignores the opt-in of its HPA.
 pub(super) fn ignored_raise(facts: &Facts, pod: &Pod, declared: &Declared) -> Option<Finding> {
     let workload = facts.workloads.of(pod).filter(|_| facts.surge != Mode::Off)?;
     let why = workload.ignored_raise(names_hpa(declared))?;
@@ -171,13 +171,13 @@ fn missing_pre_stop(pod: &Pod, service: Option<&Service>) -> Option<Finding> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Replicas {
     pub(super) ready: usize,
-    /// Those that were evicted and got no running replacement.
+    /// How many replicas were evicted and got no running replacement.
     pub(super) lost: usize,
     /// Why the last of them got none.
     pub(super) cause: String,
 }
 
-/// The simulated cluster at the moment of a pod's turn.
+/// The simulated cluster at the moment when the drain reaches a pod.
 pub(super) struct SurgeContext<'s, 'a> {
     pub(super) facts: &'a Facts,
     pub(super) drain: &'a Drain<'a>,
@@ -242,7 +242,7 @@ impl SurgeContext<'_, '_> {
         claims.find(|claim| self.exclusive.contains(&(pod_fields::namespace(pod), *claim)))
     }
 
-    /// Whether the PDB would reject the pod's eviction in a surge of its Rollout.
+    /// Whether a surge of the pod's Argo Rollout would make the PDB count the replicas twice, and so reject the eviction.
     fn is_doubled(&self, budget: &PodDisruptionBudget, pod: &Pod, deployment: &Deployment) -> bool {
         let status = budget.status.as_ref();
         let count = |count: Option<i32>| usize::try_from(count.unwrap_or_default()).unwrap_or_default();
@@ -252,7 +252,7 @@ impl SurgeContext<'_, '_> {
             healthy: count(status.and_then(|status| status.current_healthy))
                 .saturating_sub(self.replicas.lost),
         };
-        // The status counts twice already if the pod is detached.
+        // If the pod is already detached, the PDB's status already counts the replicas twice.
         deployment.kind == Owner::Rollout && !surge::is_marked(&pod.metadata) && counts.would_close(budget)
     }
 
@@ -279,7 +279,7 @@ impl SurgeContext<'_, '_> {
                 "this is an assumption, since the pod's {kind} could not be read"
             )),
             (None, _) => none(ONLY_DEPLOYMENTS),
-            // Nobody should add the annotation only to learn that it does not help, or without knowing of a second writer.
+            // If the annotation would not help, or would permit a second writer, report that instead of the missing annotation.
             (Some((deployment, Err(skip @ Skip::NotAnnotated(_)))), _) => {
                 match self.of_deployment(found, deployment, Consent::Explicit) {
                     Err(

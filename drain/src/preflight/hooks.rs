@@ -44,7 +44,7 @@ struct Account<'a> {
     hook: &'a EvictionHook,
     selection: Selection,
     roster: Roster<'a>,
-    /// Which other hook wants other pods last.
+    /// A message if another hook's eviction order conflicts with this hook's.
     conflict: Option<String>,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Account<'a> {
         self.selection.selects(Profile::of(pod).labels)
     }
 
-    /// A hook that costs too much to be predicted is assumed to apply.
+    /// Evaluates the hook's conditions for the pod. If the allowance for expressions is used up, the hook is assumed to apply.
     fn evaluate(&self, found: &FoundPod, allowance: &Allowance) -> Evaluation {
         let spec = &self.hook.spec;
         let is_pending = pod_fields::phase(&found.pod) == "Pending";
@@ -91,7 +91,7 @@ impl<'a> Account<'a> {
         }
     }
 
-    /// The controller's condition counts too, for a user who may not list PDBs.
+    /// Whether the hook's status reports that a PDB protects its pods. This is the only evidence for a user who may not list PDBs.
     fn is_reported_protected(&self) -> bool {
         let mut conditions = self.hook.status.iter().flat_map(|status| &status.conditions);
         conditions.any(|one| one.type_ == PROTECTED && one.status == "True")
@@ -154,7 +154,7 @@ impl<'a> AllHooks<'a> {
     }
 }
 
-/// The hooks as one drain uses their groups up.
+/// The hooks during one simulated drain, with the slots that the drain has used in their groups.
 pub(super) struct Hooks<'a> {
     all: &'a AllHooks<'a>,
     /// Whether the drain runs no hook.
@@ -257,7 +257,8 @@ impl<'a> Hooks<'a> {
         })
     }
 
-    /// For a broken pod that a hook with `onFailure: Block` applies to. Only a call to a dead container is certain to fail.
+    /// The finding for a broken pod under a hook with `onFailure: Block`. Only a call to a container that does not run is certain
+    /// to fail.
     fn broken_pod(&self, account: &Account<'_>, pod: &Pod) -> Option<Finding> {
         let (spec, name) = (&account.hook.spec, hooks::name(account.hook));
         if !spec.blocks_on_failure() {
@@ -340,7 +341,8 @@ impl<'a> Hooks<'a> {
         })
     }
 
-    /// Hooks take turns, so their timeouts add up. Ignoring PDBs ends only the block that follows a timeout.
+    /// How long the hooks wait for the pod to finish. Hooks run one after another, so their timeouts add up. The escalation that
+    /// ignores PDBs ends only the block that follows a timeout.
     pub(super) fn awaited(&self, found: &FoundPod) -> Awaited {
         let policy = found
             .pod
@@ -391,7 +393,7 @@ impl<'a> Hooks<'a> {
             .filter(|_| evaluation == Evaluation::Applies);
         if let Some(failure) = account.failure(found, evaluation) {
             let message = format!("EvictionHook {} {failure}.", hooks::name(hook));
-            // A wait goes on while its expression fails, since the pod may yet get the key that it reads.
+            // For a wait, the failure is not final: the wait continues, and the pod may yet get the key that the expression reads.
             return Some(severity(spec.wait.is_none()).finding(Check::HookWouldFail, message));
         }
         let Some(unmet) = hooks::unmet(hook, ACCEPTED) else {

@@ -33,12 +33,12 @@ pub(super) fn pairs(labels: Option<&Labels>) -> impl Iterator<Item = Label<'_>> 
     all.map(|(key, value)| (key.as_str(), value.as_str()))
 }
 
-/// Objects that select pods, each under the rarest of the labels that it requires.
+/// An index of objects that select pods, such as PDBs. Each object is filed under the rarest label that its selector requires.
 #[derive(Debug)]
 pub struct Selecting<'a>(HashMap<(&'a str, Option<Label<'a>>), Vec<usize>>);
 
 impl<'a> Selecting<'a> {
-    /// From the namespace and the required labels of each object.
+    /// Builds the index from the namespace and the required labels of each object.
     #[must_use]
     pub fn new(objects: &[(&'a str, Option<&'a Labels>)]) -> Self {
         let mut counts: HashMap<Label<'a>, usize> = HashMap::new();

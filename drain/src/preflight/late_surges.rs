@@ -55,7 +55,8 @@ pub(super) fn late_surges(
         .collect();
     // Another drainer follows no plan, and evicts all pods together.
     let staying = staying(cluster, drain, steps, |_, _| true);
-    // The deadline of a pod without a pin ends only its own stay.
+    // Only the deadline of a pod that is pinned to the node ends the surges of other pods. Any other pod's deadline ends only its
+    // own wait.
     let stays = |pod: &Pod| staying.get(&std::ptr::from_ref(pod)).is_some_and(Option::is_some);
     let first = ends
         .iter()

@@ -19,7 +19,7 @@ use crate::plan::{self, Rules, Wait};
 use crate::pods::{self, Profile};
 use crate::{operators, pod_fields, times};
 
-/// The wait of a drain that starts now.
+/// The finding for a pod that a drain, if it started now, would wait for.
 fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
     let (check, message) = match wait {
         Wait::Busy { mark, until } => (
@@ -48,7 +48,7 @@ const LONG_RUN: SignedDuration = SignedDuration::from_hours(24);
 pub(super) fn seems_endless(pod: &Pod, now: Timestamp) -> bool {
     let owner = pods::controller(&pod.metadata);
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-    // The workloads of this group run for good, and so do the workers that they own.
+    // The workloads of the API group `apps` run indefinitely, and so do the workers that they own.
     let never_ends = owner.is_some_and(|owner| owner.api_version == "apps/v1")
         || started.is_some_and(|started| now.duration_since(started.0) >= LONG_RUN);
     never_ends && owner.is_none_or(|owner| owner.kind != "Job")
@@ -63,10 +63,10 @@ pub(super) fn remedy(pod: &Pod, now: Timestamp) -> &'static str {
     }
 }
 
-/// What becomes of the work of a pod that runs to an end.
+/// What becomes of the work of a pod that runs to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Work {
-    /// The pod serves instead.
+    /// The pod is not a task that runs to completion.
     None,
     NotStarted,
     Killed,
@@ -81,7 +81,7 @@ pub(super) struct Subject<'a> {
     pub(super) awaited: Awaited,
     /// Whether a hook acts before the eviction.
     pub(super) is_prepared: bool,
-    /// Whether it runs to an end.
+    /// Whether the pod is a task that runs to completion, such as a Job's pod.
     pub(super) is_task: bool,
 }
 
@@ -199,7 +199,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
             .volumes
             .get(&claim)
             .and_then(|volume| volume.spec.as_ref());
-        // With an affinity, the scheduler knows, and the replacement finds no room.
+        // A volume with node affinity is reported elsewhere: the scheduler respects the affinity, so the replacement stays Pending.
         if spec.is_some_and(|spec| {
             spec.node_affinity.is_none() && (spec.host_path.is_some() || spec.local.is_some())
         }) {
@@ -214,7 +214,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
             );
         }
     }
-    // The agents of nodes, and the pods of operators, are about the node that they run on.
+    // The `hostPath` data of DaemonSet pods and operators' pods concerns only the node that they run on, so it need not move.
     let moves = || {
         !pods::is_daemon_set_pod(&pod.metadata)
             && operators::of_pod(&pod.metadata).is_none()
@@ -233,8 +233,8 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
     findings
 }
 
-/// For a surge of a single replica, which may never have shared its files with another instance. The controller reads only
-/// the template, so it does not see a claim that a webhook has added to the pod.
+/// Warns that the surge of a single replica adds a second writer to a shared claim, which the application may never have had. The
+/// controller reads only the template, so it does not see a claim that a webhook has added to the pod.
 pub(super) fn shared_claim(cluster: &Cluster<'_>, pod: &Pod) -> Option<Finding> {
     let claim =
         written_claims(pod).find(|claim| cluster.shared.contains(&(pod_fields::namespace(pod), *claim)))?;

@@ -72,7 +72,7 @@ pub const UNKNOWN: &str = "admission webhooks; what interceptors, operators and 
 /// The unfinished pods of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Those that count against `Drained`.
+    /// The pods that must leave before the node is `Drained`.
     pub leaving: usize,
     /// The others.
     pub staying: usize,

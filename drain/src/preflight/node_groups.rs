@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::memo::Memo;
 
-/// What a pod requests, in a form that is equal for pods that each node has room for, or lacks the same resource for.
+/// A pod's requests as a cache key. Two pods have equal keys if every node has room for both, or lacks the same resource for both.
 #[derive(PartialEq, Eq)]
 pub(super) struct Demand {
     /// The lowest priority that it cannot preempt.
@@ -22,7 +22,7 @@ pub(super) struct Demand {
 struct Search {
     tried: usize,
     with_room: Vec<usize>,
-    /// By the resource that they lack.
+    /// The tried nodes without room, by the resource that they lack.
     without_room: BTreeMap<String, Vec<usize>>,
 }
 
@@ -70,8 +70,8 @@ impl NodeGroups {
             .zip(sizes)
     }
 
-    /// Of each group's ordinary nodes, the first with room; or else one for each resource that they lack. The search goes on where
-    /// the last one for this demand stopped, so `lacks` must not depend on the drain.
+    /// Returns from each group the first node that has room and is not special, or else one node for each lacking resource. The
+    /// search resumes where the last one for this demand stopped, so `lacks` must not depend on the drain.
     pub(super) fn worth_trying<'r>(
         &self,
         special: &BTreeSet<usize>,

@@ -30,11 +30,11 @@ pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to d
 pub enum Outcome {
     /// A drain does not end.
     Blocks,
-    /// That depends on the scheduler, an operator, or pods that are starting.
+    /// Whether a drain ends depends on the scheduler, an operator, or pods that are starting.
     MayBlock,
-    /// It has no ready replica for a while.
+    /// The workload has no ready replica for a while.
     Down,
-    /// That depends on the scheduler, or on an assumption.
+    /// Whether the workload goes down depends on the scheduler, or on an assumption.
     MayGoDown,
     /// It neither blocks nor goes down.
     Unharmed,
@@ -115,7 +115,8 @@ impl<'a> Judge<'a> {
             let comes_back = matches!(finding.check, Check::ComesBack | Check::ToleratesEverything);
             let upgrader = self.cluster.capacity.node_of(pod).and_then(upgrader_of);
             let awaits_empty_node = upgrader.is_some_and(|upgrader| upgrader.awaits_empty_node);
-            // kubectl drain does not wait for pods that come back, and reads no marks.
+            // kubectl drain does not wait for pods that are recreated on the node, and ignores do-not-evict annotations and hooks'
+            // Jobs.
             if is_plain
                 && ((comes_back && !awaits_empty_node)
                     || matches!(finding.check, Check::Annotated | Check::HookJob))
@@ -166,10 +167,10 @@ impl<'a> Judge<'a> {
             Check::SingleReplica | Check::AllReplicas if step.is_some_and(|step| step.is_assumed) => {
                 Outcome::MayGoDown
             }
-            // How many members a group lets go is up to its hook.
+            // The hook decides how many pods of its group are evicted at once.
             Check::AllReplicas if step.is_some_and(|step| step.has_group) => Outcome::MayGoDown,
             Check::Unprotected | Check::EvictionWebhook => Outcome::MayGoDown,
-            // Whether it is of any use without its data is not known.
+            // The replacement starts without the `hostPath` data, and may be useless without it.
             Check::HostPathData
                 if is_only_replica() && step.is_some_and(|step| step.handover.is_surged()) =>
             {
@@ -286,7 +287,8 @@ impl<'a> Judge<'a> {
         Some(finding.because(format!("no PDB keeps a replica running, and {why}")))
     }
 
-    /// Whether a rollout may evict so many replicas together. Only anti-affinity keeps a replacement out of another's zone for certain.
+    /// Whether a rollout may evict all `ready` replicas together. Only anti-affinity reliably keeps the replicas in different
+    /// zones.
     fn may_go_at_once(&self, step: &Move<'_>, ready: usize) -> bool {
         let has_own_zone = || {
             let mut zone = Node::default();

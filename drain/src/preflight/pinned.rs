@@ -1,4 +1,4 @@
-//! Which of the pods that go down [leave last](crate::leaves_last).
+//! Predicts which last replicas [leave their node last](crate::leaves_last), which keeps their outage short.
 
 use std::collections::HashMap;
 
@@ -33,7 +33,7 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// `None` if it would leave at once.
+    /// What delays the pod's eviction; `None` if the pod would leave at once.
     fn held(&self) -> Option<Held> {
         if self.has_hook {
             Some(Held::ForMore)
@@ -43,7 +43,7 @@ impl Step<'_> {
     }
 }
 
-/// Nodes that stand for all but the pod's own.
+/// A sample that represents all nodes except the pod's own, and the spare nodes.
 fn other_nodes<'a>(
     cluster: &'a Cluster<'_>,
     drain: &'a Drain<'_>,
@@ -104,7 +104,8 @@ pub(super) fn is_tied(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> bo
         })
 }
 
-/// The pods that leave last, each with its pin if it has one. `reaches` says whether the drain evicts the first pod while the second stays.
+/// The pods that leave last, each with the cause that pins it to its node, if any. `reaches(a, b)` says whether the drain evicts
+/// `a` while `b` is still on the node.
 pub(super) fn staying(
     cluster: &Cluster<'_>,
     drain: &Drain<'_>,
@@ -137,7 +138,7 @@ pub(super) fn staying(
             pin: pins.get(&id(step)).cloned().flatten(),
             has_independent_surge: step.has_surge
                 && !step.pod.spec.as_ref().is_some_and(has_required_affinity),
-            // The simulation gives a tied pod no surge.
+            // The simulation gives no surge to a pod whose affinity ties it to pods on this node.
             is_tied: false,
         })
     };
@@ -155,7 +156,7 @@ pub(super) fn staying(
     staying.collect()
 }
 
-/// Adds to the findings of the workloads that go down.
+/// For each workload that goes down, adds to its finding that its pod is evicted last, if so.
 pub(super) fn annotate(
     cluster: &Cluster<'_>,
     drain: &Drain<'_>,

@@ -14,7 +14,7 @@ use crate::pod_fields;
 
 pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Stands for the name of that node. No real node can have it.
+/// The placeholder name of the node that Karpenter would add. No real node can have this name.
 pub(super) const NEW_NODE: &str = "(new)";
 
 /// An empty node like this one, if it belongs to a pool. Its taints are left out, since the pod tolerates those of its pool.

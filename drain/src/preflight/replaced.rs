@@ -49,7 +49,8 @@ impl<'a> Tied<'a> {
         }
     }
 
-    /// What the loss of their nodes does to one of them. `group_limit` is how many pods like it a hook lets be unavailable.
+    /// The findings for one tied pod when the nodes are replaced. `group_limit` is how many pods of its group a hook lets be
+    /// unavailable.
     pub(super) fn judge<'p>(
         &self,
         cluster: &Cluster<'_>,
@@ -65,7 +66,7 @@ impl<'a> Tied<'a> {
         let is_down = key.is_some_and(|key| cluster.ready.get(&key) == Some(&lost)) && !is_member;
         let outcome = match operators::above(&pod.metadata, &cluster.facts.workloads) {
             _ if !is_down => Outcome::Unharmed,
-            // An operator may build a member anew, and needs no data for one without a claim.
+            // An operator may rebuild a lost member, and a member without a claim has no data to lose.
             Some(_) if lost > 1 || claims(pod).next().is_none() => Outcome::MayGoDown,
             _ => Outcome::Down,
         };
@@ -120,7 +121,8 @@ fn stranded(pod: &Pod) -> Finding {
         .with_remedy(MOVE_FIRST)
 }
 
-/// For a PDB of which the upgrade evicts `drained` pods, and loses `lost` of them. One that is closed already has its finding.
+/// The finding if the upgrade uses up a PDB: it evicts `drained` of the PDB's pods, and `lost` of them never return. A PDB that
+/// already allows no disruption has its own finding.
 fn used_up<'a>(
     cluster: &Cluster<'_>,
     pod: &'a Pod,

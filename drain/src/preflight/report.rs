@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::checks::Check;
 use crate::pod_fields;
 
-/// Messages repeat what tenants wrote, such as a list of finalizers.
+/// Bounds a message, since messages quote what tenants wrote, such as a list of finalizers.
 const MAX_MESSAGE_BYTES: usize = 2000;
 
 /// How much a finding matters.
@@ -40,7 +40,8 @@ pub struct Finding {
     /// A command that shows more or helps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// A clause that like findings of different workloads share. Empty if the message names no object.
+    /// A clause without object names, by which similar findings of different workloads are grouped. Empty if the message serves for
+    /// that.
     #[serde(skip)]
     pub cause: String,
     /// What helps against that cause.
@@ -66,7 +67,7 @@ impl Severity {
 }
 
 impl Finding {
-    /// What it has in common with like findings.
+    /// The text by which similar findings are grouped: the cause, or else the message.
     #[must_use]
     pub fn summary(&self) -> &str {
         if self.cause.is_empty() {

@@ -22,9 +22,9 @@ const RULES: &str = "kubectl get evictioninterceptors";
 
 pub(super) struct Requests<'a> {
     facts: &'a Facts,
-    /// The unfinished ones, by the UID of their pod.
+    /// The unfinished requests, by the UID of their pod.
     open: BTreeMap<&'a str, &'a EvictionRequest>,
-    /// By the name of the interceptor.
+    /// The cached finding about whether an interceptor runs, by the interceptor's name.
     activity: RefCell<BTreeMap<String, Option<Finding>>>,
     now: Timestamp,
 }
@@ -107,7 +107,7 @@ impl<'a> Requests<'a> {
         findings
     }
 
-    /// What only an attempt shows.
+    /// Reports what blocks the pod's existing request, for the reasons that only a real attempt reveals.
     fn blocked(&self, drain: &Drain<'_>, pod: &Pod) -> Option<Finding> {
         use Reason as R;
         let status = self.open.get(pod_fields::uid(pod))?.status.as_ref()?;
@@ -129,7 +129,7 @@ impl<'a> Requests<'a> {
             R::HookJobPending => (Warns, Check::HookJobPending),
             R::ReplacementUnschedulable => (Warns, Check::ReplacementUnschedulable),
             R::ReplacementNotReady => (Warns, Check::ReplacementNotReady),
-            // These follow from the objects and the options, or are no reasons of a request.
+            // The simulation predicts these reasons from the objects and the options, or they never appear on a request.
             R::Budget
             | R::MultipleBudgets
             | R::BudgetNotObserved

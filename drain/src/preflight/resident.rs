@@ -18,7 +18,7 @@ use crate::scheduling_gate::GATE;
 use crate::surge::{self, DETACHED_MARK};
 use crate::{busy, pod_fields, trim};
 
-/// What a pod means to the eviction of others: it takes room, matches their selectors, and counts as their replica.
+/// The summary of a pod that matters for the eviction of other pods: its resource requests, its labels, its owner and its health.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Resident {
@@ -98,7 +98,7 @@ impl PackedPod {
     }
 }
 
-/// Reduces the pods of a list, one after another. Lists are sorted by name, so replicas are neighbours.
+/// Compacts the pods of a list, one after another. Lists are sorted by name, so replicas are adjacent and can share their metadata.
 #[derive(Debug, Default)]
 pub struct PodPacker {
     texts: Packer,

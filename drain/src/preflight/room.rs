@@ -37,7 +37,7 @@ pub(super) enum NoRoom {
 }
 
 impl NoRoom {
-    /// The message without the name of a claim.
+    /// The message without the name of a claim, so that equal causes can be grouped.
     pub(super) fn cause(&self) -> String {
         match self {
             Self::Volume(_) => "the pod's volume cannot be used on another schedulable node".to_owned(),
@@ -139,9 +139,9 @@ struct View {
     counted: Rc<Counted>,
     /// The nodes that the pod or its volumes name.
     named: BTreeSet<usize>,
-    /// These, and the others that no node of their group can stand for.
+    /// The nodes that are evaluated individually: those in `named`, and others that differ from the rest of their group.
     special: BTreeSet<usize>,
-    /// How many nodes it takes to stand for a group.
+    /// How many nodes of each group the sample needs, so that a topology spread sees enough domains.
     min_domains: usize,
 }
 
@@ -152,7 +152,7 @@ pub(super) struct Room<'a> {
     spares: Vec<OpenNode<'a>>,
     /// The positions of the drained nodes.
     drained: BTreeSet<usize>,
-    /// Those of the nodes whose room the drain takes.
+    /// The positions of the nodes on which replacements use up capacity.
     filled: BTreeSet<usize>,
     /// By node, the pods whose replacements run there, with their requests.
     added: BTreeMap<&'a str, Vec<(&'a Pod, Amounts)>>,
@@ -206,7 +206,7 @@ impl<'a> Room<'a> {
         self.capacity.nodes.is_empty() || constraints.allow_any(open, self.capacity.node_of(pod))
     }
 
-    /// What the scheduling rules have against a surge of the pod.
+    /// The scheduling constraint, if any, that keeps a replacement from running while the pod still runs.
     pub(super) fn obstacle(&self, pod: &Pod) -> Option<Obstacle> {
         let (host, view) = (self.capacity.node_of(pod)?, self.view(pod));
         Topology::new(&view.constraints, &pod.metadata, &self.layout(pod, &view, true)?).obstacle(host)
@@ -234,8 +234,8 @@ impl<'a> Room<'a> {
         }
     }
 
-    /// The special nodes and a few of each group, with the pods that count; `None` if the pod's rules count none. In a surge the
-    /// pod itself is among them.
+    /// A sample of the cluster: the special nodes and a few nodes of each group, with the pods that the pod's constraints count.
+    /// `None` if the constraints do not depend on other pods. In a surge, the pod itself is counted too.
     fn layout(&self, pod: &Pod, view: &View, is_surge: bool) -> Option<Layout<'a>> {
         if !view.constraints.depend_on_pods() {
             return None;

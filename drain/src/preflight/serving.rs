@@ -14,7 +14,7 @@ pub(super) fn serving_workload(pod: &Pod) -> Option<(&str, String)> {
     workload(&pod.metadata).filter(|_| pod_fields::is_ready(pod))
 }
 
-/// The same for a pod that is not unpacked.
+/// The workload that the pod serves for, from the pod's summary.
 pub(super) fn served_by(pod: &Resident) -> Option<(&str, String)> {
     workload(&pod.metadata).filter(|_| pod.is_ready)
 }

@@ -1,7 +1,7 @@
 //! Pods on one node that share a `ReadWriteOnce` claim, and may be evicted only a few at a time.
 //!
-//! The pods that remain keep the volume attached to the drained node, so the first replacement cannot start on another node.
-//! The next eviction waits for that replacement. Some drivers ignore access modes, so the drain only may block.
+//! The pods that remain keep the volume attached to the drained node, so the first replacement cannot start on another node. The
+//! next eviction waits for that replacement. Some drivers ignore access modes, so this is a warning and not a certain block.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -21,7 +21,7 @@ use crate::{budgets, pod_fields, shell};
 const REMEDY: &str = "Give each replica a claim of its own, or use a ReadWriteMany volume. Otherwise let all of these pods be \
     evicted together, and accept downtime.";
 
-/// For such pods, replaces the finding that their workload stays up.
+/// For pods that share a claim in this way, replaces the finding that their workload stays up with a warning.
 pub(super) fn correct(cluster: &Cluster<'_>, moves: &[Move<'_>], workloads: &mut [(&Pod, Finding)]) {
     let mut sharing = findings(cluster, moves);
     for (pod, finding) in workloads {
@@ -101,7 +101,7 @@ fn is_attached_elsewhere(cluster: &Cluster<'_>, group: &[&Move<'_>]) -> bool {
     for workload in group.iter().filter_map(|one| serving_workload(one.pod)) {
         *sharing.entry(workload).or_default() += 1;
     }
-    // Two replicas have one claim only if their template names it. Then all replicas have it.
+    // Two replicas share a claim only if their pod template names it, and then all replicas share it.
     sharing
         .iter()
         .any(|(workload, here)| *here > 1 && cluster.ready.get(workload).is_some_and(|ready| ready > here))

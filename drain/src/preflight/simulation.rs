@@ -36,7 +36,7 @@ const NARROW_TOLERATION: &str = "In the pod template or the chart's values, tole
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Gone,
-    /// The drain goes on without it.
+    /// The pod stays on the node, and the drain does not wait for it.
     Stays,
     BlockedByBudget,
     Blocked,
@@ -48,7 +48,7 @@ pub(super) struct Simulation<'a> {
     drain: &'a Drain<'a>,
     pub(super) room: Room<'a>,
     admission: Admission<'a>,
-    /// By namespace and workload, for those that have lost a replica.
+    /// The losses of each workload that has lost a replica, by namespace and workload.
     replicas: BTreeMap<(&'a str, String), Replicas>,
     disruptions: Disruptions<'a>,
     pub(super) hooks: Hooks<'a>,
@@ -114,7 +114,7 @@ impl<'a> Simulation<'a> {
         let is_evicted = unless_blocked(&by_hooks, end) == End::Gone;
         findings.extend(by_hooks);
         let replacement = self.replace(pod, is_evicted, handover.is_surged());
-        // The advice for applications does not fit own pods, which have their finding.
+        // The advice for applications does not fit Drydock's own pods, which get a separate finding.
         if drain.is_plain || !facts.is_own(pod) {
             findings.extend(replacement);
             let (costs, work) = self.costs(found, &handover);
@@ -230,7 +230,7 @@ impl<'a> Simulation<'a> {
             finding = with_opt_in(self.cluster, pod, handover, finding);
         }
         let skip = self.drain.escalation().skip_interceptors_after_seconds;
-        // A hook with a group itself waits for the PDB.
+        // A hook with a group waits for the PDB too, so it cannot make the eviction succeed.
         let awaits_budget = |name: &str| {
             let hook = crate::hooks::find(&self.cluster.facts.hooks, pod_fields::namespace(pod), name);
             hook.is_some_and(|hook| hook.spec.effective_group().is_some())
@@ -347,7 +347,7 @@ impl<'a> Simulation<'a> {
     }
 }
 
-/// For a pod that the cordon does not keep away. `has_room` says whether its replacement fits on another node too.
+/// The finding for a pod whose replacement can land on the cordoned node. `has_room` says whether it fits on another node too.
 fn coming_back(pod: &Pod, workload: &str, why: ComesBack, has_room: bool) -> Finding {
     let (finding, remedy) = if has_room && why != ComesBack::NamesNode {
         let message = format!("The scheduler may put {workload} back on the cordoned node: {why}.");

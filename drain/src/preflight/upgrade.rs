@@ -20,7 +20,7 @@ pub struct Scenario {
     pub is_rollout: bool,
     /// How many nodes a rollout drains at a time, if it is more than one.
     pub nodes_at_once: Option<usize>,
-    /// The label whose value those nodes share; empty without one.
+    /// The node label whose value is the same on all nodes that a rollout drains at a time; empty if there is none.
     pub topology_key: String,
     /// How other programs reach Drydock. Without a bridge, the outcomes with Drydock hold only for its own drains.
     pub bridge: Option<Bridge>,
@@ -127,7 +127,7 @@ pub struct Upgrade {
 }
 
 impl Upgrade {
-    /// Whether the value of `--ignore` accepts a finding. One that does not is mistyped, or no longer needed.
+    /// Whether this value of `--ignore` accepts any finding. A value that accepts none is mistyped, or no longer needed.
     #[must_use]
     pub fn needs(&self, ignore: &Ignore) -> bool {
         self.workloads.iter().any(|workload| {

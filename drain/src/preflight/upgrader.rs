@@ -32,11 +32,11 @@ const MORE_TIME: &str = "Shorten the grace period of the pod that is evicted las
 /// The settings of the eviction bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bridge {
-    /// The namespaces in which evictions pass it.
+    /// The namespaces that the bridge excludes: their pods are evicted without Drydock.
     pub left_out: BTreeSet<String>,
     /// The chart's `bridge.deadline`.
     pub deadline: Option<DeadlineSetting>,
-    /// Set while kube-apiserver does not reach it, so that evictions pass it in every namespace.
+    /// Set while kube-apiserver cannot reach the bridge, so that evictions bypass Drydock in every namespace.
     pub failure: Option<BridgeFailure>,
 }
 
@@ -60,7 +60,7 @@ impl Bridge {
         self.deadline?.for_upgrade_of(node)
     }
 
-    /// Makes Drydock's column true for a node's drain that comes through the bridge.
+    /// Corrects the findings with Drydock (`columns.ours`) for a node that another program drains through the bridge.
     pub(super) fn apply(
         &self,
         cluster: &Cluster<'_>,
@@ -101,7 +101,7 @@ impl Columns<'_> {
             .collect()
     }
 
-    /// At the deadline evictions pass, so a pod whose surge or hook takes longer may fare as without Drydock.
+    /// At the deadline the bridge admits evictions, so a pod whose surge or hook takes longer may fare as without Drydock.
     fn end_waits(&mut self, deadline: SignedDuration, mut surges: HashMap<*const Pod, LateSurge>) {
         let replaced = self.pods_with(|judged| judged.finding.check == Check::Surged);
         surges.retain(|pod, _| replaced.contains(pod));
@@ -132,7 +132,8 @@ impl Columns<'_> {
         }
     }
 
-    /// A surge that needs a device may find none, and its pod then fares as without Drydock. Returns whether there is such a pod.
+    /// Adds the findings without Drydock, as uncertain ones, for each surged pod whose replacement may find no free device. Returns
+    /// whether there is such a pod.
     pub(super) fn doubt_devices(&mut self, has_spares: bool) -> bool {
         let is_doubted = |judged: &Judged<'_>| {
             judged.finding.check == Check::Surged && may_lack_device(judged.pod, has_spares)
@@ -157,7 +158,8 @@ impl Columns<'_> {
         !doubted.is_empty()
     }
 
-    /// Only Drydock's own drains wait for a pod with a do-not-evict mark.
+    /// Reports the work of pods with a do-not-evict annotation as killed: Drydock's own drains wait for them, but a provider's
+    /// upgrade does not.
     fn kill_marked_work(&mut self, now: Timestamp) {
         let is_awaited = |judged: &Judged<'_>| judged.finding.check == Check::BusyPod;
         let marked = self.pods_with(is_awaited);
@@ -176,7 +178,8 @@ impl Columns<'_> {
         }
     }
 
-    /// Without an eviction there is no surge that could open the PDB.
+    /// Restores the findings of PDBs that allow no disruption, if the upgrader refuses, or may refuse, to drain such a node.
+    /// Without an eviction attempt, no surge starts that could satisfy the PDB.
     fn refuse_closed_budgets(&mut self, cluster: &Cluster<'_>, rule: ClosedBudgets) {
         let known = self.pods_with(|judged| judged.finding.check.is_closed_budget());
         let is_opened = |judged: &&mut Judged<'_>| {
@@ -215,7 +218,8 @@ fn after_deadline<'a>(plain: &Judged<'a>, limit: &str, surge: Option<&LateSurge>
                 "the wait for a replacement ends early, so that {other} can stop within the deadline of {limit}"
             );
             finding.remedy = Some(MORE_TIME);
-            // A start that outlasts a whole drain may really be a later loss of readiness. Here an ordinary one is too slow.
+            // A measured startup time that exceeds the whole deadline may really be a later loss of readiness, so that outcome
+            // stays uncertain. Here another pod shortens the wait, and even an ordinary startup is too slow.
             if plain.outcome == Outcome::Down && surge.needs.is_some() {
                 outcome = Outcome::Down;
             }
@@ -225,7 +229,8 @@ fn after_deadline<'a>(plain: &Judged<'a>, limit: &str, surge: Option<&LateSurge>
     Judged::new(plain.pod, finding.because(cause), outcome)
 }
 
-/// A copy of the node has its devices, but a claim that pods share stays where it is.
+/// Whether the pod's replacement may find no free device. A spare node has the same devices as the drained node, but a
+/// `ResourceClaim` that pods share stays allocated where it is.
 fn may_lack_device(pod: &Pod, has_spares: bool) -> bool {
     let mut claims = pod
         .spec
@@ -238,7 +243,8 @@ fn is_active(pod: &Pod) -> bool {
     !pod_fields::is_terminal(pod) && pod.metadata.deletion_timestamp.is_none()
 }
 
-/// The pods whose operator opens their PDB only after a cordon, on a node that Karpenter takes only while all PDBs are open.
+/// Finds a deadlock: the pod's operator relaxes the PDB only after a cordon, but Karpenter cordons a node only while all PDBs of
+/// its pods allow a disruption.
 pub(super) fn never_cordoned<'a>(
     cluster: &Cluster<'_>,
     node: &Node,
@@ -302,7 +308,8 @@ pub(super) fn awaiting_devices<'a>(
     kept
 }
 
-/// The pods for which Karpenter leaves its node alone, and that never end. See `ValidatePodsDisruptable` in Karpenter 1.
+/// The pods that never end, and whose `do-not-disrupt` annotation keeps Karpenter from replacing their node. See
+/// `ValidatePodsDisruptable` in Karpenter 1.
 pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a FoundPod]) -> Vec<Judged<'a>> {
     let is_lasting = |pod: &&Pod| {
         is_active(pod)
@@ -328,7 +335,7 @@ pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a FoundPod]) -> Vec<Jud
         .collect()
 }
 
-/// The same annotation on the node itself.
+/// Warns if the node itself has Karpenter's `do-not-disrupt` annotation.
 pub(super) fn node_never_disrupted(node: &Node) -> Option<Finding> {
     let is_marked =
         karpenter::node_pool(node).is_some() && annotation(&node.metadata, DO_NOT_DISRUPT) == Some("true");

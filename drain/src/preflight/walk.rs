@@ -26,7 +26,7 @@ use crate::pods::{self, Profile};
 /// What a drain does to its pods.
 pub(super) struct Walk<'a> {
     pub(super) findings: Vec<(&'a Pod, Finding)>,
-    /// The pods that count against `Drained`.
+    /// The pods that must leave before the node is `Drained`.
     pub(super) leaving: Vec<&'a Pod>,
     pub(super) moves: Vec<Move<'a>>,
     /// Empty without Drydock.
@@ -34,7 +34,7 @@ pub(super) struct Walk<'a> {
     pub(super) scarce: Scarce,
 }
 
-/// A pod that the plan takes.
+/// A pod that the drain plan selects for eviction.
 struct Target<'a> {
     entry: usize,
     found: &'a FoundPod,
@@ -98,7 +98,7 @@ pub(super) fn walk<'a>(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Walk<'
     }
 }
 
-/// `None` unless the last move is the target's, and that is the pod of an application.
+/// What the target's eviction waits for. `None` for a DaemonSet pod, or if the simulation recorded no move for the target.
 fn step<'a>(cluster: &Cluster<'_>, target: &Target<'a>, simulation: &Simulation<'a>) -> Option<Step<'a>> {
     let (pod, last) = (&target.found.pod, simulation.moves.last()?);
     let mut interceptors = target.declared.interceptors.iter();

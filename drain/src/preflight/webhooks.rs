@@ -25,13 +25,13 @@ impl Webhook {
             .map(String::as_str)
     }
 
-    /// Whether it exists for evictions. A policy engine sees them among everything else.
+    /// Whether the webhook matches only evictions and pods. A policy engine's webhook matches evictions among many other resources.
     fn is_dedicated(&self) -> bool {
         self.resources()
             .all(|resource| [EVICTION, "pods"].contains(&resource))
     }
 
-    /// Whether it was set up for some namespaces, and not for all but a few.
+    /// Whether the webhook selects specific namespaces, as opposed to excluding a few.
     fn names_namespaces(&self) -> bool {
         self.namespace_selector.iter().any(|selector| {
             let mut expressions = selector.match_expressions.iter().flatten();
@@ -41,21 +41,21 @@ impl Webhook {
     }
 }
 
-/// `kubevirt.io` of a webhook's name or of an API version: what shows that both come from one project.
+/// The last two DNS labels of a webhook's name or an API group, such as `kubevirt.io`. Equal domains suggest the same project.
 fn domain(name: &str) -> &str {
     let host = name.split_once('/').map_or(name, |(group, _)| group);
     let start = host.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
     host.get(start..).unwrap_or(host)
 }
 
-/// The pods that a webhook is taken to be meant for. Its rules cannot say: an Eviction does not have its pod's labels.
+/// A guess at which pods a webhook is meant for. Its selectors cannot tell, since an Eviction does not have its pod's labels.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audience {
-    /// Those of the operator whose domain it has.
+    /// The pods of the operator whose API group has the webhook's domain.
     Domain,
-    /// All in the namespaces that it names.
+    /// All pods in the namespaces that the webhook selects.
     Namespaces,
-    /// Those that any custom resource has created itself.
+    /// The pods that any custom resource owns directly.
     AnyOperator,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Webhooks<'a> {
         }
     }
 
-    /// The names of those that may reject evictions.
+    /// The names of the webhooks that may reject evictions.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
         self.all.iter().map(|(webhook, ..)| word(&webhook.name))
     }
@@ -114,7 +114,7 @@ impl<'a> Webhooks<'a> {
     }
 }
 
-/// In place of the finding that the workload goes down.
+/// The finding that replaces "the workload goes down" if a webhook decides about the workload's evictions.
 pub(super) fn finding(workload: &str, webhook: &str) -> Finding {
     let webhook = word(webhook);
     let message = format!(
