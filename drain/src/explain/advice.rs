@@ -86,14 +86,15 @@ impl Case<'_> {
         )
     }
 
-    /// The step, and the option that ends the wait in each drain of the node.
+    /// Returns `first`, followed by a patch with `spec` for each maintenance that drains the node, which ends the wait.
     fn or_option(&self, first: Advice, text: &str, spec: &Value) -> Vec<Advice> {
         std::iter::once(first)
             .chain(self.facts.draining().flat_map(|one| set_option(one, text, spec)))
             .collect()
     }
 
-    /// Skipping can do harm, so it is offered only once something is wrong or the wait is long.
+    /// Returns `first`, and the option to skip interceptors. Skipping can do harm, so it is offered only once something is wrong or
+    /// the wait is long.
     fn or_skip(&self, first: Advice) -> Vec<Advice> {
         let blocked = self.explanation.blocked.as_ref();
         let is_healthy = blocked.is_none_or(|one| {
@@ -201,11 +202,12 @@ impl Case<'_> {
         }
     }
 
-    /// The advice while the controller waits for the next attempt of the bridge's caller.
+    /// The advice while Drydock waits for the drainer, such as `kubectl drain`, to retry the eviction that the bridge has rejected.
     fn left_to_caller(&self) -> Option<Vec<Advice>> {
         self.explanation.awaits_caller.then(|| {
             if self.explanation.stays_because.is_some() {
-                // A request by anybody else would end the stay, and take the workload down early.
+                // Do not offer an eviction: the pod has to leave last, and another requester would end that wait and take the
+                // workload down early.
                 return vec![says(text::AWAIT_OTHER_PODS), see_node(&self.explanation.node)];
             }
             if last_stay(self.facts).is_some() {
@@ -340,14 +342,14 @@ impl Case<'_> {
         )
     }
 
-    /// A broken pod comes first, since it is the likely cause.
+    /// The advice for a pod that waits for a hook. Advice about a broken pod comes first, since that pod is the likely cause.
     fn at_hook(&self, look: Advice) -> Vec<Advice> {
         let mut advice = hooks::broken_pod(self.facts).unwrap_or_default();
         advice.extend(self.intercepted(look));
         advice
     }
 
-    /// Shows the pod that the wait for a slot names as not ready.
+    /// If the wait for a hook's slot names an unready pod, the advice to describe that pod.
     fn unready_member(&self) -> Option<Advice> {
         let blocked = self.explanation.blocked.as_ref()?;
         let pod = awaited_pod(self.facts.pod?, blocked, &self.facts.surroundings.neighbours)?;
@@ -365,7 +367,7 @@ impl Case<'_> {
         budget::interrupted(self.facts, selecting.first()?)
     }
 
-    /// For a pod that nothing is known to block.
+    /// The advice for a pod without a known blocker.
     fn unblocked(&self) -> Vec<Advice> {
         match self.explanation.state {
             State::NotRequested | State::Canceled if self.awaits_drain() => {
@@ -477,7 +479,7 @@ impl Case<'_> {
         advice
     }
 
-    /// For a pod whose surge keeps its turn behind a PDB.
+    /// The advice for a pod whose surge is still active while a PDB blocks the eviction.
     fn awaited_surge(&self) -> Vec<Advice> {
         if self.explanation.state != State::Intercepted || !budget::has_tried_surge(self.facts) {
             return Vec::new();
@@ -547,7 +549,7 @@ impl Case<'_> {
             .iter()
             .enumerate();
         for (index, toleration) in tolerations.rev().filter(|(_, one)| pods::tolerates_cordon(one)) {
-            // The test fails the patch if the template differs from the pod.
+            // The `test` operation makes the patch fail if the template's toleration differs from the pod's.
             let path = format!("/spec/template/spec/tolerations/{index}");
             steps.extend([
                 json!({"op": "test", "path": path, "value": toleration}),

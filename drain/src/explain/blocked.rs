@@ -34,7 +34,7 @@ pub struct Blocked {
 pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
     let reported = reported(facts);
     if matches!(state, State::Evicted | State::Canceled) {
-        // A finished request that did not end its pod blocks a drain.
+        // If the request has finished and the pod still runs, the pod can block a drain.
         return reported.filter(|_| facts.pod.is_some_and(|pod| !pod_fields::is_terminal(pod)));
     }
     let status = facts.request.and_then(|request| request.status.as_ref());
@@ -51,7 +51,7 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
             should still be evicted.";
         return Some(found(RESTORED, None, message));
     }
-    // The request does not know of these.
+    // Only the maintenance reports these two reasons, so the request's condition must not hide them.
     if let Some(Reason::ComesBack | Reason::RequestObstructed) =
         reported.as_ref().and_then(|one| Reason::parse(&one.reason))
     {
@@ -69,7 +69,7 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
     }
     reported.or_else(|| match state {
         State::LeftAlone => order::stays(facts).map(|(reason, message)| found(reason, None, message)),
-        // A maintenance lists only its oldest blockers.
+        // A maintenance lists only its oldest blockers, so compute the wait from the pod.
         State::NotRequested => {
             order::wait(facts).map(|wait| found(wait.reason().as_str(), None, &wait.describe()))
         }
@@ -79,7 +79,8 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
     })
 }
 
-/// Whether the request comes from a backup, and no drain still has its node. Its status may then be that of the backup.
+/// Whether the request was restored from a backup, and every maintenance that drains the node is itself restored and unconfirmed.
+/// The request's status may then be as old as the backup.
 fn is_restored(facts: &Facts<'_>) -> bool {
     let node = facts.pod.map(pod_fields::node);
     let mut annotations = facts.request.iter().flat_map(|one| &one.metadata.annotations);
@@ -141,7 +142,7 @@ fn terminating(facts: &Facts<'_>) -> Option<Blocked> {
     })
 }
 
-/// What the eviction API refuses for.
+/// Why the eviction API rejects the pod's eviction; `None` if no attempt has failed.
 fn refused(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Option<Blocked> {
     let attempts = status.pod_eviction_status.as_ref()?.failed_api_eviction_counter;
     if attempts == 0 {
@@ -154,7 +155,7 @@ fn refused(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Option<Blocked>
     by_budgets(facts, since).or_else(|| Some(found(Reason::EvictionFailed.as_str(), since, message)))
 }
 
-/// What its PDBs have against a pod whose eviction is rejected; `None` if it has none.
+/// Attributes a rejected eviction to the pod's PDBs; `None` if no PDB selects the pod.
 pub(super) fn by_budgets(facts: &Facts<'_>, since: Option<Timestamp>) -> Option<Blocked> {
     let budgets = budgets::of_pod(facts.pod?, facts.budgets);
     let names: Vec<&str> = budgets.iter().map(|budget| budgets::name(budget)).collect();

@@ -1,4 +1,4 @@
-//! The ways past a PDB.
+//! Advice for a pod whose eviction a PDB blocks.
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
@@ -46,7 +46,8 @@ pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
     }
 }
 
-/// Keeps the PDB that lets the fewest pods be unavailable, since it may guard a quorum, and turns the others off.
+/// Advice for a pod with several PDBs: keep the PDB that lets the fewest pods be unavailable, since it may guard a quorum, and
+/// disable the others.
 fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -> Vec<Advice> {
     let counts = |budget: &PodDisruptionBudget| {
         let status = budget.status.as_ref()?;
@@ -55,7 +56,7 @@ fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -
             status.expected_pods.filter(|pods| *pods > 0)?,
         ))
     };
-    // Among equals, a managed one is kept: it would come back.
+    // Among equally strict PDBs, keep one that a tool manages: the tool would revert a change.
     all.sort_by_key(|one| {
         let spare = counts(one).map(|(desired, expected)| expected.saturating_sub(desired));
         (
@@ -116,7 +117,7 @@ pub(super) fn is_recovering(facts: &Facts<'_>) -> bool {
         })
 }
 
-/// The advice to wait for a pod that is on its way. A lower PDB would take a further pod down meanwhile.
+/// The advice to wait, if the PDB is about to regain a healthy pod. Lowering the PDB meanwhile would take down a further pod.
 fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<Advice> {
     let (selected, now) = (selected(facts, budget), facts.now);
     let wait = |cause: &str| Some(says(format!("Wait, and do not lower the PDB: {cause}.")));
@@ -172,7 +173,8 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         .as_ref()
         .and_then(|status| usize::try_from(status.current_healthy?).ok())
         .unwrap_or_default();
-    // Just after an eviction the status still counts the evicted pod. Without permission to list pods, it is all there is.
+    // Just after an eviction, the PDB's status still counts the evicted pod, so cap its count at the ready pods. If pods could not
+    // be listed, use the status alone.
     let is_listed = ready.iter().any(|one| one.metadata.name == pod.metadata.name);
     let healthy = if is_listed {
         counted.min(ready.len())
@@ -231,7 +233,8 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         }
         verdict @ (Verdict::Never { .. } | Verdict::Exhausted { .. }) => {
             advice.extend(missing(facts, pod, &unready));
-            // A further replica would fail as the replacement does, as under a full quota.
+            // Do not advise scaling up after a failed surge: a further replica would fail like the replacement, as under a full
+            // quota.
             if let (Verdict::Never { .. }, [], false) = (verdict, unready.as_slice(), has_tried_surge(facts))
             {
                 advice.extend(scale(facts, pod, budget));
@@ -242,7 +245,7 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
     advice
 }
 
-/// Whether a surge has had its turn without completing: it is still active, or was skipped at a deadline.
+/// Whether a surge interceptor was activated and has not completed: it is still active, or was skipped at a deadline.
 pub(super) fn has_tried_surge(facts: &Facts<'_>) -> bool {
     let statuses = facts.request.iter().flat_map(|request| &request.status);
     statuses.flat_map(|status| &status.interceptors).any(|entry| {
@@ -273,7 +276,7 @@ fn lowering(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize
         "If you lower the PDB, the eviction leaves {rest}.{loss} Only if that is acceptable, lower the PDB until the \
          pod is evicted:"
     );
-    // Only this form needs no scale subresource.
+    // Only an integer `minAvailable` works for pods whose controller has no scale subresource.
     change(
         budget,
         &text,
@@ -281,7 +284,8 @@ fn lowering(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize
     )
 }
 
-/// For a PDB that counts a pod as disrupted which still runs. The eviction API records that before it deletes the pod.
+/// The advice to wait if the PDB's `disruptedPods` lists a pod that still runs. The eviction API writes that entry before it
+/// deletes the pod, so an interrupted eviction leaves the entry behind.
 pub(super) fn interrupted(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Option<Vec<Advice>> {
     let disrupted = budget.status.as_ref()?.disrupted_pods.as_ref()?;
     let mut pods = facts.pod.into_iter().chain(&facts.surroundings.neighbours);

@@ -13,9 +13,9 @@ use crate::times::{ago, timestamp};
 /// The wait of a pod for a hook that has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HookFailure {
-    /// The namespace of both.
+    /// The namespace of the hook and the pod.
     pub namespace: String,
-    /// The hook; `None` for a wait that has begun again after its turn.
+    /// The hook's name; `None` if no hook is the active interceptor, as when a hook's wait has resumed after the hook completed.
     pub hook: Option<String>,
     /// The pod.
     pub pod: String,

@@ -1,4 +1,4 @@
-//! What a person can do about a pod that a hook keeps.
+//! Advice for a pod that waits for an EvictionHook.
 
 use std::collections::HashSet;
 
@@ -51,7 +51,7 @@ pub(super) fn runs_job_of_pod(facts: &Facts<'_>) -> bool {
     })
 }
 
-/// The ways past a hook that fails for a broken pod: this pod, or one that keeps the slot that this pod waits for.
+/// Advice if the hook fails for a broken pod: either this pod, or a pod that occupies the slot that this pod waits for.
 pub(super) fn broken_pod(facts: &Facts<'_>) -> Option<Vec<Advice>> {
     let own = facts.pod?;
     let (pod, failure) = if HookFailure::of(facts.request?, &facts.surroundings.hooks).is_some() {

@@ -58,7 +58,8 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         deadline
     };
     let own = if turn.is_hook {
-        // Under `Block` the pod stays after the timeout, and the wait for a slot may be followed by the action.
+        // The expected finish is not the step's end in two cases: under `onFailure: Block` the pod stays after the timeout, and
+        // after the wait for a slot the hook's action may still run.
         let continues = hooks::active(facts).is_some_and(|hook| !hook.spec.blocks_on_failure());
         turn.expected_finish
             .filter(|_| continues && reason != Some(Reason::HookSlot))

@@ -1,4 +1,5 @@
-//! Why a pod is still there: whose turn it is, since when, what blocks, who asked, and what a person can do.
+//! Explains why a pod has not left its node: which interceptor is active and since when, what blocks the eviction, who requested
+//! it, and what a person can do.
 
 mod advice;
 mod blocked;
@@ -63,16 +64,16 @@ pub struct Facts<'a> {
     pub budgets: &'a [PodDisruptionBudget],
     /// The maintenances that select its node.
     pub maintenances: &'a [&'a NodeMaintenance],
-    /// What only the advice needs.
+    /// The related objects, which mainly the advice needs.
     pub surroundings: &'a Surroundings,
-    /// Why no controller acts.
+    /// Why no Drydock controller is active, if none is.
     pub controller_down: Option<&'a str>,
     /// The current time.
     pub now: Timestamp,
 }
 
 impl Facts<'_> {
-    /// The request of a pod that has returned after its eviction says nothing about that pod.
+    /// Drops a request that reported the eviction long ago, if the pod is running again. Such a request says nothing about the pod.
     fn without_outdated_request(mut self) -> Self {
         if self.pod.is_some_and(|pod| !pod_fields::is_terminal(pod)) {
             self.request = self.request.filter(|one| !was_evicted_long_ago(one, self.now));
@@ -116,7 +117,7 @@ pub struct Surroundings {
     pub hooks: Vec<EvictionHook>,
     /// The requests of other pods, for a pod that is nominated to a node or that leaves last.
     pub requests: Vec<EvictionRequest>,
-    /// Whether those are the requests of all namespaces.
+    /// Whether `requests` covers all namespaces.
     pub has_all_requests: bool,
 }
 
@@ -125,9 +126,9 @@ pub struct Surroundings {
 pub enum State {
     /// Nobody has asked for its eviction.
     NotRequested,
-    /// Asked for; no interceptor has a turn yet.
+    /// The eviction is requested, and no interceptor is active yet.
     Pending,
-    /// An interceptor has its turn.
+    /// An interceptor is active.
     Intercepted,
     /// The eviction API is called.
     Evicting,
@@ -141,7 +142,7 @@ pub enum State {
     LeftAlone,
 }
 
-/// A party that asked for the eviction.
+/// A requester of the eviction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Asker {
@@ -185,7 +186,7 @@ pub struct Explanation {
     pub requested_at: Option<Timestamp>,
     /// Who asked.
     pub asked_by: Vec<Asker>,
-    /// The turns of its interceptors, in order.
+    /// The progress of each of the pod's interceptors, in order.
     pub turns: Vec<Turn>,
     /// What blocks it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -193,14 +194,14 @@ pub struct Explanation {
     /// Whether nothing happens until the program that tried to evict it tries again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_caller: bool,
-    /// Why it stays, as a clause, if that program's last attempt was rejected so that it leaves last, and other pods may still
-    /// have to go first.
+    /// Why the pod must be the last to leave its node, as a clause. Set if the bridge rejected the drainer's last attempt for that
+    /// reason, and other pods may still have to go first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<String>,
     /// Whether the active interceptor forbids the cancellation of the request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancellation_forbidden: bool,
-    /// Why, and what follows, as a sentence.
+    /// Why the request cannot be canceled, and what follows, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancellation_note: Option<&'static str>,
     /// From when the pod is deleted instead of evicted.
@@ -409,19 +410,20 @@ fn awaits_caller(facts: &Facts<'_>, state: State) -> bool {
         .zip(facts.pod)
         .is_some_and(|(request, pod)| match state {
             State::Evicting => terms::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some()),
-            // An interceptor that is at work does not wait, as for a pod that an earlier hook has made unready.
+            // An interceptor that is still working does not wait for the drainer's retry, as when an earlier hook has made the pod
+            // unready.
             State::Pending | State::Intercepted => terms::awaits_caller(request) && !is_at_work(request),
             _ => false,
         })
 }
 
-/// Why the pod had to leave last at the caller's last attempt. Only the next attempt updates that.
+/// Why the pod had to leave its node last, as of the drainer's last eviction attempt. Only the next attempt updates this reason.
 fn last_stay(facts: &Facts<'_>) -> Option<String> {
     let request = facts.request.filter(|_| awaits_caller(facts, state(facts)))?;
     terms::Terms::of(request)?.stays_because
 }
 
-/// Whether Drydock may still be moving a pod of another application off the node. What could not be read counts as yes.
+/// Whether Drydock may still be moving a pod of another application off the node. True if the pods or requests could not be read.
 fn has_pod_ahead(facts: &Facts<'_>) -> bool {
     let Some(pod) = facts.pod else { return false };
     let around = facts.surroundings;
@@ -464,7 +466,7 @@ fn is_at_work(request: &EvictionRequest) -> bool {
 }
 
 fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
-    // The preemptor is not among the requesters if Forbid kept it from joining, but its deadline applies.
+    // The cancellation policy `Forbid` can keep the preemptor out of `spec.requesters`, but the preemptor's deadline still applies.
     let preemption = crate::preemption::Preemption::of(request).filter(|one| !one.is_withdrawn);
     let preemptor = preemption.map(|one| Asker {
         name: PREEMPTION_REQUESTER.to_owned(),

@@ -10,8 +10,8 @@ use crate::pods::Profile;
 use crate::surge::controller_of;
 use crate::{budgets, pod_fields};
 
-/// Whether a pod belongs among the neighbours of these: it is in the namespace of one, and is unready, or shares its
-/// controller or its PDB.
+/// Returns a filter for the pods that are needed to explain the `shown` pods. A pod passes if it is in the namespace of a shown
+/// pod, and is unready or shares a shown pod's controller or PDB.
 pub fn neighbour_filter(shown: &[Facts<'_>]) -> impl Fn(&Pod) -> bool {
     let mut owners = BTreeSet::new();
     let mut by_namespace: BTreeMap<&str, BTreeMap<&str, &PodDisruptionBudget>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Why a pod gets no surge. The bridge starts none for such a pod, so no message says it.
+//! Explains why a pod gets no surge. The bridge starts no surge for such a pod, so no interceptor's message gives the reason.
 
 use drydock_client::reason::Reason;
 use drydock_machinery::interceptors::Declarations;
@@ -47,7 +47,7 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
     let is_unexplained = !has_message && blocked.any(|one| one.reason == Reason::Budget.as_str());
     match skip {
         Skip::SecondWriter(..) => opt_in(facts, &skip).unwrap_or_default(),
-        // The blocker says so.
+        // The blocker's message already explains the PDB.
         Skip::ClosedBudget(_) => Vec::new(),
         _ if !is_unexplained => Vec::new(),
         // With a volume, another strategy would not suffice.

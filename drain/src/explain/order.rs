@@ -1,4 +1,4 @@
-//! A pod's place in the plans of its node.
+//! How the drain plans of a pod's node treat the pod: whether it is evicted, and after which other pods.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, PodType, Stage};
 use drydock_client::reason::Reason;
@@ -50,7 +50,7 @@ pub(crate) fn why_it_stays(
     })
 }
 
-/// Why none of the drains of its node waits for the pod. Without one, why a drain without options would not.
+/// Why no drain of the pod's node waits for the pod. If the node is not being drained, a drain with default options is assumed.
 pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let pod = facts.pod?;
     let has_agent = agent::stops(pod, facts.node, &facts.surroundings.on_nodes)
@@ -78,7 +78,7 @@ pub(super) fn protections<'a>(
         })
 }
 
-/// The wait of the drains for the pod to finish, while it lasts.
+/// The drains' current wait for the pod to finish its work; `None` if there is no such wait, or it has expired.
 pub(super) fn wait(facts: &Facts<'_>) -> Option<Wait> {
     let started = |one: &NodeMaintenance| {
         let mut stages = one.status.as_ref()?.stage_statuses.iter();
@@ -96,7 +96,8 @@ pub(super) fn wait(facts: &Facts<'_>) -> Option<Wait> {
     wait.filter(|wait| wait.until().is_none_or(|until| facts.now < until))
 }
 
-/// A pod that the drain takes only after an entry that PDBs alone block, which an entry timeout would end.
+/// Detects a possible deadlock that `entryTimeoutSeconds` would end: only PDBs block the current entry of the drain plan. Returns a
+/// pod that waits in a later entry.
 pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMaintenance) -> Option<&'a Pod> {
     let blockers = maintenance.status.as_ref()?.blockers.iter();
     let mut blockers = blockers
@@ -118,7 +119,7 @@ pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMain
         .request
         .is_none_or(drydock_client::evictionrequest::EvictionRequest::is_finished)
     {
-        // The pods of those PDBs are not read for this one, and may only be starting.
+        // The pods of the blocking PDBs were not read for this pod. They may only be starting, so ignore recent blockers.
         let mut blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
         let is_new = blockers.any(|one| {
             one.since

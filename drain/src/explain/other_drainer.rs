@@ -24,7 +24,8 @@ fn rejection(facts: &Facts<'_>, explanation: &Explanation) -> Option<Reason> {
     is_up_to_drainer.then(|| budgets::rejection(Health::of(pod), &budgets::of_pod(pod, facts.budgets)))?
 }
 
-/// The node may only be cordoned so far, and then a PDB that a surge opens will block nothing.
+/// Whether a surge may still make the PDB allow the eviction. The node may only be cordoned so far, and such a PDB will then block
+/// nothing.
 fn may_be_opened(facts: &Facts<'_>, explanation: &Explanation, reason: Reason) -> bool {
     reason == Reason::Budget && explanation.state != State::Evicting && no_surge::allows_surge(facts)
 }
@@ -34,7 +35,8 @@ pub(super) fn blocked(facts: &Facts<'_>, explanation: &Explanation) -> Option<Bl
     blocked::by_budgets(facts, None)
 }
 
-/// For a pod that is not known to be blocked. Whether it gets a surge depends on the installation, which `check` reads.
+/// Advice for a pod whose PDB rejects evictions now, but that is not reported as blocked. Whether the pod gets a surge depends on
+/// the installation's settings, which `kubectl drydock check` reads.
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
     let Explanation { node, namespace, .. } = explanation;
     (explanation.blocked.is_none() && rejection(facts, explanation).is_some()).then(|| {

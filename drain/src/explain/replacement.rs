@@ -45,7 +45,7 @@ pub(super) fn with_warning(facts: &Facts<'_>, mut blocked: Blocked) -> Blocked {
     else {
         return blocked;
     };
-    // What the scheduler had to say is over once the pod has a node, and until then a surge quotes it.
+    // Skip `FailedScheduling`: it is obsolete once the pod has a node, and until then the surge's message already quotes it.
     let warnings = around.events.iter().filter(|event| {
         event.involved_object.uid == awaited.metadata.uid
             && event.type_.as_deref() == Some("Warning")
@@ -63,7 +63,7 @@ pub(super) fn with_warning(facts: &Facts<'_>, mut blocked: Blocked) -> Blocked {
     blocked
 }
 
-/// The two APIs for Events fill different fields.
+/// When the Event last occurred. The core API and `events.k8s.io` fill different fields.
 fn last_seen(event: &Event) -> Option<Timestamp> {
     let repeated = event.series.iter().flat_map(|series| &series.last_observed_time);
     let precise = repeated.chain(&event.event_time).map(|time| time.0);
@@ -73,8 +73,8 @@ fn last_seen(event: &Event) -> Option<Timestamp> {
     seen.or_else(|| Some(event.metadata.creation_timestamp.as_ref()?.0))
 }
 
-/// For a surge whose ReplicaSet has created no pod. A ReplicaSet watches neither quotas nor policies, and doubles its pause after
-/// each rejection. Any change of the ReplicaSet ends the pause.
+/// The advice to make the ReplicaSet retry, if it has created no replacement. The ReplicaSet controller watches neither quotas nor
+/// policies, and doubles its backoff after each rejection. Any change of the ReplicaSet triggers a retry.
 pub(super) fn retry_now(facts: &Facts<'_>) -> Option<Advice> {
     let pod = facts.pod?;
     let detachment = Detachment::of(&pod.metadata)?;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::shell::quoted;
 use crate::workloads::owner;
 
-/// From when a wait without a known fault is worth the risk of skipping it.
+/// After this time, a wait without a known fault is worth the risk of skipping it.
 pub const LONG_WAIT: SignedDuration = SignedDuration::from_mins(5);
 
 /// Something that a person can do.
@@ -26,8 +26,8 @@ pub struct Advice {
 }
 
 impl Advice {
-    /// Marks a step that comes after the harmless ones, and is left out while the wait is about to end. Its text must say what
-    /// can be lost.
+    /// Marks the step as risky: it is listed after the harmless steps, and omitted while the wait is about to end. Its text must
+    /// say what can be lost.
     pub(super) fn risky(self) -> Self {
         Self {
             is_risky: true,
@@ -64,8 +64,8 @@ pub(super) fn with_undo(text: impl Into<String>, command: String, undo: String) 
     ]
 }
 
-/// A change of an object's `spec` that removes a protection, and its undo: as commands, or for the object's owner. `object` are
-/// kubectl's arguments.
+/// Advice to patch an object's `spec` in a way that removes a protection, and to undo the patch. If a tool manages the object, the
+/// advice names that tool instead of a command. `object` is the object as kubectl's arguments name it.
 #[must_use]
 pub fn patch(
     text: &str,

@@ -27,7 +27,7 @@ pub(super) fn is_about_to_end(facts: &Facts<'_>, explanation: &Explanation) -> b
         .pod
         .and_then(|pod| awaited_pod(pod, blocked, &facts.surroundings.neighbours));
     match Reason::parse(&blocked.reason) {
-        // The end of a step does not help against a PDB.
+        // A PDB still blocks after the active interceptor's timeout, so that timeout does not count here.
         _ if Reason::is_by_budget(&blocked.reason) => {
             budget::is_recovering(facts) || explanation.ignore_budgets_after.is_some_and(is_soon)
         }

@@ -13,12 +13,12 @@ use serde::Serialize;
 use crate::node_drain::terms;
 use crate::times::timestamp;
 
-/// The state of a turn.
+/// How far an interceptor has got with a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum TurnState {
-    /// It comes later.
+    /// The interceptor has not been activated yet.
     Waiting,
-    /// It is now.
+    /// The interceptor is active.
     Active,
     /// It has completed.
     Done,
@@ -30,7 +30,7 @@ pub enum TurnState {
     Canceled,
 }
 
-/// The turn of an interceptor.
+/// The progress of one interceptor on one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Turn {
@@ -39,7 +39,7 @@ pub struct Turn {
     /// Whether it is a hook, whose `expected_finish` is its timeout or its next attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hook: bool,
-    /// Where it is.
+    /// The interceptor's state.
     pub state: TurnState,
     /// When it began.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,16 +53,16 @@ pub struct Turn {
     /// When it expects to be done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_finish: Option<Timestamp>,
-    /// Without a heartbeat until then, the next one has its turn.
+    /// When the interceptor is skipped: at a requester's deadline, or earlier if it misses its heartbeat and is not a hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
-    /// What it says.
+    /// The interceptor's latest message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// Whether the controller reports a wait in place of the eviction, as for a pod that is at work again. The message stays when
-/// that is over, so this says nothing about a terminating pod.
+/// Whether the controller has postponed the eviction, as for a pod that has become busy again. The controller's message remains
+/// after the wait, so the result is meaningless for a terminating pod.
 #[must_use]
 pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
     let mut reports = status.interceptors.iter();
@@ -107,7 +107,7 @@ pub(super) fn turns(request: &EvictionRequest, status: &EvictionRequestStatus) -
             let since =
                 timestamp(report.activation_time.as_ref()).or_else(|| timestamp(report.start_time.as_ref()));
             let heartbeat = timestamp(report.heartbeat_time.as_ref());
-            // The last one has no deadline: nobody comes after it.
+            // The eviction itself is the last interceptor. It has no deadline, since no other could take over.
             let deadline = since
                 .max(heartbeat)
                 .filter(|_| is_active && target.name != IMPERATIVE_EVICTION && ended.is_none())
