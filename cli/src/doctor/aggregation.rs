@@ -10,7 +10,7 @@ pub(super) const CHECK: Check = Check("Aggregation");
 pub(crate) const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const CA: &str = "requestheader-client-ca-file";
 const USER_HEADER: &str = "requestheader-username-headers";
-/// The keys that list headers, which are also the names of their flags, each with the header that kube-apiserver sends.
+/// The `ConfigMap`'s keys that list headers, each with the header that kube-apiserver sends. A key is also the name of its flag.
 const HEADERS: [(&str, &str); 3] = [
     (USER_HEADER, "X-Remote-User"),
     ("requestheader-group-headers", "X-Remote-Group"),
@@ -38,7 +38,7 @@ fn missing_flags(map: &ConfigMap) -> Vec<String> {
     missing.map(|(key, header)| format!("--{key}={header}")).collect()
 }
 
-/// The `ConfigMap`, unless the installed server has settings of its own.
+/// The `ConfigMap` [`AUTHENTICATION`], unless a flag gives Drydock's server its own front-proxy CA.
 fn in_use(facts: &Facts) -> Option<&ConfigMap> {
     let own = components::flag(&facts.workload(SERVER)?.spec.template, &format!("--{CA}"));
     facts

@@ -8,7 +8,7 @@ use crate::components;
 
 const CHECK: Check = Check("Backups");
 const FAILED: &str = "BackupFailed";
-/// It follows a failure.
+/// The reason of the Event that reports a successful backup after a failure.
 const TAKEN: &str = "BackupTaken";
 
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
@@ -29,8 +29,8 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         .filter(|event| matches!(event.reason.as_deref(), Some(FAILED | TAKEN)))
         .filter_map(|event| Some((event.event_time.as_ref()?.0, event)))
         .max_by_key(|(at, _)| *at)?;
-    // A restore restarts the server, which reports again if its backups still fail.
-    // While it is down, the Event may be that of an earlier server.
+    // Ignore Events from before the server's start: a restore restarts the server, which reports again if its backups still fail.
+    // While the server is down, the Event may come from an earlier server.
     let is_current = server_start(facts).map_or(facts.api.is_ok(), |start| at >= start);
     (latest.reason.as_deref() == Some(FAILED) && is_current).then(|| {
         let (age, cause) = (ago(Some(at), facts.now), latest.message.as_deref().unwrap_or_default());

@@ -50,7 +50,7 @@ pub(crate) fn excludes(facts: &Facts, name: &str) -> bool {
 pub(crate) fn probe_namespace(facts: &Facts) -> Option<&str> {
     let selector = selector(facts);
     let Ok(namespaces) = &facts.namespaces else {
-        // Without their labels, only a selector of names can be evaluated.
+        // The namespaces' labels could not be read, so only a selector that uses nothing but the name label can be evaluated.
         let is_by_name = selector
             .requirements()
             .iter()
@@ -159,7 +159,8 @@ fn unreached(facts: &Facts) -> Finding {
     CHECK.warning(message, fix).leaves_unprotected(true)
 }
 
-/// By the tag of the pod's image, or else by the label that the chart and the manifests set.
+/// Whether this controller is new enough to reply to the probe. Its version comes from the image tag, or else from the label that
+/// the chart and the manifests set.
 fn knows_probe(pod: &Pod) -> bool {
     let tag = components::image(pod).and_then(versions::tag);
     let mut versions = tag
@@ -250,7 +251,8 @@ fn covers_evictions(rule: &RuleWithOperations) -> bool {
         && rule.scope.as_deref() != Some("Cluster")
 }
 
-/// The leader may call another kube-apiserver than `doctor`, and may probe where this user may not.
+/// Warns if the leading controller's own test of the bridge fails. That test can fail although `doctor`'s probe succeeds: the
+/// leader may call another kube-apiserver, and may probe a namespace that this user may not.
 fn self_test(facts: &Facts) -> Option<Finding> {
     let failure = facts.self_test.as_ref()?;
     let fix = Fix::advice(
@@ -260,7 +262,8 @@ fn self_test(facts: &Facts) -> Option<Finding> {
     Some(CHECK.warning(failure.to_string(), fix).leaves_unprotected(true))
 }
 
-/// An exclusion is the administrator's choice, so it is no warning. Drydock's own namespace is always excluded.
+/// Lists the namespaces that the webhook excludes. This is not a warning: an exclusion is the administrator's choice, and Drydock's
+/// own namespace is always excluded.
 fn exclusions(facts: &Facts) -> Option<Finding> {
     let selector = selector(facts);
     let excluded = facts

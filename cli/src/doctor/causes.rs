@@ -15,10 +15,11 @@ pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
         let mut of_api = later.iter_mut().filter(|one| one.check == registration::CHECK.0);
         if let Some(effect) = of_api.find(|one| one.origin == Origin::Outage) {
             if cause.check == SERVER_CHECK.0 && registration::ready(facts, SERVER).next().is_some() {
-                // A firewall may be the cause instead, and this finding has the fix for that.
+                // A server pod is ready, so a firewall may be the real cause. Keep the `APIService` finding, which has that fix.
                 effect.origin = Origin::Own;
             } else {
-                // It says whether namespaces can be deleted, which concerns the whole cluster.
+                // Keep the text of the `APIService` finding: it says whether namespaces can be deleted, which concerns the whole
+                // cluster.
                 cause.message = format!("{} Effect: {}", cause.message, effect.message);
             }
         }

@@ -18,18 +18,18 @@ use crate::controller::CONTROLLER;
 use crate::terminal::quoted;
 
 const CHECK: Check = Check("Certificates");
-/// The earliest warning of an expiry.
+/// How long before a certificate's expiry the warning starts at the earliest.
 const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// How far issuers backdate a certificate. It is not part of the lifetime that they renew by.
+/// How far issuers backdate a certificate. They do not count this time when they schedule the renewal.
 const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
 
 /// A `caBundle`.
 struct Bundle<'a> {
-    /// Its object, as kubectl names it.
+    /// The object that contains the bundle, as kubectl names it.
     object: String,
     pointer: String,
     pem: Option<&'a ByteString>,
-    /// The component whose certificate it has to verify.
+    /// The component whose serving certificate the bundle must verify.
     component: &'a str,
     service: &'a str,
 }
@@ -111,7 +111,8 @@ fn of_webhooks(facts: &Facts, object: &str, webhooks: &[ValidatingWebhook]) -> V
     findings
 }
 
-/// A warning if the stand-in is enabled, and the server's certificate is not valid for it.
+/// Warns if the stand-in is enabled, and the server's certificate lacks the name of the stand-in's Service. The stand-in is the
+/// installer's endpoint that responds for the API while the server is down.
 fn stand_in_name(facts: &Facts) -> Option<Finding> {
     components::flag(&facts.workload(INSTALLER)?.spec.template, "--stand-in-port")?;
     let (_, name) = facts
@@ -241,7 +242,7 @@ fn reissue(facts: &Facts, secret: &str) -> Fix {
     let installer = facts
         .workload(INSTALLER)
         .map(|one| components::flag(&one.spec.template, "--certificates"));
-    // The script is in the source directory, and knows one namespace.
+    // The script exists only in the source directory, and supports only the default namespace.
     let has_script = facts.release_url.is_none() && facts.namespace == DEFAULT_NAMESPACE;
     match (installer, secret.strip_suffix("-serving")) {
         (Some(None | Some("self-managed")), _) => Fix {

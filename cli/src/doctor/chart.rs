@@ -27,7 +27,7 @@ pub(super) fn install(facts: &Facts, flags: Vec<String>) -> Fix {
     )
 }
 
-/// How to give a Helm release the recommended values.
+/// The fix that turns the bridge on, by upgrading the Helm release with the recommended values.
 pub(super) fn turn_bridge_on(facts: &Facts, release: &str) -> Fix {
     let text = match facts.release_url {
         None => "To turn the bridge on, run this in Drydock's source directory:",
@@ -44,7 +44,7 @@ pub(super) fn turn_bridge_on(facts: &Facts, release: &str) -> Fix {
     Fix::new(text, helm(facts, &verb, "--reset-then-reuse-values"))
 }
 
-/// The names of a release's files are those of `deploy/release/pack.sh`.
+/// Builds a Helm command. The file names of a published release must match those that `deploy/release/pack.sh` produces.
 fn helm(facts: &Facts, verb: &str, flag: &str) -> String {
     let chart = match facts.release_url {
         Some(url) => format!("{url}/drydock-{PLUGIN}.tgz"),
@@ -59,12 +59,14 @@ fn helm(facts: &Facts, verb: &str, flag: &str) -> String {
     words.join(" ")
 }
 
-/// The files of the chart for this platform and its upgrades. The recommended values know those of EKS, GKE and AKS.
+/// The chart's values files for this platform and for the program that upgrades its nodes. The recommended values already cover the
+/// upgrades of EKS, GKE and AKS.
 fn files(facts: &Facts) -> Vec<&'static str> {
     let version = facts.host_version.as_deref().unwrap_or_default();
     let any_node = |is: &dyn Fn(&Node) -> bool| facts.nodes.iter().flatten().any(is);
     let has_label = |key: &str| any_node(&|node| node.labels().contains_key(key));
-    // DaemonSets are read only before the install. An upgrade reuses the overlay's values, which include those of EKS.
+    // DaemonSets are read only before the install, so a Helm upgrade never selects `eks-overlay`. That is harmless: the upgrade
+    // reuses the installed values, and those of `eks-overlay` include those of `eks`.
     let runs = |name: &str| {
         facts
             .prerequisites

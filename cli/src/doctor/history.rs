@@ -1,4 +1,4 @@
-//! Whether there is a history of drains, and what it knows about the server's data.
+//! Checks that the history of drains exists, and whether it records that the server has lost data.
 
 use super::{Check, Facts, Finding, Fix};
 use crate::error::Error;

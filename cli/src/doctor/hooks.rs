@@ -20,7 +20,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let all = match &facts.hooks {
         Ok(all) => all,
         Err(error) if error.is_forbidden() => return vec![CHECK.skipped("You may not list EvictionHooks.")],
-        // A server that is down has been reported.
+        // Another check has already reported that the server is down.
         Err(_) if facts.maintenances.is_err() => return Vec::new(),
         Err(error) => return vec![CHECK.unread("EvictionHooks", error)],
     };
@@ -57,7 +57,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// For each hook, the pod that has waited longest.
+/// One finding for each failing hook, which names the pod that has waited longest for that hook.
 fn failing(facts: &Facts) -> Vec<Finding> {
     let mut all: Vec<&HookFailure> = match &facts.hook_failures {
         Ok(all) => all.iter().collect(),

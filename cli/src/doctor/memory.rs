@@ -8,10 +8,10 @@ use super::{Check, Facts, Finding, Fix};
 use crate::components::{component, main_container};
 use crate::controller::CONTROLLER;
 
-/// The controller at rest, as in the table of `docs/reference/limits.md`.
+/// The controller's memory use without any pods, from the table in `docs/reference/limits.md`.
 const BASE_MIB: usize = 35;
 const KIB_PER_POD: usize = 6;
-/// The chart's request. A cluster that fits into it gets no warning, even without any request.
+/// The chart's default memory request. If the estimated use is no larger, there is no warning, even for a pod without a request.
 const DEFAULT_MIB: usize = 128;
 
 fn requested_mib(pod: &Pod) -> Option<usize> {
@@ -23,7 +23,8 @@ fn requested_mib(pod: &Pod) -> Option<usize> {
     levels.into_iter().flatten().find_map(memory)
 }
 
-/// Warns of a request below half of the use. It reads the pods, since a vertical autoscaler leaves their template alone.
+/// Warns if the controller requests less than half of its estimated memory use. The request is read from the pods, since a vertical
+/// autoscaler does not change the pod template.
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     let pods = facts.pod_count?;
     let used = BASE_MIB + pods.saturating_mul(KIB_PER_POD) / 1024;
@@ -35,7 +36,7 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
     let requested = controllers
         .map(|pod| requested_mib(pod).unwrap_or_default())
         .min()?;
-    // While it lists again, it holds old and new objects.
+    // Add headroom: during a relist, the controller holds both the old and the new objects.
     let advised = (used + used / 2).next_multiple_of(64);
     (used > DEFAULT_MIB && requested < used / 2).then(|| Check("Controller").warning(
 format!("{CONTROLLER} requests {requested} MiB of memory, but needs about {used} MiB for {pods} pods. A node that \

@@ -14,10 +14,10 @@ use crate::terminal::quoted;
 const CHECK: Check = Check("Storage");
 const PROVISIONER: &str = "k8s.io/minikube-hostpath";
 const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
-/// It is `true` on the first node.
+/// The node label that is `true` on minikube's first node.
 const PRIMARY_LABEL: &str = "minikube.k8s.io/primary";
 const PROBLEM: &str = "minikube's default volumes are writable only on its first node";
-/// Its volumes work on any node, and its class becomes the default.
+/// Enables a provisioner whose volumes work on any node, and whose `StorageClass` becomes the default.
 const ADDON: &str = "minikube addons enable storage-provisioner-rancher";
 
 /// The finding for a class of this provisioner, and the flag of Helm that keeps the server on the first node.
@@ -78,7 +78,7 @@ fn of_component(facts: &Facts, component: &str) -> Option<Finding> {
         )
     };
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
-    // The check of the workload says whether it is down.
+    // Only a warning: the workload's own check reports whether the component is down.
     Some(if is_misplaced(&pod) {
         CHECK.warning(format!("{PROBLEM}, so {name} cannot start on {node}."), fix)
     } else {

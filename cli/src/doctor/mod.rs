@@ -95,18 +95,18 @@ pub(crate) struct Facts {
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
     /// Whether a dry run of an eviction has reached the bridge; `None` if there is no namespace to send one in.
     pub(crate) is_bridge_reached: Read<Option<bool>>,
-    /// What the leader has noted on its Lease, while its own test of the bridge fails.
+    /// The failure that the leading controller records on its Lease while its own test of the bridge fails.
     pub(crate) self_test: Option<BridgeFailure>,
     pub(crate) namespaces: Read<Vec<Namespace>>,
-    /// `None` if the API is unavailable.
+    /// The results of the dry runs of a surge; `None` if the API is unavailable.
     pub(crate) rehearsal: Option<rehearsal::Rehearsal>,
     /// The `ConfigMap` [`AUTHENTICATION`].
     pub(crate) authentication: Read<Option<ConfigMap>>,
-    /// `None` if there is nothing to probe.
+    /// The results of the connection probes; `None` if there is nothing to probe.
     pub(crate) network: Read<Option<network::Network>>,
     /// The webhooks for preemption and for the DaemonSet gate.
     pub(crate) scheduling: Vec<(Feature, Read<Option<Configuration>>)>,
-    /// The endpoints of the Service that they call.
+    /// The endpoints of the controller's Service, which the webhooks call.
     pub(crate) controller_endpoints: Read<Vec<EndpointSlice>>,
     /// The name of the user, if the cluster reports it.
     pub(crate) user: Option<String>,
@@ -126,7 +126,7 @@ pub(crate) struct Facts {
     pub(crate) hooks: Read<Vec<EvictionHook>>,
     /// The pods that wait for a hook that has failed.
     pub(crate) hook_failures: Read<Vec<HookFailure>>,
-    /// They are read only if Drydock [is absent](Self::is_absent).
+    /// The facts that decide whether Drydock can be installed. They are read only if Drydock [is absent](Self::is_absent).
     pub(crate) prerequisites: Option<Prerequisites>,
     pub(crate) history: Read<History>,
     /// The Events about the first `APIService`.
@@ -135,13 +135,13 @@ pub(crate) struct Facts {
 
 /// What is read only before the install.
 pub(crate) struct Prerequisites {
-    /// Whether the user may do everything, which creating Drydock's roles takes.
+    /// Whether the user has every permission, which is required to create Drydock's roles.
     pub(crate) is_administrator: Read<bool>,
     pub(crate) limit_ranges: Read<Vec<LimitRange>>,
     pub(crate) quotas: Read<Vec<ResourceQuota>>,
     pub(crate) classes: Read<Vec<StorageClass>>,
     pub(crate) drivers: Read<Vec<CSIDriver>>,
-    /// Those of all namespaces. They show the network plugin.
+    /// The DaemonSets of all namespaces. Their names show which network plugin runs.
     pub(crate) daemon_sets: Read<Vec<DaemonSet>>,
 }
 
@@ -283,7 +283,7 @@ impl Facts {
             .is_err_and(|error| !error.is_forbidden() && !matches!(error, Error::NotInstalled))
     }
 
-    /// The fix for what needs a ready controller.
+    /// The fix for a check that fails because no controller is ready.
     fn unready_controller(&self) -> Fix {
         if self.is_unavailable() && workloads::is_running(self, CONTROLLER) {
             Fix::advice(FOLLOWS_THE_API)
@@ -317,7 +317,8 @@ impl Facts {
         )
     }
 
-    /// Restores deleted or edited objects. `file` has them under `deploy`, if it fits every layout.
+    /// The fix that restores deleted or edited objects. `file` is their manifest under `deploy`, if one manifest fits every kind of
+    /// installation.
     fn reapply(&self, file: Option<&str>) -> Fix {
         match (self.release(), file) {
             (Some(release), _) => Fix::new(
@@ -342,7 +343,7 @@ impl Facts {
 /// The result of a check, from harmless to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum Status {
-    /// It does not apply to this installation.
+    /// The check does not apply to this installation.
     Skipped,
     Ok,
     /// Drydock works, and something needs attention.
@@ -384,7 +385,7 @@ pub(crate) struct Finding {
     pub(crate) fix: Option<Fix>,
     #[serde(skip)]
     origin: Origin,
-    /// Whether it is a warning about pods that a drain can evict without their surge or hooks, or wait for in vain.
+    /// Whether the finding warns that a drain can evict pods without their surge or hooks, or wait for a step that cannot succeed.
     #[serde(skip)]
     is_unprotected: bool,
 }
@@ -393,9 +394,9 @@ pub(crate) struct Finding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Own,
-    /// An outage of the server or its store would explain it.
+    /// An outage of the server or its store would explain the finding.
     Outage,
-    /// It says of another pod what the finding before it says.
+    /// The finding repeats the previous finding, for another pod.
     Repeat,
 }
 
@@ -413,7 +414,7 @@ impl Finding {
     }
 }
 
-/// Makes the findings of the check of this name. A problem cannot be made without its fix.
+/// The name of a check, and the constructors of its findings. The constructors for a warning and a failure require a fix.
 #[derive(Clone, Copy)]
 struct Check(&'static str);
 
@@ -511,7 +512,8 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
             SERVER,
             is_server_silent && !network::blocks_server(facts),
         ));
-        // The installer is ready only while the server is. It is the cause if it does not run or issues no certificate.
+        // The installer is ready only while the server is, so its findings follow the server's. They come first if the installer
+        // may be the cause: it does not run, or a certificate check has failed.
         if (has_failed(&api) || network::blocks_server(facts))
             && !has_failed(&certificates)
             && workloads::is_running(facts, INSTALLER)
@@ -531,7 +533,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.extend(bridge::check(facts));
         findings.extend(rehearsal::check(facts));
         findings.extend(scheduling::check(facts));
-        // A restore comes before the release of nodes.
+        // Report lost data first: the user should restore a backup before releasing any node.
         findings.extend(history::check(facts));
         findings.extend(backups::check(facts));
         findings.extend(nodes::check(facts));

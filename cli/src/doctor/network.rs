@@ -24,7 +24,7 @@ const QUESTION: &str = "Whether NetworkPolicies admit new connections from kube-
 
 /// What the probes have found.
 pub(crate) struct Network {
-    /// Those of Drydock's namespace, if the user may list them.
+    /// The network policies of Drydock's namespace, if the user may list them.
     pub(crate) policies: Vec<NetworkPolicy>,
     pub(crate) probes: Vec<Probe>,
     /// The endpoints of the Service `kubernetes`.
@@ -50,7 +50,7 @@ impl Probe {
     pub(crate) fn new(pod: &Pod, response: Read<()>) -> Self {
         let has = |message: &str, texts: [&str; 2]| texts.iter().any(|text| message.contains(text));
         let outcome = match response {
-            // A TLS alert also comes from the pod. The check of certificates finds its cause.
+            // A TLS alert also proves that the pod was reached. The certificate check reports the alert's cause.
             Err(Error::Response { message, .. }) if has(&message, ["invalid upgrade response", "remote error: tls"]) => Outcome::Connected,
             Err(Error::Response { message, .. }) if has(&message, ["error dialing backend", "error trying to reach service"]) => Outcome::Failed(message),
             Err(Error::NoResponse(seconds)) => Outcome::Failed(format!("no response within {seconds} s")),
@@ -91,7 +91,7 @@ pub(crate) fn targets(facts: &Facts) -> impl Iterator<Item = (&Pod, String)> {
             let (port, path) = match components::component(pod)? {
                 SERVER if pod_fields::is_ready(pod) => ("https", "/livez"),
                 CONTROLLER if has_webhook && pod_fields::is_ready(pod) => ("https", "/livez"),
-                // It is unready while it stands in.
+                // The installer is unready while it responds in place of the server, so a running container is enough.
                 INSTALLER if pods::runs(pod) => ("stand-in", DRYDOCK),
                 _ => return None,
             };
@@ -116,7 +116,7 @@ pub(super) fn reaches(facts: &Facts, pod: &str) -> bool {
     probes(facts).any(|probe| probe.pod == pod && matches!(probe.outcome, Outcome::Connected))
 }
 
-/// The node whose loss would explain every failure as well. A node that refuses or accepts a connection is running.
+/// A node whose outage would explain every failed probe. A node that refuses or accepts a connection is running.
 fn suspect_node(facts: &Facts) -> Option<&str> {
     let node = &probes(facts).find(|probe| probe.failure().is_some())?.node;
     let fits = |probe: &Probe| match &probe.outcome {
@@ -152,7 +152,7 @@ fn ingress(facts: &Facts, network: &Network) -> Finding {
         _ => None,
     });
     match unknown {
-        // Without a policy, the permission for this probe is not needed for the exit code 0.
+        // Without a network policy, a user who may not run this probe still gets exit code 0.
         Some(why) if network.policies.is_empty() => CHECK.skipped(format!(
             "Whether kube-apiserver can open new connections to Drydock's pods: {why}"
         )),

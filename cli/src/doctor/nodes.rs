@@ -49,7 +49,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     }
     match &facts.rollouts {
         Ok(rollouts) => findings.extend(rollouts.iter().filter_map(restored_rollout)),
-        // An older server has no rollouts, and one that is down has been reported.
+        // An older server has no rollouts, and a server that is down has already been reported.
         Err(error) if matches!(error, Error::NotInstalled) || facts.maintenances.is_err() => {}
         Err(error) => findings.push(CHECK.unread("Rollouts", error)),
     }
@@ -60,7 +60,8 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// A node that no maintenance holds, and a merge patch with the label, taint and cordon that one would give it.
+/// Picks a node that is not under maintenance, and returns the merge patch with a maintenance's label, taint and cordon, for a dry
+/// run.
 pub(crate) fn cordon_probe(nodes: &[Node]) -> Option<(&str, Value)> {
     let node = nodes.iter().find(|node| !is_under_maintenance(node))?;
     let others = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -73,7 +74,8 @@ pub(crate) fn cordon_probe(nodes: &[Node]) -> Option<(&str, Value)> {
     Some((node.metadata.name.as_deref()?, patch))
 }
 
-/// It is a warning: the bridge works without maintenances, and the policy may exempt the controller but not this user.
+/// Reports that the dry run of a cordon was denied. This is only a warning: the bridge works without maintenances, and the
+/// admission policy may exempt the controller but not this user.
 pub(super) fn denied_cordon(facts: &Facts) -> Option<Finding> {
     let denial = facts.cordon_denial.as_ref()?;
     Some(CHECK.warning(

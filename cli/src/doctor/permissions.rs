@@ -88,17 +88,17 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
     ),
 ];
 
-/// What else the controller needs, and for what. Older manifests lack it, and drains work without it.
+/// The controller's optional permissions, each with its purpose. Older manifests lack them, and drains work without them.
 pub(crate) const OPTIONAL: [(&str, &[Rule]); 2] = [
     ("to protect Drydock's own pods in a drain", FOR_OWN_PODS),
     (TO_RUN_ROLLOUTS, FOR_ROLLOUTS),
 ];
 const TO_RUN_ROLLOUTS: &str = "to run rollouts";
 
-/// With `--surge-argo-rollouts`.
+/// What the controller needs with `--surge-argo-rollouts`.
 pub(crate) const FOR_ARGO: &[Rule] = &[("list watch", "rollouts.argoproj.io", "", "")];
 
-/// Unless `--surge` is off.
+/// What the controller needs unless `--surge` is off.
 pub(crate) const FOR_SURGE: &[Rule] = &[
     ("list watch", "deployments.apps", "", ""),
     ("list watch", "replicasets.apps", "", ""),

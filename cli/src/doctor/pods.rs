@@ -13,7 +13,7 @@ pub(super) fn runs(pod: &Pod) -> bool {
         .any(|container| container.state.iter().any(|state| state.running.is_some()))
 }
 
-/// The status of such a pod is the last that its kubelet has reported.
+/// Whether the pod's node is not ready. The pod's status is then only the kubelet's last report, and may be stale.
 pub(super) fn is_on_unready_node(facts: &Facts, pod: &Pod) -> bool {
     let node = pod_fields::node(pod);
     let mut nodes = facts.nodes.iter().flatten();

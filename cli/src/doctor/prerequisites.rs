@@ -63,7 +63,7 @@ fn nodes(facts: &Facts) -> Finding {
         .collect();
     let architectures = Vec::from_iter(architectures);
     match linux().filter(is_open).count() {
-        // An autoscaler may add one.
+        // Only a warning, since an autoscaler may add a node.
         0 => check.warning(
             "No node can run Drydock: it needs a Linux node that is ready, is not cordoned and has no taint.",
             Fix::advice("Add or uncordon a node, or set the chart's tolerations."),
@@ -85,14 +85,14 @@ fn nodes(facts: &Facts) -> Finding {
 const ADD_CLASS: &str =
     "Add such a StorageClass, or store Drydock's data in an existing etcd: see docs/install/requirements.md.";
 
-/// Also returns the flags that the Helm command needs for it.
+/// Checks that the server can get a volume. Also returns the Helm flags that the chosen storage needs.
 fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {
     let (check, volumes) = (Check("Storage"), &facts.volumes);
     let classes = match &found.classes {
         Ok(classes) => classes,
         Err(error) => return (check.unread("StorageClasses", error), Vec::new()),
     };
-    // What cannot be read is not taken to be missing.
+    // If volumes or CSI drivers cannot be listed, assume that they exist.
     let has_volume = |class: &str| {
         volumes.as_ref().map_or(true, |all| {
             let mut specs = all.iter().filter_map(|volume| volume.spec.as_ref());

@@ -39,7 +39,8 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
             Ok(Some(service)) => availability(facts, name, service),
         });
     }
-    // The condition lags, and older hosts set it without verifying the certificate.
+    // Also report a real call of the API: the `Available` condition lags, and older versions of kube-apiserver set it without
+    // verifying the certificate.
     findings.push(match &facts.api {
         Ok(()) => CHECK.ok("The API responds."),
         // kube-apiserver has accepted the user's credential, so this 401 is the server's.
@@ -55,7 +56,8 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
         Err(Error::NoResponse(_)) => CHECK.failed("The API does not respond.", repair(facts)),
         Err(error) => CHECK.failed(format!("The API fails: {error}"), repair(facts)),
     });
-    // A missing Service, or a missing installer, needs a repair of its own.
+    // A failure counts as an effect of the server's outage only if a healthy server would end it. A missing Service or installer
+    // needs its own repair.
     let needs_only_server = !misses_server(facts) && facts.workload(SERVER).is_some();
     let marked = |one: Finding| {
         let has_failed = one.status == Status::Failed;
@@ -64,7 +66,8 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     findings.into_iter().map(marked).collect()
 }
 
-/// Whether the server responds to kube-apiserver with 401, or must do so with kube-apiserver's flags.
+/// Whether Drydock's server responds to kube-apiserver with 401, or is bound to because kube-apiserver lacks the user header's
+/// flag.
 fn rejects_front_proxy(facts: &Facts) -> bool {
     let mut registered = facts
         .api_services
@@ -79,8 +82,8 @@ fn rejects_front_proxy(facts: &Facts) -> bool {
         || aggregation::lacks_user_header(facts)
 }
 
-/// Whether requests would fail even with a healthy server: its Service is gone, no installer hands back from the stand-in, or
-/// kube-apiserver cannot authenticate.
+/// Whether requests would fail even with a healthy server: its Service is gone, the `APIService` points at the installer's stand-in
+/// and no installer runs to switch it back, or the server cannot authenticate kube-apiserver.
 pub(super) fn misses_server(facts: &Facts) -> bool {
     let registered = facts.api_services.iter();
     rejects_front_proxy(facts)

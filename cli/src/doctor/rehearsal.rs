@@ -27,7 +27,7 @@ pub(crate) struct Rehearsal {
     /// Why no surge was rehearsed. `attempts` may then have a request by the user, which only shows whether the store is full.
     pub(crate) skipped: Option<String>,
     pub(crate) attempts: Vec<Attempt>,
-    /// How many namespaces were left out for the limit on their number, or on the time.
+    /// How many namespaces were not tried, because of the limit on namespaces or on time.
     pub(crate) untried: usize,
 }
 
@@ -43,7 +43,8 @@ pub(crate) enum Step {
 pub(crate) struct Attempt {
     pub(crate) namespace: String,
     pub(crate) step: Step,
-    /// The names and the UID of the pod and its ReplicaSet. They make the denials of one policy differ between namespaces.
+    /// The names and the UID of the pod and its ReplicaSet. They are removed from denials, so that one policy's denials are
+    /// grouped.
     pub(crate) names: Vec<String>,
     pub(crate) outcome: Outcome,
 }
@@ -52,10 +53,10 @@ pub(crate) struct Attempt {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Allowed,
-    /// It says nothing about a real surge: there was a race, a rate limit, a full quota or no response.
+    /// The response says nothing about a real surge: there was a race, a rate limit, a full quota or no response.
     Inconclusive,
     Denied(String),
-    /// With the limit that the store has reached, as the cause's `field` names it.
+    /// Drydock's store is full. `limit` names the limit that was reached, and comes from the `field` of the status cause.
     StoreFull {
         limit: String,
         message: String,
@@ -97,7 +98,7 @@ fn without_object(message: &str) -> &str {
 /// The namespaces in which one write is denied for the same cause.
 struct Denial<'a> {
     step: Step,
-    /// As the first of these namespaces got it.
+    /// The text of the denial in the first of these namespaces.
     cause: &'a str,
     namespaces: Vec<String>,
 }
@@ -167,7 +168,7 @@ fn full_store(attempt: &Attempt) -> Option<Finding> {
     ))
 }
 
-/// Says how much was tried.
+/// The finding that says how many namespaces were tried, and how many dry runs were inconclusive.
 fn summary(rehearsal: &Rehearsal) -> Finding {
     let count = |is_counted: &dyn Fn(&Attempt) -> bool| {
         rehearsal.attempts.iter().filter(|one| is_counted(one)).count()
@@ -221,7 +222,7 @@ fn denials(attempts: &[Attempt]) -> Vec<Denial<'_>> {
 
 /// A cause without the words that differ between the namespaces that one policy denies.
 fn shared_part(attempt: &Attempt, cause: &str) -> String {
-    // After its level, Pod Security names the containers.
+    // Pod Security's message names the level and then the containers. Keep only the level.
     if let Some((level, _)) = cause
         .split_once("\": ")
         .filter(|_| cause.starts_with("violates PodSecurity "))
@@ -271,7 +272,8 @@ fn warning(denial: &Denial<'_>) -> Finding {
     )
 }
 
-/// These are the words of kube-apiserver's admission plugins, which Drydock's server repeats. They give no other cause.
+/// Chooses the advice from the text of a denial, because kube-apiserver's admission plugins give no structured cause. Drydock's
+/// server uses the same wording as those plugins.
 fn remedy(step: Step, cause: &str) -> &'static str {
     let is_unreachable = cause.starts_with("Internal error occurred: failed calling webhook ");
     match step {

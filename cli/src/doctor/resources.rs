@@ -12,7 +12,7 @@ use crate::controller::CONTROLLER;
 
 pub(super) const CHECK: Check = Check("Resources");
 
-/// The one container of a component. It has no CPU limit. A test compares these numbers with the chart.
+/// The chart's default resources for a component's only container, which has no CPU limit. A test compares them with the chart.
 pub(super) struct Defaults {
     pub(super) name: &'static str,
     /// The replicas, and for a Deployment the extra pod of a rolling update.

@@ -30,7 +30,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
         .collect()
 }
 
-/// No finding unless something shows that the feature is on.
+/// Checks a feature's webhook. Returns `None` unless the webhook exists or the controller has the feature's flag.
 fn webhook(facts: &Facts, feature: &Feature, read: &Read<Option<Configuration>>) -> Option<Finding> {
     let Feature {
         check,
@@ -83,7 +83,7 @@ fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Fi
             scope.unwrap_or_default()
         ));
     }
-    // A Service has a slice even without pods.
+    // A Service has an `EndpointSlice` even without pods, so no slice means that the Service is missing.
     let fix = if slices.is_empty() {
         facts.reapply(None)
     } else {

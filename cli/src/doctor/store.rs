@@ -17,7 +17,7 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         .filter(|pod| components::component(pod) == Some(SERVER))
         .filter(|pod| pod_fields::is_ready(pod) && pod.metadata.deletion_timestamp.is_none())
         .collect();
-    // A pod may differ from its own template, as at the start of a migration.
+    // Compare templates only with templates, and pods with pods: at the start of a migration, a pod differs from its own template.
     if has_both_stores(&templates) || has_both_stores(&pods) {
         return Some(STORE.failed(
             "Two stores answer behind one Service: the embedded store and etcd. Each API request sees the hooks and \
@@ -47,7 +47,8 @@ fn has_both_stores(pods: &[&Pod]) -> bool {
     pods.iter().copied().any(is_on_etcd) && pods.iter().copied().any(is_embedded)
 }
 
-/// etcd's claims and its client's Secret are not part of the chart, so they outlast a return to old values.
+/// Warns if the server uses the embedded store although etcd seems to have been used before. etcd's claims and its client's Secret
+/// are not part of the chart, so they survive a rollback to old Helm values.
 fn revived(facts: &Facts) -> Option<Finding> {
     let mut claims = facts.claims.iter().flatten();
     let claim = claims.find(|claim| {

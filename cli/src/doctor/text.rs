@@ -19,7 +19,8 @@ pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String 
             Status::Ok => ("ok", Meaning::Good),
             Status::Warning => ("WARNING", Meaning::Warning),
             Status::NotChecked => ("not checked", Meaning::Warning),
-            // Scripts rely on the status and the exit code. For a person who is about to install, nothing is wrong.
+            // "Not installed" keeps the status `Failed`, since scripts rely on it and on the exit code. Only the label changes,
+            // because nothing is wrong for a person who is about to install.
             Status::Failed if report.prerequisites.is_some() && finding.check == registration::CHECK.0 => {
                 ("to do", Meaning::Heading)
             }

@@ -14,7 +14,8 @@ use crate::controller::{CONTROLLER, Liveness, WAITS_FOR_LEADER};
 pub(super) const ETCD_CHECK: Check = Check("Etcd");
 pub(super) const SERVER_CHECK: Check = Check("Server");
 
-/// `is_outage` makes the server's pods suspects whatever their status, and excuses others that run and are not ready.
+/// Checks the pods of one component. With `is_outage`, the server fails even if its pods are ready, and the running but unready
+/// pods of other components are reported as waiting for the API.
 pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: bool) -> Vec<Finding> {
     let all = match facts.workloads.as_ref().and(facts.pods.as_ref()) {
         Ok(all) => all,
@@ -31,7 +32,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     let (name, wanted) = (workload.reference(), workload.spec.replicas);
     if wanted == 0 {
         let fix = match component {
-            // Only its manifest has the number of members.
+            // Reapply instead of scaling: only etcd's manifest has the number of members.
             ETCD => facts.reapply(None),
             CONTROLLER => facts.kubectl(
                 "Start the controller, unless it was stopped on purpose. Drains and rollouts then resume at once. \
@@ -42,7 +43,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
         };
         return vec![check.failed(format!("{name} is scaled to 0."), fix)];
     }
-    // The pod of a second workload must not make up for a missing one.
+    // If a Deployment and a StatefulSet both run the component, the StatefulSet's pods must not count for the Deployment.
     let is_own = |pod: &&Pod| {
         let mut owners = pod.metadata.owner_references.iter().flatten();
         workload.kind == "statefulset" || owners.all(|owner| owner.kind != "StatefulSet")
