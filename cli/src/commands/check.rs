@@ -89,7 +89,7 @@ fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
             "Warning: --ignore {ignore} matches no finding. Name a workload as NAMESPACE/NAME; -o wide lists all findings."
         ));
     }
-    // A reader that has gone, such as head, does not make the upgrade safe.
+    // The verdict takes precedence over an output error: a closed pipe, as with `head`, must not hide a blocked upgrade.
     verdict(forecast, &flags.fail_on).and(printed)
 }
 
@@ -186,7 +186,7 @@ async fn scope<'a>(
     })
 }
 
-/// A rollout with such drains of these nodes, or of all if there are none.
+/// The scope of a rollout that drains these nodes with `spec`. An empty list means all nodes.
 fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> Scope<'static> {
     Scope {
         nodes,
@@ -200,7 +200,7 @@ fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> Scope<'static
     }
 }
 
-/// What a rollout of all nodes would meet.
+/// Reads the facts that predict a rollout of all nodes with the default options.
 pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<Facts, Error> {
     let mut scope = rollout_scope(Vec::new(), default_drain());
     Ok(
@@ -306,7 +306,8 @@ async fn read_facts(
     Ok((facts, installation, bridge))
 }
 
-/// A mistyped namespace must not pass for a safe one. Where no Namespace can be read, only a pod shows that it exists.
+/// Fails if the namespace is not known to exist, so that a typo is not reported as safe. For a user who may not read Namespaces,
+/// only a pod proves that the namespace exists.
 fn require_namespace(facts: &Facts, name: &str) -> Result<(), Error> {
     if facts.namespaces.contains_key(name) || facts.residents().any(|pod| pod.namespace() == name) {
         return Ok(());
@@ -376,7 +377,7 @@ async fn read_installation(
     })
 }
 
-/// The nodes and the pods. Those of other namespaces matter only for the room that they take on nodes.
+/// Reads the nodes and the pods. Pods of other namespaces matter only for the node capacity that they use.
 async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>) -> Result<Facts, Error> {
     let mut facts = Facts {
         spec: scope.spec.clone(),

@@ -77,7 +77,7 @@ struct Drain<'a> {
     session: &'a Session,
     flags: &'a DrainFlags,
     clock: &'a dyn Clock,
-    /// Without nodes.
+    /// The spec of each node's drain, without a node selector.
     spec: NodeMaintenanceSpec,
     selector: Selector,
     /// The maintenance that must not outlive the command.
@@ -182,7 +182,8 @@ impl Drain<'_> {
         result
     }
 
-    /// Creates the drain of a node. An earlier one may have had other flags, and is replaced.
+    /// Creates the maintenance that drains a node. An earlier maintenance of that name is replaced, since its flags may have
+    /// differed.
     async fn start(&mut self, node: &str, uid: Option<String>) -> Result<String, Error> {
         let name = match &self.flags.name {
             Some(name) if self.flags.nodes.names().len() == 1 => name.clone(),
@@ -196,7 +197,7 @@ impl Drain<'_> {
             cordon::ensure_replaceable(&old, &spec)?;
             maintenance::remove(self.session, &old).await?;
         }
-        // Set first: a create may succeed without a response.
+        // Record the name first: the create may succeed although its response is lost.
         self.unfinished = Some(name.clone());
         let created = maintenance::create(self.session, &name, &spec, uid).await;
         if matches!(created, Err(Error::Conflict(_))) {
@@ -215,7 +216,7 @@ impl Drain<'_> {
         Ok(())
     }
 
-    /// kubectl removes finished pods, which a maintenance leaves. Returns whether to wait for the pod.
+    /// Deletes a finished pod, as kubectl does and a maintenance does not. Returns whether to wait for the pod.
     async fn delete_finished(&self, pod: &Pod) -> Result<bool, Error> {
         match self.session.delete(pod).await {
             Ok(()) | Err(Error::NotFound(_) | Error::Conflict(_)) => Ok(true),
@@ -302,7 +303,7 @@ impl Drain<'_> {
         Ok(())
     }
 
-    /// What the dry run of each eviction would say, without the permission to evict.
+    /// Predicts from the PDBs what a dry run of each eviction would return, so that the user needs no permission to evict.
     async fn check_budgets(&self, evicted: &[&Pod]) -> Result<(), Error> {
         let mut errors = Vec::new();
         let groups = || evicted.chunk_by(|a, b| pod_fields::namespace(a) == pod_fields::namespace(b));
@@ -350,7 +351,7 @@ impl Drain<'_> {
     }
 }
 
-/// The errors, once only pods are left whose eviction kubectl would not retry.
+/// An error for each pending pod if all of them have several PDBs, an error that kubectl does not retry. Otherwise empty.
 fn permanent_failures(pending: &Pending<'_>, snapshot: &Snapshot) -> Vec<String> {
     let failure = |pod: &&Pod| {
         let name = pod_fields::full_name(pod);

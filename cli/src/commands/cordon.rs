@@ -17,7 +17,7 @@ use crate::output::{list, print, print_as};
 use crate::selectors;
 use crate::terminal::note;
 
-/// Prints a line of kubectl's, unless standard output is for objects.
+/// Prints a line as kubectl does: on standard output, or on standard error if `-o` reserves standard output for objects.
 pub(super) fn report(session: &Session, flags: &NodesFlags, line: &str) -> Result<(), Error> {
     let line = format!("{line}{}", session.dry_run.suffix());
     if matches!(flags.output, None | Some(Format::Wide)) {
@@ -31,7 +31,7 @@ pub(super) fn report(session: &Session, flags: &NodesFlags, line: &str) -> Resul
 pub(super) async fn print_nodes(session: &Session, flags: &NodesFlags) -> Result<(), Error> {
     if flags.output.is_some() {
         let nodes = match &flags.selector {
-            // Whole, as kubectl prints them.
+            // Lists the nodes untrimmed, as kubectl prints them.
             Some(selector) => {
                 session
                     .list(None, &ListParams::default().labels(selector))
@@ -47,7 +47,7 @@ pub(super) async fn print_nodes(session: &Session, flags: &NodesFlags) -> Result
     Ok(())
 }
 
-/// The nodes that match now. As for kubectl, none is no error.
+/// The nodes that match now. As in kubectl, an empty match is not an error.
 async fn targets(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
     // Rejects an empty selector.
     flags.node_selector()?;
@@ -70,7 +70,7 @@ pub(super) async fn cordon_all(
     reason: &str,
 ) -> Result<Vec<Node>, Error> {
     let nodes = targets(session, flags).await?;
-    // The controller works on all of them while the first is waited for.
+    // Create all maintenances first, so that the controller cordons the other nodes while the plugin waits for the first.
     for node in &nodes {
         hold(session, node, reason).await?;
     }
@@ -88,7 +88,8 @@ pub(super) async fn cordon_all(
     Ok(nodes)
 }
 
-/// One step toward a cordon; true when it is in effect. A recent uncordon may still end the maintenance that is found.
+/// Ensures that the node has a maintenance that cordons it, and returns whether the cordon is in effect. The caller repeats this,
+/// because a recent uncordon may still end the existing maintenance.
 async fn hold(session: &Session, target: &Node, reason: &str) -> Result<bool, Error> {
     let node = &target.name_any();
     let name = name_for("cordon", node);
@@ -123,7 +124,8 @@ async fn hold(session: &Session, target: &Node, reason: &str) -> Result<bool, Er
     }
 }
 
-/// A maintenance that only shares the name is somebody else's.
+/// Fails unless the existing maintenance has ended or looks like one that this command creates. Otherwise it is somebody else's,
+/// and only shares the name.
 pub(super) fn ensure_replaceable(found: &NodeMaintenance, wanted: &NodeMaintenanceSpec) -> Result<(), Error> {
     let spec = &found.spec;
     let is_alike = spec.node_selector == wanted.node_selector && spec.stage == wanted.stage;
@@ -172,7 +174,7 @@ async fn is_released(session: &Session, node: &str) -> Result<bool, Error> {
     let Some(holder) = holders().await?.pop() else {
         return Ok(true);
     };
-    // The node is read again, since a maintenance may end and go between two reads.
+    // Read the node again: the maintenance may have released the node and been deleted between the two reads.
     if session.find::<NodeMaintenance>(None, &holder).await?.is_none() && holders().await?.contains(&holder) {
         let release = session.for_same_cluster(&format!("kubectl drydock release {node}"));
         return Err(Error::Refused(format!(

@@ -46,14 +46,14 @@ use crate::error::{Error, has_cause};
 use crate::output::{print, print_as};
 use crate::terminal::Terminal;
 
-/// kube-apiserver itself waits much longer for a pod whose packets are dropped.
+/// The timeout of a network probe. kube-apiserver itself waits much longer for a pod whose packets are dropped.
 const PROBE_DEADLINE: Duration = Duration::from_secs(10);
 /// The pauses before the three probes of the bridge. A new endpoint or caBundle takes a moment to reach kube-apiserver.
 const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(2), Duration::from_secs(4)];
 /// How many access reviews of one account are sent at a time.
 const CONCURRENT_REVIEWS: usize = 12;
 
-/// Standalone mode keeps it in another namespace.
+/// Reads the history of drains. Standalone mode stores the history outside Drydock's default namespace.
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
     let home = match namespace {
         DEFAULT_NAMESPACE => report::home(session).await.ok(),
@@ -109,7 +109,8 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     let namespace = found.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let (all, nobody) = (ListParams::default(), json!({}));
     let with_mark = all.clone().labels(DETACHED_MARK);
-    // The calls of each group run concurrently. Drydock's own each wait for their deadline when the server's node is off.
+    // The calls of each group run concurrently. Calls to Drydock's API share a group, since each runs into its deadline while the
+    // node of Drydock's server is off.
     let ((api, hooks, hook_failures), maintenances, rollouts, api_services, workloads, controller, history) = tokio::join!(
         Box::pin(api_and_hooks(session)),
         session.all(None),
@@ -186,7 +187,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     })
 }
 
-/// The first call. The outer error means that no further call is worth making.
+/// Reads the Kubernetes version, as the first call. The outer error means that no further call is worth making.
 async fn host_version(session: &Session) -> Result<Read<String>, Error> {
     match session.get_path("/version").await {
         Err(error @ (Error::Unreachable(_) | Error::Unauthorized(_) | Error::LoginFailed(_))) => Err(error),
@@ -275,7 +276,8 @@ async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<Network>
         Err(error) if error.is_forbidden() || error.is_not_found() => Vec::new(),
         read => read?,
     };
-    // Without a policy, the probes look for a fault that a working API hides. An outage has findings of its own.
+    // Without a `NetworkPolicy`, probe only while Drydock's API works, to find a fault that this hides. Other findings report an
+    // outage.
     if policies.is_empty() && (facts.api.is_err() || network::targets(facts).next().is_none()) {
         return Ok(None);
     }
@@ -437,7 +439,8 @@ async fn probe_bridge(session: &Session, facts: &Facts) -> Read<Option<bool>> {
     Ok(Some(false))
 }
 
-/// The message of an admission policy that denies the dry run of a maintenance's cordon. A user who may not patch nodes learns nothing.
+/// Cordons a node as a dry run, and returns the message of an admission policy that denies the patch. Always `None` for a user who
+/// may not patch nodes.
 async fn probe_cordon(session: &Session, facts: &Facts) -> Option<String> {
     let (name, patch) = cordon_probe(facts.nodes.as_ref().ok()?)?;
     let attributes = json!({"verb": "patch", "resource": "nodes", "name": name});
@@ -489,7 +492,7 @@ async fn labeled<K: Kind, T: DeserializeOwned>(session: &Session, namespace: &st
     }
 }
 
-/// The permissions that a service account lacks; without one, those that the user lacks.
+/// The permissions among `reviews` that the service account lacks or, if `account` is `None`, that the user lacks.
 async fn denied(
     session: &Session,
     account: Option<(&str, &str)>,

@@ -124,7 +124,7 @@ async fn start(
         let spec = flags.options.with_defaults(spec);
         summarize(session, nodes, &name, &spec, &told_later, clock).await;
         losses::pause(session, &node_names, &spec, given).await?;
-        // Writes of their own, since an older server rejects the fields.
+        // Patch each of these fields separately, since an older server rejects them.
         for (field, seconds) in [
             ("volumeDetachTimeoutSeconds", spec.volume_detach_timeout_seconds),
             ("busyPodTimeoutSeconds", spec.busy_pod_timeout_seconds),
@@ -139,7 +139,7 @@ async fn start(
     Ok((name, maintenance::change(session, found, changes).await?, done))
 }
 
-/// The merge patch of a repeated drain, or why it is another drain.
+/// The merge patch that applies a repeated `drain` to the existing maintenance, or why the two drains are incompatible.
 fn changes(
     found: &NodeMaintenanceSpec,
     given: &NodeMaintenanceSpec,
@@ -151,7 +151,8 @@ fn changes(
     if !given.drain_plan.is_empty() && own_entries(found) != own_entries(given) {
         return Err("has a different drain plan, which cannot change");
     }
-    // A drain of some pods must not pass for a drain of the node, unless it is asked for by name.
+    // A maintenance that drains only some pods must not pass for a drain of the whole node, unless the user has named it with
+    // `--name`.
     let daemon_sets = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();
     if (found.pod_selector != given.pod_selector && (given.pod_selector.is_some() || !is_named))
         || (daemon_sets(found) != daemon_sets(given) && (given.daemon_set_pods.is_some() || !is_named))
@@ -174,7 +175,7 @@ pub(super) fn own_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
     entries
 }
 
-/// Prints what will be lost or down, and which nodes are still held. What cannot be read does not stop the drain.
+/// Prints what will be lost or down, and which nodes other maintenances keep cordoned. A failed read does not stop the drain.
 async fn summarize(
     session: &Session,
     nodes: Result<Vec<Node>, Error>,
@@ -221,7 +222,7 @@ async fn summarize(
     }
 }
 
-/// What happens next, for who does not wait.
+/// The hints that `drain` prints without `--wait`, including the command to watch the drain.
 async fn outlook(session: &Session, maintenance: &NodeMaintenance, clock: &dyn Clock) -> String {
     let controller = installation::controller(session, clock).await;
     let snapshot = Snapshot::from_status(maintenance).with_controller(
@@ -245,7 +246,7 @@ pub(super) fn name(flags: &DrainFlags) -> String {
     flags.name.clone().unwrap_or_else(|| default_name(&flags.nodes))
 }
 
-/// The running drain that another spelling of the selector has started.
+/// The name of an active maintenance that `drain` has created for the same selector, perhaps spelled differently.
 async fn of_same_selector(
     session: &Session,
     flags: &DrainFlags,
@@ -267,7 +268,7 @@ async fn of_same_selector(
         .max_by_key(|name| *name == own)
 }
 
-/// A name that the same nodes always lead to, so that a repeated drain goes on with the first one.
+/// Derives the name from the nodes or the selector, so that a repeated `drain` finds the existing maintenance.
 fn default_name(flags: &NodesFlags) -> String {
     let mut names = flags.names();
     names.sort_unstable();

@@ -112,7 +112,8 @@ async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Op
     (found, error)
 }
 
-/// A bare "not found" for a deleted node would read as if nothing were left of its drain.
+/// If a maintenance still names the deleted node, replaces "not found" with a message about that maintenance. A bare "not found"
+/// would suggest that nothing is left of the drain.
 pub(super) async fn name_its_maintenance(session: &Session, node: &str, error: Error) -> Error {
     if !error.is_not_found() {
         return error;
@@ -153,7 +154,8 @@ async fn of_nodes(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenan
     Ok(found)
 }
 
-/// The started maintenances of the nodes. One that also holds other nodes is an error: those may be powered off.
+/// The maintenances, other than idle ones, that select only these nodes. Fails if an active maintenance also selects other nodes:
+/// those may be powered off, and must not return to service.
 pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
     let given: BTreeSet<String> = nodes.iter().map(Node::name_any).collect();
     let mut found = Vec::new();
@@ -201,7 +203,7 @@ async fn still_cordoned(
     Ok(causes)
 }
 
-/// `nm/NAME` and `NAME`.
+/// Strips a prefix such as `nm/` from a maintenance's name.
 pub(super) fn bare(name: &str) -> &str {
     [
         "nm/",

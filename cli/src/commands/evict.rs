@@ -25,9 +25,9 @@ use crate::explain::render;
 use crate::output::{list, print, print_as};
 use crate::terminal::Terminal;
 
-/// The name under which the plugin asks.
+/// The plugin's name as a requester in an EvictionRequest.
 pub(crate) const REQUESTER: &str = "kubectl.drydock";
-/// How often a request is looked at.
+/// The poll interval of `--wait`.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pod that was asked to leave.
@@ -95,7 +95,7 @@ async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result
             ),
         }
     };
-    // The server's message speaks only of fields.
+    // The server's rejection only names fields, so look up why the request cannot change.
     if matches!(error, Error::Refused(_))
         && let Ok(request) = session.get::<EvictionRequest>(namespace, uid).await
         && let Some(why) = request.status.as_ref().and_then(why_not_cancelable)
@@ -108,7 +108,7 @@ async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result
     Err(error)
 }
 
-/// `pod/NAME` and `NAME`.
+/// Strips a prefix such as `pod/` from a pod's name.
 pub(super) fn bare(name: &str) -> &str {
     ["pod/", "pods/", "po/"]
         .iter()
@@ -122,7 +122,7 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
     let mut frame = Frame::default();
     let mut before: Vec<String> = Vec::new();
     let mut pause = Pause::new(Api::namespaced(session.client(), session.namespace()));
-    // Not `evict` again, which would evict a replacement of the same name.
+    // Suggest `explain`, since repeating `evict` would evict a replacement pod of the same name.
     let commands = asked.iter().map(|one| {
         let namespace = session.namespace();
         session.for_same_cluster(&format!(
@@ -181,7 +181,7 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
     }
 }
 
-/// Explains the pods that are not forgotten: a request that is gone with its pod has done its work.
+/// Explains each pod whose Pod or request still exists. If both are gone, the eviction is done.
 async fn explain_all(
     session: &Session,
     asked: &[Asked],

@@ -56,14 +56,14 @@ pub(super) struct Explained {
     pub(super) explanations: Vec<Explanation>,
     /// The pods that are left out.
     hidden: usize,
-    /// What holds the drain besides pods.
+    /// The blockers of the drain that are not pods.
     pub(super) others: Vec<Explanation>,
     /// Printable lines about nodes whose maintenance has vanished.
     vanished: Vec<String>,
     /// Printable lines about the nodes that other programs drain.
     #[serde(skip)]
     other_drains: Vec<String>,
-    /// What the user may not read.
+    /// A note on what is missing because the user may not read nodes.
     #[serde(skip)]
     caveat: Option<String>,
     /// What recent drains did to a workload.
@@ -143,7 +143,7 @@ fn render(explained: &Explained, clock: &dyn Clock) -> String {
     parts.join("\n")
 }
 
-/// What the name stands for: as it says itself, or the one kind of which there is such an object.
+/// Resolves the argument by its `KIND/` prefix or, without a prefix, to the only object that has this name.
 async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Subject, Error> {
     let namespace = session.namespace();
     if let Some((kind, name)) = what.split_once('/') {
@@ -153,7 +153,7 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
             "node" | "nodes" | "no" => Ok(Subject::Node(name)),
             "nm" | "nodemaintenance" | "nodemaintenances" => Ok(Subject::Maintenance(name)),
             "er" | "evictionrequest" | "evictionrequests" => Ok(Subject::Request(name)),
-            // A namespace may have such a name too.
+            // A namespace may also be called `deploy` or `sts`, so an existing pod of that namespace takes precedence.
             _ if let Some(workload) = past::workload(namespace, kind, &name)
                 && !matches!(session.find::<Pod>(Some(kind), &name).await, Ok(Some(_))) =>
             {
@@ -188,7 +188,7 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
         match read {
             Ok(()) => found.push(subject),
             Err(error) if error.is_forbidden() && subject == pod => forbidden = Some(error),
-            // Who may not read nodes can still explain a pod.
+            // A user who may not read nodes can still get a pod explained.
             Err(error) if error.is_forbidden() || error.is_not_found() => {}
             Err(error) => return Err(error),
         }
@@ -352,7 +352,7 @@ fn controller_down<'a>(
     controller.problem(unseen.and_then(|one| Some(one.creation_timestamp()?.0)), now)
 }
 
-/// Explains the pods, or else those of the nodes that have to leave. Those that are blocked come first.
+/// Explains the selected pods or, if there are none, the pods that must leave the selected nodes. Blocked pods come first.
 async fn explain_pods(
     session: &Session,
     Selection {
@@ -442,7 +442,7 @@ async fn explain_pods(
     })
 }
 
-/// The nodes of pods. Who may not read nodes is told nothing about them.
+/// Reads the nodes of these pods. Nodes that the user may not read are silently omitted.
 async fn nodes_of(session: &Session, pods: &[Pod]) -> Result<Vec<Node>, Error> {
     let names: BTreeSet<&str> = pods
         .iter()

@@ -27,9 +27,9 @@ use crate::progress::{Snapshot, lines, screen};
 use crate::report::Subject;
 use crate::terminal::{Terminal, note, printable, shown_lines};
 
-/// How often a drain is looked at.
+/// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often a drain of many nodes is looked at.
+/// The poll interval for a drain of many nodes.
 const INTERVAL_OF_MANY: Duration = Duration::from_secs(5);
 
 /// What to wait for.
@@ -63,7 +63,7 @@ impl Goal {
         format!("The {what} continues. To resume the wait:\n  {command}")
     }
 
-    /// Whether the status alone says that it is reached, or can no longer be.
+    /// Whether the maintenance's status alone says that the goal is reached, or has become unreachable.
     pub(super) fn seems_decided(self, maintenance: &NodeMaintenance) -> bool {
         !matches!(
             self.is_reached(maintenance, &Snapshot::from_status(maintenance)),
@@ -71,7 +71,7 @@ impl Goal {
         )
     }
 
-    /// Whether it is reached; an error when it can no longer be.
+    /// Whether the goal is reached; an error if it has become unreachable.
     pub(super) fn is_reached(
         self,
         maintenance: &NodeMaintenance,
@@ -169,13 +169,14 @@ struct Follower<'a> {
     goal: Goal,
     clock: &'a dyn Clock,
     terminal: Terminal,
-    /// Whether standard output is for names alone.
+    /// Whether progress is suppressed, because `-o name` reserves standard output for names.
     is_quiet: bool,
     is_controller_down: Cell<bool>,
 }
 
 impl Follower<'_> {
-    /// The stored status is enough to show progress. It cannot end the wait, after which a script may reboot the nodes.
+    /// Reads the drain. For a user who may not read nodes or pods, the stored status is enough to show progress. But that status
+    /// alone must not end the wait, after which a script may reboot the nodes.
     async fn observe(&self, is_first: bool) -> Result<Option<(NodeMaintenance, Snapshot)>, Error> {
         let Some(mut observed) = observe_permitted(self.session, self.name, self.clock).await? else {
             return Ok(None);
@@ -265,7 +266,7 @@ impl Follower<'_> {
 pub(super) struct Observed {
     maintenance: NodeMaintenance,
     pub(super) snapshot: Snapshot,
-    /// The denied read of nodes or pods, if that leaves only the stored status.
+    /// The error if the user may not read nodes or pods. `snapshot` then shows only the stored status.
     pub(super) denied: Option<Error>,
 }
 
@@ -292,7 +293,7 @@ pub(super) async fn observe(
     observed.map(Observed::verified).transpose()
 }
 
-/// The same, also for a user who may not read nodes or pods.
+/// Like `observe`, but falls back to the stored status for a user who may not read nodes or pods.
 pub(super) async fn observe_permitted(
     session: &Session,
     name: &str,
@@ -333,7 +334,7 @@ pub(super) async fn observe_permitted(
     }))
 }
 
-/// How a drain stands by its nodes and their pods.
+/// Computes a drain's progress from its nodes and their pods.
 pub(super) async fn read_nodes(session: &Session, maintenance: &NodeMaintenance) -> Result<Snapshot, Error> {
     let nodes: Vec<Node> = match &maintenance.spec.node_selector {
         Some(selector) => selected_nodes(session, selector).await?,

@@ -1,4 +1,4 @@
-//! Finds Drydock in the cluster, with the host's API alone.
+//! Finds Drydock in the cluster. It uses only built-in Kubernetes APIs, so it works while Drydock's server is down.
 
 use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
 use drydock_drain::self_test::BridgeFailure;
@@ -45,7 +45,7 @@ pub(super) fn account_review(namespace: &str, name: &str, attributes: &Value) ->
     json!({"spec": {"resourceAttributes": attributes, "user": user, "groups": groups}})
 }
 
-/// Whether a controller acts.
+/// Whether Drydock's controller is running, judged by its Lease.
 pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> Liveness {
     let guesses: &[&str] = match service(session).await {
         Ok(Some((namespace, _))) => return controller_in(session, &namespace, clock).await,
@@ -72,7 +72,7 @@ pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dy
     if !matches!(liveness, Liveness::Down(_) | Liveness::NoLease) {
         return liveness;
     }
-    // Its flags may move the Lease, or turn it off.
+    // The controller's flags may move the Lease to another namespace, or turn leader election off.
     let pods = controller_pods(session, namespace).await.unwrap_or_default();
     judge(lease_namespace(&pods, namespace), &pods).await
 }
@@ -92,14 +92,15 @@ async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>,
 /// What happens to the evictions of other programs.
 pub(super) enum Bridge {
     Off,
-    /// They wait for Drydock in the namespaces that this selects.
+    /// Evictions wait for Drydock in the namespaces that this selector matches.
     On(Selector),
-    /// They bypass Drydock, as the leader's self-test has found.
+    /// Evictions bypass Drydock, according to the controller's self-test.
     Unreachable(BridgeFailure),
     Unknown,
 }
 
-/// By the bridge's webhook, which few may read, by the flags of the controller's pods, and by the leader's self-test.
+/// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration,
+/// which few users may read.
 pub(super) async fn bridge(session: &Session) -> Bridge {
     let own = service(session).await.ok().flatten();
     let own = own.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);
@@ -121,7 +122,7 @@ pub(super) async fn bridge(session: &Session) -> Bridge {
             Some(webhook) => webhook.namespace_selector.unwrap_or_default(),
             None => return Bridge::Off,
         },
-        // As in the chart.
+        // The webhook configuration cannot be read, so assume the chart's default selector.
         Err(_) if is_served => LabelSelector {
             match_expressions: Some(vec![LabelSelectorRequirement {
                 key: NAMESPACE_LABEL.to_owned(),
@@ -152,7 +153,7 @@ pub(super) async fn other_drains(session: &Session, nodes: &[Node], now: Timesta
     described.flatten().collect()
 }
 
-/// The leader's setting, if it has one and its Lease can be read.
+/// The bridge's deadline setting, if the leader has published it on its Lease and the Lease can be read.
 pub(super) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting> {
     let own = service(session).await.ok().flatten();
     let namespace = own.as_ref().map_or(DEFAULT_NAMESPACE, |(namespace, _)| namespace);

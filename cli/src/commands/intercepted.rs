@@ -21,7 +21,8 @@ const MOST_NODES: usize = 3;
 const MOST_PODS: usize = 10;
 const MOST_HOOKS: usize = 3;
 
-/// Leaves out blockers, and what cannot be read: no result depends on this.
+/// The active interceptors of a sample of the drain's pods. Omits pods that are already blockers, and ignores failed reads, since
+/// the list is only displayed.
 pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<Intercepted> {
     let Some(status) = &maintenance.status else {
         return Vec::new();
@@ -56,8 +57,8 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
     found.await.into_iter().flatten().collect()
 }
 
-/// Who holds the slots that the drain waits for, which hooks fail, and how to see the logs of failed Jobs. A screen cuts
-/// the blockers' own messages, which end with these.
+/// Hints on which pods hold the hook slots that the drain waits for, which hooks fail, and how to see the logs of failed Jobs. The
+/// blockers' messages end with the same hints, but the screen truncates those messages.
 pub(super) async fn hook_hints(
     session: &Session,
     maintenance: &NodeMaintenance,
@@ -95,8 +96,8 @@ pub(super) async fn hook_hints(
         .collect()
 }
 
-/// Keeps the interceptors of the last poll in the sample until a read shows that they have ended. A pod also drops out of
-/// a sample because others take its place, or because a read fails.
+/// Keeps the previous poll's interceptors in the snapshot until a read shows that they have ended. Absence from the new sample
+/// proves nothing: other pods may have displaced the pod, or a read may have failed.
 pub(super) async fn keep_earlier(session: &Session, earlier: &[Intercepted], snapshot: &mut Snapshot) {
     let mut sample = std::mem::take(&mut snapshot.intercepted);
     for known in earlier {

@@ -97,7 +97,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         facts.workloads = workloads?;
         (facts.surge, _, facts.surges_rollouts) = settings;
     }
-    // Whether an interceptor has been heard of is known from all requests that one may read.
+    // An interceptor's last heartbeat may be in any request, so list all requests that the user may read.
     let all = ListParams::default();
     let requests: Vec<EvictionRequest> = match session.list_trimmed(None, &all, Some).await {
         Err(error) if error.is_forbidden() => session.list_trimmed(Some(namespace), &all, Some).await?,
@@ -158,7 +158,7 @@ fn hook_lines(session: &Session, hook: &EvictionHook) -> Vec<String> {
     lines
 }
 
-/// The order that the request has stored; it does not change afterwards.
+/// The interceptors in the order that the pod's request has stored, which never changes. Without a stored order, the declared ones.
 fn as_requested(declared: Vec<Interceptor>, request: Option<&EvictionRequest>) -> Vec<Interceptor> {
     let stored = request.and_then(|request| request.status.as_ref());
     let stored = stored

@@ -21,7 +21,7 @@ use crate::terminal::note;
 
 const PAUSE: Duration = Duration::from_secs(15);
 
-/// The findings that [`pause`] warns of, and that a summary before it can leave out.
+/// The checks that [`pause`] will warn about, so that the summary before the pause can omit them.
 pub(super) fn warned_checks(session: &Session, given: &NodeMaintenanceSpec) -> Vec<Check> {
     if session.dry_run != DryRun::None || !std::io::stderr().is_terminal() {
         return Vec::new();
@@ -31,7 +31,8 @@ pub(super) fn warned_checks(session: &Session, given: &NodeMaintenanceSpec) -> V
     unmanaged.into_iter().chain(empty_dir).collect()
 }
 
-/// `spec` is that of the drain, and `given` what the flags say.
+/// Lists what the drain would destroy, if anything, and waits for Ctrl-C. `spec` is the drain's full spec, and `given` has only
+/// what the flags set.
 pub(super) async fn pause(
     session: &Session,
     nodes: &[String],
@@ -57,7 +58,7 @@ pub(super) async fn pause(
         "Nothing has changed yet. Starting in {} s: press Ctrl-C to stop.",
         PAUSE.as_secs()
     ));
-    // The command's own handler of Ctrl-C would say that evictions continue.
+    // Handle Ctrl-C here: the command's general handler would say that evictions continue.
     match tokio::time::timeout(PAUSE, tokio::signal::ctrl_c()).await {
         Ok(Ok(())) => Err(Error::NotStarted),
         Ok(Err(error)) => Err(Error::io("signals", error)),

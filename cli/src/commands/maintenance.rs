@@ -54,8 +54,8 @@ pub(super) fn is_active(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage != Stage::Idle && !has_ended(maintenance)
 }
 
-/// Creates a maintenance. With `node_uid`, it ends when that Node is deleted. That also lets whoever may patch the node complete
-/// it, so it applies only together with `completeOnUncordon`.
+/// Creates a maintenance. With `node_uid`, the maintenance ends when that Node is deleted. The binding also lets anyone who may
+/// patch the node complete the maintenance, so it is set only together with `completeOnUncordon`.
 pub(super) async fn create(
     session: &Session,
     name: &str,
@@ -72,7 +72,8 @@ pub(super) async fn create(
         spec: spec.clone(),
         status: None,
     });
-    // A server without drain options drops them with a warning, and would evict what they protect.
+    // A server that is too old for the drain options drops them with a warning, and would evict the pods that they protect. So
+    // validate strictly if any is set.
     let without_options = NodeMaintenanceSpec {
         node_selector: spec.node_selector.clone(),
         stage: spec.stage.clone(),
@@ -87,14 +88,14 @@ pub(super) async fn create(
         session.create_strictly::<NodeMaintenance>(&object).await
     };
     match created {
-        // A dry run has not deleted the one that this replaces.
+        // In a dry run, the maintenance that is being replaced still exists.
         Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
         created => created,
     }
 }
 
-/// Creates an object with the plugin's wait for busy pods, or without it: a default must not fail a command that works with an
-/// older server.
+/// Calls `create` with the default timeout for busy pods, and again without it if the server does not know the field. A default
+/// must not fail a command that would work with an older server.
 pub(super) async fn with_busy_pod_default<F: Future<Output = Result<Value, Error>>>(
     default: Option<i32>,
     create: impl Fn(Option<i32>) -> F,
@@ -162,13 +163,14 @@ pub(super) async fn until(
                 )));
             }
             Some(false) => tokio::time::sleep(INTERVAL).await,
-            // The controller cannot act during an outage either.
+            // Extend the deadline by the outage, since the controller cannot act during it either.
             None => deadline += began.elapsed(),
         }
     }
 }
 
-/// Names the evictions that keep a maintenance from ending. Ending it needs no permission to read them.
+/// Prints the evictions that cannot be canceled, and so delay the maintenance's end. Failed reads are ignored, since ending a
+/// maintenance needs no permission to read requests.
 pub(super) async fn note_forbidden_cancellations(session: &Session, maintenance: &NodeMaintenance) {
     if maintenance.finalizers().is_empty() || maintenance.spec.stage == Stage::Cordon {
         return;

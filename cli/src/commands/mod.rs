@@ -60,7 +60,7 @@ pub(crate) async fn run(program: &Program) -> Result<(), Error> {
         _ => {}
     }
     let result = match command {
-        // These have work to do after Ctrl-C.
+        // These commands handle Ctrl-C themselves, since they must clean up afterwards.
         Command::Drain(flags) if command.is_compatible() => {
             compatible::run(&session, flags, &SystemClock).await
         }
@@ -130,7 +130,7 @@ fn waits(command: &Command) -> bool {
     }
 }
 
-/// What to ask an administrator for.
+/// The roles that the command needs, for the message after a 403.
 const fn roles(command: &Command) -> &'static str {
     match command {
         Command::Check(_) => {
@@ -157,7 +157,7 @@ const fn roles(command: &Command) -> &'static str {
     }
 }
 
-/// What Ctrl-C does not stop, unlike with `kubectl drain`, and the command that does.
+/// The message after Ctrl-C: what continues in the cluster, unlike with `kubectl drain`, and the command that stops it.
 pub(crate) fn what_continues(program: &Program) -> Option<String> {
     let stop = match &program.command {
         Command::Drain(flags) if !flags.options.is_compatible() => match (&flags.name, &flags.nodes.selector)
@@ -248,7 +248,7 @@ mod tests {
                 matches!(result, Ok(()) | Err(Error::Blocked)),
                 "{line}: {result:?}"
             );
-            // That leaves five of 30 for TCP, TLS and a proxy.
+            // Of a budget of 30 round trips, this leaves five for TCP, TLS and a proxy.
             assert!(began.elapsed().as_secs() <= 25, "{line}: {:?}", began.elapsed());
         }
     }

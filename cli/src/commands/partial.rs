@@ -1,4 +1,4 @@
-//! Reads for reports, which go on without what the user may not read, and say so.
+//! Reads objects for reports. A forbidden read does not fail the report, but is recorded so that the report can mention it.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
@@ -38,13 +38,13 @@ fn lean<K: Kind>(mut object: K) -> K {
     object
 }
 
-/// Its reads may run concurrently.
+/// A reader that records what it could not read. Its reads may run concurrently.
 pub(super) struct Partial<'a> {
     session: &'a Session,
     unread: RefCell<Unread>,
     /// What is assumed if the controller's `--surge` cannot be read.
     pub(super) default_surge: Mode,
-    /// Whether that has happened.
+    /// Whether `--surge` could not be read, so that `default_surge` was assumed.
     pub(super) is_surge_assumed: Cell<bool>,
     /// The leader's `--surge-timeout`, once its settings are read.
     pub(super) surge_timeout: Cell<Option<Duration>>,
@@ -89,7 +89,7 @@ impl<'a> Partial<'a> {
         self.all_as(what, |object| Some(lean(object))).await
     }
 
-    /// What `keep` makes of them.
+    /// Lists the objects of all namespaces, and collects what `keep` returns for each.
     pub(super) async fn all_as<K: Kind, T>(
         &self,
         what: impl Into<Subject>,
@@ -102,7 +102,7 @@ impl<'a> Partial<'a> {
         self.or_default(what, read)
     }
 
-    /// At least the objects of these namespaces.
+    /// Lists the objects of these namespaces. The result may include objects of other namespaces.
     pub(super) async fn within<K: Kind>(
         &self,
         what: impl Into<Subject>,
@@ -112,7 +112,8 @@ impl<'a> Partial<'a> {
             .await
     }
 
-    /// What `keep` makes of them. All namespaces are listed at once only where that costs less than a call for each.
+    /// Like `within`, but collects what `keep` returns for each object. Uses one cluster-wide list only if that costs less than a
+    /// call for each namespace.
     pub(super) async fn within_as<K: Kind, T>(
         &self,
         what: impl Into<Subject>,
@@ -135,7 +136,7 @@ impl<'a> Partial<'a> {
         .await
     }
 
-    /// An older server has no hooks, and its roles forbid to list them.
+    /// Lists the hooks, after checking discovery: an older server does not serve hooks, and its roles forbid listing them.
     pub(super) async fn hooks(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
         if namespaces.is_empty() || !is_served::<EvictionHook>(&self.session.get_path(DRYDOCK).await?) {
             return Ok(Vec::new());
@@ -161,7 +162,7 @@ impl<'a> Partial<'a> {
         ))
     }
 
-    /// The admission webhooks of other programs. Few users may read them, so their absence is reported only if `matter`.
+    /// The admission webhooks of other programs. Few users may read them, so a failed read is reported only if `matter` is true.
     pub(super) async fn webhooks(&self, matter: bool) -> Vec<Webhook> {
         #[derive(Deserialize)]
         struct Configuration {
@@ -195,14 +196,15 @@ impl<'a> Partial<'a> {
             .collect()
     }
 
-    /// Without the CRD a list would be forbidden to some users, and reported as missing.
+    /// Lists Argo Rollouts, after checking discovery. Without the CRD, some users would get a 403, which the report would show as
+    /// unchecked.
     async fn argo_rollouts(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<ArgoRollout>, Error> {
         let path = format!("/apis/{}", ArgoRollout::API_VERSION);
         match self.session.get_path(&path).await {
             Ok(discovery) if is_served::<ArgoRollout>(&discovery) => {
                 self.within("Argo Rollouts", namespaces).await
             }
-            // A report says of each Rollout that it meets that it could not be read.
+            // No note is needed here: the report names each Rollout that it needs and could not read.
             Ok(_) | Err(_) => Ok(Vec::new()),
         }
     }

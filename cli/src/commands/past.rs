@@ -1,4 +1,4 @@
-//! What `explain` reads about workloads, and about pods that have left. Who may not read the history gets nothing from it.
+//! What `explain` reads about workloads, and about pods that are gone. The history is omitted for a user who may not read it.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::explain::{Explanation, Facts, State, Surroundings, explain};
@@ -17,7 +17,7 @@ use crate::api::Session;
 use crate::error::Error;
 use crate::report::Report;
 
-/// How many harms of a workload are told.
+/// How many of a workload's latest disruptions are shown.
 const LATEST: usize = 3;
 
 /// The workload that `KIND/NAME` stands for.
@@ -34,7 +34,7 @@ pub(super) fn workload(namespace: &str, kind: &str, name: &str) -> Option<Worklo
     })
 }
 
-/// Its unfinished pods; an error if it does not exist.
+/// The workload's unfinished pods; an error if the workload does not exist.
 pub(super) async fn pods_of(session: &Session, workload: &Workload) -> Result<Vec<Pod>, Error> {
     let namespace = Some(workload.namespace.as_str());
     let keep = |pod: Pod| {
@@ -55,7 +55,7 @@ async fn report(session: &Session, namespace: &str, clock: &dyn Clock) -> Result
     of_period(session, None, Some(namespace), Some(RETENTION), clock).await
 }
 
-/// A sentence on the last time that a pod of this name left with harm.
+/// A sentence on the last time that the removal of a pod of this name disrupted its workload.
 async fn of_pod(session: &Session, namespace: &str, pod: &str, clock: &dyn Clock) -> Option<String> {
     let report = report(session, namespace, clock).await.ok()?;
     let row = report
@@ -65,7 +65,7 @@ async fn of_pod(session: &Session, namespace: &str, pod: &str, clock: &dyn Clock
     Some(report.sentence(row))
 }
 
-/// Sentences on the latest harms of a workload.
+/// Sentences on the latest disruptions of a workload.
 pub(super) async fn of_workload(session: &Session, workload: &Workload, clock: &dyn Clock) -> Vec<String> {
     let report = match report(session, &workload.namespace, clock).await {
         Ok(report) => report,
@@ -77,7 +77,7 @@ pub(super) async fn of_workload(session: &Session, workload: &Workload, clock: &
     rows.iter().take(LATEST).map(|row| report.sentence(row)).collect()
 }
 
-/// Whether a request or the history knows a pod that does not exist.
+/// Whether an EvictionRequest or the history of drains mentions this pod, which no longer exists.
 pub(super) async fn has_left(
     session: &Session,
     namespace: &str,

@@ -130,7 +130,8 @@ fn blocks(checked: &Checked) -> Result<bool, Error> {
     Ok(blocks)
 }
 
-/// In a cluster of more than `most_nodes`, only the pods of the affected namespaces are read.
+/// Reads the facts and predicts the drain. In a cluster of more than `most_nodes`, other nodes' pods are read only in the affected
+/// namespaces.
 async fn check(
     session: &Session,
     nodes: &[String],

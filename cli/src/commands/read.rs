@@ -60,7 +60,7 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
     session.list_trimmed(None, &ListParams::default(), keep).await
 }
 
-/// Corrects the status of a maintenance that comes from a backup. It stays as it is if the nodes cannot be read.
+/// Corrects the status of a maintenance that was restored from a backup. Changes nothing if the nodes cannot be read.
 pub(super) async fn mark_restored(session: &Session, maintenance: &mut NodeMaintenance) {
     if restored::is_restored(maintenance)
         && let Some(selector) = &maintenance.spec.node_selector
@@ -89,7 +89,8 @@ pub(super) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<P
     pods_on_as(session, nodes, |pod| Some(trim::pod(&pod))).await
 }
 
-/// What other programs have left on the first [`FEW_NODES`] of these nodes. It is polled, so it never lists all pods.
+/// The pods that other programs' drains have yet to remove from the first [`FEW_NODES`] of these nodes. Callers poll this, so it
+/// never lists all pods.
 pub(super) async fn left_by_others(session: &Session, nodes: Vec<String>) -> PodsLeft {
     let counts = |pod: Pod| {
         let has_to_leave = Profile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
@@ -102,7 +103,7 @@ pub(super) async fn left_by_others(session: &Session, nodes: Vec<String>) -> Pod
     read.await.into_iter().map_while(|left| left).collect()
 }
 
-/// What `keep` makes of the pods on nodes.
+/// Lists the pods on these nodes, and collects what `keep` returns for each.
 pub(super) async fn pods_on_as<P: DeserializeOwned, T>(
     session: &Session,
     nodes: &[String],
@@ -157,7 +158,7 @@ pub(super) async fn node_names_of(
     Ok(nodes.into_iter().filter_map(|node| node.metadata.name).collect())
 }
 
-/// The budgets of the namespaces of pods. Who may not read them is told nothing about them.
+/// The PDBs in the namespaces of these pods. PDBs that the user may not read are silently omitted.
 pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<PodDisruptionBudget>, Error> {
     let namespaces: BTreeSet<&str> = pods.iter().map(drydock_drain::pod_fields::namespace).collect();
     try_flat(namespaces, async |namespace| {
@@ -172,7 +173,7 @@ pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<Po
     .await
 }
 
-/// The busy pods that only their mark protects: no hook that the user may read waits for them.
+/// The busy pods that only their do-not-evict mark protects: no hook that the user may read waits for them.
 pub(super) async fn only_marked<'a>(
     session: &Session,
     pods: impl IntoIterator<Item = &'a Pod>,

@@ -93,7 +93,8 @@ pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSetting
     }
 }
 
-/// Tries one request as the user. A policy may treat the user and the controller differently, but a full store rejects both.
+/// Sends only one dry run of an EvictionRequest, as the user. A policy may treat the user and the controller differently, but a
+/// full store rejects both.
 pub(super) async fn only_store(session: &Session, facts: &Facts, why: &str) -> Rehearsal {
     let client = session.client();
     Rehearsal {
@@ -103,7 +104,7 @@ pub(super) async fn only_store(session: &Session, facts: &Facts, why: &str) -> R
     }
 }
 
-/// A client that acts as this service account, if the user may have one.
+/// A client that impersonates this service account, if the user may do so.
 async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<Client> {
     // The client replaces an identity that `--as` gives, so ask whether that identity may impersonate.
     let attributes =
@@ -189,7 +190,8 @@ async fn candidates(
 }
 
 impl Rehearser<'_> {
-    /// Rehearses a surge. Without a pod that would be surged, it tries the request of another pod, whose hooks need one too.
+    /// Rehearses a surge in this namespace. If no pod would be surged, it only tries an EvictionRequest for another pod, since
+    /// hooks need a request too.
     async fn namespace(&self, namespace: &str, candidates: &[Candidate]) -> Vec<Attempt> {
         for candidate in candidates.iter().take(MAX_WORKLOADS) {
             let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
@@ -256,7 +258,7 @@ impl Rehearser<'_> {
     }
 }
 
-/// The server does not look up the pod of a request.
+/// The metadata of a pod that does not exist. That suffices, since the server does not look up the pod of a request.
 fn absent_pod(namespace: &str) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(namespace.to_owned()),
@@ -266,7 +268,8 @@ fn absent_pod(namespace: &str) -> ObjectMeta {
     }
 }
 
-/// The controller applies its request. A create is the same to admission, and cannot be rejected as a change of an older request.
+/// Creates an EvictionRequest as a dry run. The controller uses server-side apply, but a create looks the same to admission, and
+/// cannot be rejected as a change to an existing request.
 async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> Attempt {
     let requests = EvictionRequest::url_path(&(), pod.namespace.as_deref());
     let path = format!("{requests}?dryRun=All&fieldManager={BRIDGE_MANAGER}");

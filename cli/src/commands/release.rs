@@ -1,4 +1,4 @@
-//! `release`: takes a node back from a maintenance that has vanished or, by force, with the host's API alone.
+//! `release`: returns a node to service whose maintenance no longer exists. With `--force`, it needs only built-in Kubernetes APIs.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::hints::BEFORE_RELEASE;
@@ -36,7 +36,7 @@ pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), E
     Ok(())
 }
 
-/// kubelets and controllers write nodes and pods all the time, so a step that conflicts looks again at what has changed.
+/// Retries `step` after a conflict, since kubelets and controllers write nodes and pods all the time.
 async fn repeated<T>(step: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     for _ in 1..MAX_ATTEMPTS {
         match step().await {
@@ -47,8 +47,9 @@ async fn repeated<T>(step: impl AsyncFn() -> Result<T, Error>) -> Result<T, Erro
     step().await
 }
 
-/// Gives the node's detached pods back to their ReplicaSets, and returns whether any got back. Otherwise they would outlast
-/// every deploy while Drydock is gone. A controller that runs does this itself, so a failure is only a warning.
+/// Reattaches the node's detached pods to their ReplicaSets, and returns whether any was reattached. While Drydock is down, a
+/// detached pod would survive every update of its Deployment. A running controller reattaches pods itself, so a failure is only a
+/// warning.
 ///
 /// `drydock-node-admin` may not patch pods: that would let it change any pod's image, and so act as any service account.
 async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
@@ -107,7 +108,8 @@ async fn reattachment(session: &Session, pod: &Pod) -> Result<Value, Error> {
     ))
 }
 
-/// The command is run later, so of the patch's preconditions only the UID stays.
+/// The `kubectl patch` command for this patch. The user runs it later, so the resourceVersion is dropped and only the UID remains
+/// as a precondition.
 fn patch_command(pod: &Pod, mut patch: Value) -> String {
     if let Some(Value::Object(metadata)) = patch.get_mut("metadata") {
         metadata.remove("resourceVersion");
@@ -205,8 +207,8 @@ async fn remove_gates(session: &Session, node: &str) {
     }
 }
 
-/// Removes the pending taint and the protection from autoscalers. The annotations of finished rollouts stay: without them
-/// a node would be acted on twice.
+/// The patch that removes a rollout's pending taint and its protection from autoscalers. The annotations of finished rollouts stay,
+/// or a rollout would run its action on the node twice.
 fn rollout_mark_removal(node: &Node) -> Option<Value> {
     let marks = Marks {
         is_pending: false,
@@ -216,7 +218,8 @@ fn rollout_mark_removal(node: &Node) -> Option<Value> {
     marks.patch(node)
 }
 
-/// One patch for both, since each replaces the list of taints and needs the node's resource version.
+/// Merges the patch of `removal` into `patch`. They must be sent as one, since each replaces the list of taints and requires the
+/// node's current resourceVersion.
 fn with_removal(node: &Node, mut patch: Value, removal: fn(&Node) -> Option<Value>) -> Result<Value, Error> {
     let released: Node = typed(merged(&typed(node)?, &patch)?)?;
     let removal = removal(&released).unwrap_or_default();
@@ -230,7 +233,8 @@ fn with_removal(node: &Node, mut patch: Value, removal: fn(&Node) -> Option<Valu
     Ok(patch)
 }
 
-/// Removing the record of a maintenance that is there would only make the controller write it again.
+/// Fails if a maintenance still cordons the node, or is being deleted. The controller would only write the node's record of that
+/// maintenance again.
 async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> Result<(), Error> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let force = format!("If Drydock is down: kubectl drydock release {name} --force\n{BEFORE_RELEASE}");

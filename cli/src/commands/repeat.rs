@@ -1,4 +1,4 @@
-//! `--watch` of what has no end of its own: looks again and again, and shows what has changed.
+//! `--watch` for commands that have no wait of their own: polls, and shows what has changed.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use crate::error::Error;
 use crate::output::print;
 use crate::terminal::Terminal;
 
-/// How often it is looked.
+/// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Shows what `look` returns until it says that it is over: in place on a terminal, and elsewhere each time that it changes. A failure
-/// that may pass is waited for.
+/// Prints what `look` returns until it returns `Is::Over`: in place on a terminal, and elsewhere whenever the text changes. After
+/// the first success, transient failures are retried.
 pub(super) async fn repeat(
     session: &Session,
     mut look: impl AsyncFnMut() -> Result<(String, Is), Error>,
@@ -48,7 +48,7 @@ pub(super) async fn repeat(
     }
 }
 
-/// Whether it is looked again.
+/// Whether to poll again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Is {
     /// Yes.

@@ -1,4 +1,4 @@
-//! `report`: reads the history of drains. It needs only the host's API, so it works while Drydock is down.
+//! `report`: reads the history of drains. It needs only built-in Kubernetes APIs, so it works while Drydock is down.
 
 use std::time::Duration;
 
@@ -28,9 +28,9 @@ use crate::output::{print, print_as};
 use crate::report::{Reading, Report, Scope, Subject, text};
 use crate::terminal::{Terminal, note, printable};
 
-/// How long the end of a drain waits for the response.
+/// The timeout for reading the history at the end of a drain.
 const EPILOGUE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the recorder is waited for. It is longer than a change of the Lease's holder takes.
+/// How long to wait for the controller's history recorder to catch up. This is longer than a change of leader takes.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a recorder that reports no progress while idle: that of release 0.4, or one without a Lease.
 const USUAL_LAG: Duration = Duration::from_secs(5);
@@ -77,7 +77,7 @@ pub(super) async fn run(
     ))
 }
 
-/// The same report without waiting for the recorder.
+/// Builds a report from the history as it is now, without waiting for the recorder to catch up.
 pub(super) async fn of_period(
     session: &Session,
     subject: Option<Subject>,
@@ -158,7 +158,8 @@ async fn read(session: &Session, clock: &dyn Clock) -> Result<Reading, Error> {
     Ok(read_in(session, &home(session).await?, clock).await?.0)
 }
 
-/// Waits until all is recorded that happened before the call, such as the end of the drain that a script has just run.
+/// Reads the history once the recorder has caught up with the time of this call, or after a timeout. The report then includes a
+/// drain that a script has just run.
 async fn read_current(session: &Session, clock: &dyn Clock) -> Result<Reading, Error> {
     let (namespace, began) = (home(session).await?, Instant::now());
     let (mut called, mut has_seen_watermark) = (None, false);
@@ -170,7 +171,7 @@ async fn read_current(session: &Session, clock: &dyn Clock) -> Result<Reading, E
         };
         // One failed read of the Lease must not end the wait.
         has_seen_watermark |= has_watermark;
-        // The time of a response has whole seconds.
+        // The cluster's time comes from the `Date` header, which has only whole seconds.
         let called = *called.get_or_insert(reading.now);
         reading.is_behind = reading.history.observed_until.duration_since(called).as_secs() < 1
             && (has_seen_watermark || began.elapsed() < USUAL_LAG);
@@ -181,12 +182,12 @@ async fn read_current(session: &Session, clock: &dyn Clock) -> Result<Reading, E
     }
 }
 
-/// Also returns whether the recorder tells how far it has got.
+/// Reads the history. Also returns whether the recorder's Lease has a watermark, which says how far the recorder has got.
 async fn read_in(session: &Session, namespace: &str, clock: &dyn Clock) -> Result<(Reading, bool), Error> {
     let lease = session.find::<Lease>(Some(namespace), LEASE).await.ok().flatten();
     let (mut history, version) = stored_in(session, namespace).await?;
     let now = session.cluster_time(clock);
-    // Without leader election, the Lease of an earlier recorder stays behind.
+    // Ignore a stale Lease: without leader election, the Lease of an earlier recorder stays behind.
     let lease = lease.filter(|lease| {
         let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
         renewed.is_some_and(|at| history.observed_until.duration_since(at.0) < HEARTBEAT)
@@ -207,7 +208,7 @@ async fn read_in(session: &Session, namespace: &str, clock: &dyn Clock) -> Resul
     Ok((reading, watermark.is_some()))
 }
 
-/// The watermark of the Lease's holder. Between two holders it is that of the last.
+/// The watermark that the Lease's holder has published. While the Lease has no holder, the previous holder's watermark counts.
 fn watermark(lease: &Lease) -> Option<Watermark> {
     let watermark: Watermark = serde_json::from_str(lease.annotations().get(WATERMARK_ANNOTATION)?).ok()?;
     let holder = lease
@@ -234,7 +235,7 @@ pub(super) async fn history_in(session: &Session, namespace: &str) -> Result<His
     Ok(stored_in(session, namespace).await?.0)
 }
 
-/// Why the `ConfigMap` does not exist. The recorder's Lease shows that it has.
+/// Explains why the history's `ConfigMap` is missing. If the recorder's Lease exists, the `ConfigMap` once existed too.
 async fn why_missing(session: &Session, namespace: &str) -> String {
     let create = session.for_same_cluster(&format!(
         "kubectl create configmap {CONFIG_MAP} -n {}",
@@ -275,7 +276,7 @@ async fn stored_in(session: &Session, namespace: &str) -> Result<(History, Optio
     Ok((history, found.metadata.resource_version))
 }
 
-/// Ends a drain that was followed with what is recorded of it by now. Without a history it says nothing.
+/// Prints what the history has recorded so far about a drain that has just ended. Prints nothing if the history cannot be read.
 pub(super) async fn epilogue(
     session: &Session,
     subject: Subject,
@@ -317,7 +318,8 @@ mod tests {
         Timestamp::from_second(NOW + second).unwrap()
     }
 
-    /// A recorder whose last write was 30 s ago. Its Lease has this holder, and at each read, counted from 0, this watermark of `a`.
+    /// A cluster whose history was last written 30 s ago. The recorder's Lease has the given holder, and the given function returns
+    /// the watermark of recorder `a` for each read, counted from 0.
     fn cluster(
         has_history: bool,
         holder: &'static str,

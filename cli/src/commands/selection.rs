@@ -21,7 +21,7 @@ pub(super) struct Selection {
     pub(super) nodes: Vec<Node>,
     /// The names of the nodes that the user may not read.
     pub(super) unread: BTreeSet<String>,
-    /// What is missing for that reason.
+    /// A note on what the explanation omits because the user may not read nodes.
     pub(super) caveat: Option<String>,
 }
 

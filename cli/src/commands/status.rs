@@ -106,7 +106,7 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
         .list_as::<NodeMaintenance, _>(None, &ListParams::default())
         .await?;
     for object in &mut objects {
-        // Items of a list do not repeat these.
+        // The items of a list lack `apiVersion` and `kind`, so add them.
         if let Some(members) = object.as_object_mut() {
             members.insert("apiVersion".to_owned(), "coordination.k8s.io/v1alpha3".into());
             members.insert("kind".to_owned(), "NodeMaintenance".into());
@@ -131,7 +131,7 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
     )
 }
 
-/// All that is said without a name. What the server has lost comes first.
+/// The output of `status` without a name. Warnings about objects that the server has lost come first.
 async fn listing(
     session: &Session,
     maintenances: Vec<NodeMaintenance>,
@@ -196,7 +196,7 @@ fn warnings(
         .collect()
 }
 
-/// The same on standard error, for output that has no place for it.
+/// Prints the warnings about lost objects on standard error, for JSON, YAML and error output, which cannot include them.
 async fn warn_if_lost(session: &Session) {
     let loss = Box::pin(store_loss(session)).await;
     let text = warnings(session, loss.as_ref(), &marked_nodes(session).await, Vec::new());
@@ -207,7 +207,7 @@ async fn warn_if_lost(session: &Session) {
 
 /// The nodes that are cordoned or marked for a drain. There are none for a user who may not list nodes.
 async fn marked_nodes(session: &Session) -> Vec<Node> {
-    // Not all nodes, since a watch repeats this. No selector sees a taint, but the label stands for it.
+    // Avoid listing all nodes, since `--watch` repeats this. No selector can match a taint, so the label is used in its place.
     let labeled = ListParams::default().labels(CORDONED_LABEL);
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
     let lists = each([&labeled, &cordoned], |params| list_nodes(session, params)).await;
@@ -279,7 +279,7 @@ fn decode(objects: Vec<Value>) -> Result<Vec<NodeMaintenance>, Error> {
 /// A line of the table.
 struct Row {
     maintenance: NodeMaintenance,
-    /// An interceptor that it waits for.
+    /// An interceptor that the maintenance waits for.
     intercepted: Option<Intercepted>,
     /// Its pods that have to leave, if that is known.
     left: Option<usize>,
@@ -297,7 +297,8 @@ async fn rows(session: &Session, maintenances: Vec<NodeMaintenance>) -> Vec<Row>
     .await
 }
 
-/// The status does not count the pods of the nodes that a restored maintenance skips.
+/// How many pods must still leave. The status omits the nodes that a restored maintenance skips, so in that case the pods are read,
+/// or the result is `None` if there are many nodes.
 async fn pods_left(session: &Session, maintenance: &NodeMaintenance) -> Option<usize> {
     let status = maintenance.status.clone().unwrap_or_default();
     if maintenance.spec.stage == Stage::Drain && status.blockers.iter().any(|one| one.reason == RESTORED) {

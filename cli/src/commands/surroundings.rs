@@ -16,7 +16,7 @@ use super::read::pod_warnings;
 use crate::api::Session;
 use crate::error::Error;
 
-/// Whether a hook is among the pod's interceptors, may override its mark, or may run its Job.
+/// Whether a hook is among the pod's interceptors, may override the pod's do-not-evict mark, or may have created the pod's Job.
 fn depends_on_hooks(facts: &Facts<'_>) -> bool {
     let is_awaited = |pod: Profile<'_>| pod.busy.is_some() || pod.is_hook_job();
     facts.pod.map(Profile::of).is_some_and(is_awaited) || explain(facts).turns.iter().any(|turn| turn.is_hook)
@@ -91,8 +91,8 @@ async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) ->
     pod_warnings(session, awaited.map(pod_fields::namespace).collect()).await
 }
 
-/// The requests of all namespaces, and `true`, if a pod is nominated to a node or leaves last. Who may not list them gets those
-/// of its namespace.
+/// Lists other EvictionRequests if a shown pod is nominated to a node or leaves last. Returns `true` if they cover all namespaces.
+/// A user who may not list them all gets those of the pods' namespaces.
 async fn other_requests(
     session: &Session,
     shown: &[Facts<'_>],

@@ -112,7 +112,7 @@ async fn details(
     let nodes = cache.borrow().nodes.values().cloned().collect();
     match Box::pin(explain_subject(session, subject, MAX_PODS, nodes, clock)).await {
         Ok(mut explained) => {
-            // They are pasted into a terminal.
+            // Users paste these commands into a terminal, so replace control characters.
             let all = explained.explanations.iter_mut().chain(&mut explained.others);
             for command in all
                 .flat_map(|one| &mut one.advice)
@@ -142,7 +142,7 @@ fn failure(error: Error) -> Response<String> {
     }
 }
 
-/// No watched object counts the pods of a node that another program drains.
+/// Polls the pods left on nodes that other programs drain, since no watched object counts those pods.
 async fn count_pods(session: &Session, cache: &RefCell<Cache>) {
     loop {
         let nodes = cache
@@ -162,7 +162,8 @@ async fn count_pods(session: &Session, cache: &RefCell<Cache>) {
     }
 }
 
-/// To a watch, a dead connection and a dead controller both look like a quiet cluster.
+/// Polls the health of Drydock's API and controller. To a watch, a dead connection and a dead controller both look like a quiet
+/// cluster.
 async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clock) {
     loop {
         let mut health = Health::default();

@@ -19,7 +19,7 @@ pub(super) const REPEAT: &str = "To continue, repeat this command.";
 /// Why a poll has failed, if a later one may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// Drydock's server does not respond. Every upgrade moves it at some point.
+    /// Drydock's server does not respond. That is expected, since every cluster upgrade evicts the server at some point.
     Server,
     /// The cluster does not respond, or fails.
     Cluster,
@@ -47,9 +47,9 @@ impl Cause {
 
     const fn max_pause(self) -> Duration {
         match self {
-            // Drydock's own server moves last, so its return is often the end.
+            // Poll often: Drydock's server is evicted last, so the drain is often over when the server returns.
             Self::Server => MIN_PAUSE,
-            // Each 401 runs the login again.
+            // Poll rarely: each 401 runs the credential plugin again.
             Self::Rejected(401) => Duration::from_secs(30),
             _ => Duration::from_secs(5),
         }
@@ -83,7 +83,7 @@ struct Outage {
     told: Vec<Cause>,
     /// How much of [`TOLERANCE`] is used up.
     counted: Duration,
-    /// The time of the last failure, if it counts.
+    /// The time of the last failure, if that failure counts against [`TOLERANCE`].
     counts_since: Option<Instant>,
     pause: Duration,
     /// Whether the last poll was denied a read that has never been served.
@@ -124,13 +124,13 @@ impl<'a> Wait<'a> {
         }
     }
 
-    /// Tolerates nothing before the first success: a wrong context or a missing role is not worth waiting for.
+    /// Makes every failure fatal until the first success: a wrong context or a missing role is not worth waiting for.
     pub(super) const fn strict_at_first(mut self) -> Self {
         self.is_strict = true;
         self
     }
 
-    /// For a wait that no `--timeout` ends: it also gives up on an unreachable cluster.
+    /// Also gives up on an unreachable cluster after [`TOLERANCE`]. For a wait that no `--timeout` ends.
     pub(super) const fn brief(mut self) -> Self {
         self.is_brief = true;
         self
@@ -163,7 +163,8 @@ impl<'a> Wait<'a> {
         let is_denied = matches!(error, Error::Forbidden(_) | Error::NotFound(_));
         let was_denied = mem::replace(&mut self.outage.was_denied, is_denied);
         let Some(cause) = Cause::of(&error) else {
-            // If a restart began in the middle of this poll, the next one fails at a read that has been served.
+            // Retry a 403 or 404 once. If kube-apiserver restarted during this poll, the next poll fails at a read that has
+            // succeeded before, and so is recognised as an outage.
             return if is_denied && !was_denied {
                 Ok(())
             } else {
@@ -174,7 +175,7 @@ impl<'a> Wait<'a> {
             || match cause {
                 Cause::Server | Cause::Cluster => false,
                 Cause::Rejected(_) => true,
-                // Logins also fail while a laptop is offline.
+                // A login also fails while the laptop is offline, so count the failure only if the cluster accepts connections.
                 Cause::Login => self.session.transport().is_online().await,
             };
         if !self.outage.told.contains(&cause) {

@@ -41,7 +41,8 @@ pub(super) async fn update(
             _ => {}
         }
         let spec = changes(&rollout).await?;
-        // A merge patch replaces a list, and would drop what somebody else has just added.
+        // A merge patch replaces a whole list. So a patch with a list requires the resourceVersion, or it could drop an entry that
+        // somebody else has just added.
         let has_list = spec
             .as_object()
             .into_iter()
@@ -78,7 +79,7 @@ fn report_change(target: &Target, object: &Value, done: &str) -> Result<(), Erro
     Ok(())
 }
 
-/// For a rollout that is about to drain nodes for `--exec`.
+/// The reminder that `rollout start --exec` must be running, if the rollout uses `--exec` and is not paused.
 fn exec_reminder(rollout: &NodeRollout) -> Option<&'static str> {
     (uses_exec(rollout) && rollout.spec.paused != Some(true)).then_some(
         "If rollout start --exec is no longer running, run it again. Drained nodes wait for its command until --action-timeout.",
@@ -107,7 +108,8 @@ fn trip_time(rollout: &NodeRollout) -> Option<Timestamp> {
     timestamp(rollout.status.as_ref()?.breaker.as_ref()?.trip_time.as_ref())
 }
 
-/// A breaker that has not tripped keeps counting: ending a pause says nothing about the nodes that are triggered.
+/// The spec patch of `rollout resume`. It resets only a tripped breaker: ending a pause says nothing about the triggered nodes, so
+/// an untripped breaker keeps counting.
 fn resumption(rollout: &NodeRollout, now: Timestamp) -> Value {
     match trip_time(rollout) {
         // The controller's clock may be ahead of this one.

@@ -14,7 +14,8 @@ use crate::terminal::note;
 
 const FLAG: &str = "--exclude-from-load-balancers";
 
-/// Strictly, since an older server would drop a trigger or a gate, and take nodes that it must not.
+/// Creates the rollout with strict field validation. An older server would otherwise drop a trigger or a gate, and the rollout
+/// would drain nodes that it must not.
 pub(super) async fn create(
     session: &Session,
     name: &str,
@@ -73,7 +74,7 @@ async fn post(session: &Session, name: &str, spec: NodeRolloutSpec) -> Result<Va
         status: None,
     });
     match session.create_strictly::<NodeRollout>(&object).await {
-        // A dry run has not deleted the one that this replaces.
+        // In a dry run, the rollout that is being replaced still exists.
         Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
         created => created,
     }

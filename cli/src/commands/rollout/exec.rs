@@ -24,7 +24,7 @@ use crate::commands::wait::{REPEAT, Wait};
 use crate::error::Error;
 use crate::terminal::note;
 
-/// The value of [`EXEC_ANNOTATION`] once the command has exited with 0. Before, it identifies the process.
+/// The value of [`EXEC_ANNOTATION`] once the command has exited with 0. Until then, the value identifies the plugin's process.
 const SUCCEEDED: &str = "succeeded";
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -34,9 +34,10 @@ pub(super) struct Runner<'a> {
     clock: &'a dyn Clock,
     command: &'a str,
     rollout: &'a NodeRollout,
-    /// Whether standard output is for data.
+    /// Whether `-o` reserves standard output for objects, so that the command's output goes to standard error.
     is_quiet: bool,
-    /// Lets this process recognise its claim when the response to the write was lost.
+    /// This process's value of [`EXEC_ANNOTATION`]. It is unique, so the process recognises its own write even if the response was
+    /// lost.
     claim: String,
     /// The commands whose outcome is not recorded yet, by node.
     runs: BTreeMap<String, Run>,
@@ -81,7 +82,8 @@ fn acting(rollout: &NodeRollout) -> impl Iterator<Item = &RolloutNode> {
     nodes.filter(|node| node.phase == Phase::Acting && !node.maintenance.is_empty())
 }
 
-/// The merge patch that records an outcome. Success returns no node that the rollout has failed in the meantime.
+/// The merge patch that records the command's outcome. Success also completes the maintenance, but only if the rollout still waits
+/// for that: a node that has failed meanwhile stays cordoned.
 fn outcome(rollout: Option<&NodeRollout>, maintenance: &NodeMaintenance, failure: Option<&str>) -> Value {
     let (key, value) = failure.map_or((EXEC_ANNOTATION, SUCCEEDED), |why| (FAILED_ANNOTATION, why));
     let metadata = json!({"uid": maintenance.metadata.uid, "annotations": {key: value}});
@@ -134,9 +136,10 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// A canceled rollout would wait for commands that nobody starts, and then leave their nodes cordoned.
+    /// Completes the maintenances of a canceled rollout whose command has not started. The rollout would otherwise wait for
+    /// commands that nobody starts, and then leave their nodes cordoned.
     async fn return_unclaimed(&self, rollout: &NodeRollout) -> Result<(), Error> {
-        // A node that is draining in a retry has failed before.
+        // Skip retried nodes: an earlier attempt has failed on them.
         let is_untouched = |node: &&RolloutNode| {
             matches!(node.phase, Phase::Draining | Phase::Acting)
                 && !node.maintenance.is_empty()
@@ -226,7 +229,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// It stays in the terminal's process group, so that ssh and sudo can prompt.
+    /// Starts the command. The child stays in the terminal's process group, so that ssh and sudo can prompt.
     fn spawn(&self, node: &str) -> std::io::Result<Child> {
         Command::new("sh")
             .args(["-c", self.command])
@@ -264,11 +267,11 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Waits for the running commands and records their outcomes, however following the rollout has ended.
+    /// Waits for the running commands and records their outcomes, even if the wait for the rollout has failed or was interrupted.
     pub(super) async fn finish(mut self, ended: Result<(), Error>) -> Result<(), Error> {
         let mut result = ended;
         if !matches!(result, Err(Error::Interrupted)) {
-            // An outage that has ended the wait gets no further five minutes.
+            // If the wait has already given up on an outage, do not tolerate that outage for another five minutes.
             let has_given_up = matches!(result, Err(Error::WaitEnded { .. }));
             result = match interruptible(self.settle(has_given_up)).await {
                 Err(error) if !has_given_up || matches!(error, Error::Interrupted) => Err(error),
@@ -276,7 +279,8 @@ impl<'a> Runner<'a> {
             };
         }
         if matches!(result, Err(Error::Interrupted)) {
-            // Ctrl-C has reached them too, and a script that handles it can exit with 0 half way.
+            // Ctrl-C has reached the commands too. Count them as failed, since a script that handles the signal can exit with 0
+            // half way.
             for run in self.runs.values_mut() {
                 run.failure
                     .get_or_insert_with(|| "the command was interrupted.".to_owned());
@@ -305,7 +309,7 @@ impl<'a> Runner<'a> {
             wait = wait.strict_at_first();
         }
         while !self.runs.is_empty() {
-            // First, so that a pending Ctrl-C is seen before an exit code is.
+            // Sleep first, so that a pending Ctrl-C is seen before a command's exit code.
             tokio::time::sleep(INTERVAL).await;
             wait.poll(Box::pin(self.record())).await?;
         }

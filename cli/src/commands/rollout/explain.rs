@@ -17,7 +17,7 @@ use crate::rollout::progress::State;
 use crate::rollout::text;
 use crate::terminal::Terminal;
 
-/// Explains what the name stands for. Without `nr/` it is a rollout only if it is nothing else.
+/// Runs `explain` for any kind. A name without `nr/` means a rollout only if no object of another kind has that name.
 pub(in crate::commands) async fn explain_any(
     session: &Session,
     flags: &ExplainFlags,

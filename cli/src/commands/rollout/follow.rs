@@ -45,7 +45,7 @@ pub(super) async fn follow(
     let terminal = Terminal::detect();
     let view = match format {
         Some(Format::Json | Format::Yaml | Format::Name) => View::Quiet,
-        // The output of commands would tear a screen.
+        // The output of `--exec` commands would garble a screen that is redrawn in place.
         _ if terminal.is_live && runner.is_none() => View::Screen(Frame::default()),
         _ => View::Lines,
     };
@@ -75,7 +75,7 @@ pub(super) async fn follow(
 enum View {
     Screen(Frame),
     Lines,
-    /// Standard output is for data.
+    /// Shows no progress, because `-o` reserves standard output for objects.
     Quiet,
 }
 

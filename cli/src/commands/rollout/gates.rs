@@ -9,7 +9,7 @@ use crate::api::Session;
 use crate::concurrent::each;
 use crate::terminal::printable;
 
-/// A line for each such gate.
+/// A line for each gate on objects, which says whether the gate is open now.
 pub(super) async fn states(session: &Session, spec: &NodeRolloutSpec) -> String {
     let compiled = Gates::of(spec).unwrap_or_default();
     let mut text = String::new();

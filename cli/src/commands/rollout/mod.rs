@@ -36,7 +36,7 @@ pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn
     read::or_too_old(session, result).await
 }
 
-/// What Ctrl-C does not stop, and the command that does.
+/// The message after Ctrl-C: the rollout continues, and these commands pause or cancel it.
 pub(super) fn what_continues(command: &RolloutCommand, same_cluster: &SameCluster) -> Option<String> {
     let (name, more) = match command {
         RolloutCommand::Start(flags) if flags.exec.is_some() => (

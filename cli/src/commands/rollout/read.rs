@@ -32,12 +32,12 @@ pub(super) fn prefixed(word: &str) -> Option<&str> {
     .find_map(|prefix| word.strip_prefix(prefix))
 }
 
-/// `nr/NAME` and `NAME`.
+/// Strips a prefix such as `nr/` from a rollout's name.
 pub(super) fn bare(word: &str) -> &str {
     prefixed(word).unwrap_or(word)
 }
 
-/// A rollout, and how it stands.
+/// Reads a rollout, and computes its progress.
 pub(super) async fn observe(
     session: &Session,
     name: &str,
@@ -73,7 +73,7 @@ pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], cloc
     !read::only_marked(session, &pods, now).await.is_empty()
 }
 
-/// The nodes with a pod whose PDB allows no disruption, and that no surge frees. It reads pods only if there is such a PDB.
+/// The nodes with a pod whose PDB allows no disruption, unless a surge would unblock the pod. Reads pods only if such a PDB exists.
 async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String> {
     let closed = |budget| (!matches!(verdict(&budget), Verdict::Allows(_))).then_some(());
     let closed = session.list_trimmed(None, &ListParams::default(), closed).await;
@@ -86,7 +86,7 @@ async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String>
     preflight::blocked_nodes(&facts, session.cluster_time(clock))
 }
 
-/// The nodes that the rollout takes later, as far as the user may read pods, PDBs and hooks.
+/// The nodes that the rollout drains later than the others, as far as the user may read pods, PDBs and hooks.
 pub(super) async fn postponed(
     session: &Session,
     rollout: &NodeRollout,
@@ -126,7 +126,8 @@ pub(super) async fn postponed(
     postponed
 }
 
-/// An older server responds with 404, and under its roles the host with 403. Neither names the cause.
+/// Replaces the error with `NoRollouts` if Drydock's server is too old for rollouts. Such a server responds with 404, or
+/// kube-apiserver with 403 under the old roles, and neither names the cause.
 pub(super) async fn or_too_old(session: &Session, result: Result<(), Error>) -> Result<(), Error> {
     if matches!(
         result,

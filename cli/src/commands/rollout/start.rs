@@ -126,7 +126,8 @@ async fn start(
     nodes: &[Node],
 ) -> Result<(Value, &'static str), Error> {
     let found: Option<NodeRollout> = session.find(None, name).await?;
-    // The default breaker comes with the trigger, and a repeated command does not restore it.
+    // The default breaker is added only when the rollout first gets a trigger, so a repeated command does not restore a removed
+    // breaker.
     let is_running = |found: &&NodeRollout| Progress::of(found).state != State::Complete;
     let mut spec = given.clone();
     if found
@@ -151,7 +152,7 @@ async fn start(
                 },
             )
         }
-        // Repeating the command is how a wait continues, which must not start over.
+        // Users repeat the command to resume a wait, so it must not start a complete rollout again.
         Some(_) if flags.waits() => {
             let cancel = session.for_same_cluster(&format!("kubectl drydock rollout cancel {name} --wait"));
             return Err(Error::Refused(format!(
@@ -180,7 +181,8 @@ async fn start(
     })
 }
 
-/// By default a name that every spelling of the selector leads to, so that a repeated command finds the rollout.
+/// The rollout's name. The default is a hash of the parsed selector, so that a repeated command finds the rollout however the
+/// selector is spelled.
 pub(super) fn name(flags: &StartFlags) -> Result<String, Error> {
     match &flags.name {
         Some(name) => Ok(name.clone()),
@@ -206,7 +208,8 @@ async fn remove(session: &Session, old: &NodeRollout) -> Result<(), Error> {
     .await
 }
 
-/// The server checks this too, but not in a dry run on the client, and it cannot name the flags.
+/// Rejects a `--min-ready` that is not less than `--return-timeout`. The server checks this too, but cannot name the flags, and
+/// never sees a client-side dry run.
 fn check_min_ready(spec: &NodeRolloutSpec) -> Result<(), Error> {
     let limit = spec.timeouts.return_seconds.unwrap_or(Timeouts::RETURN_SECONDS);
     match spec.min_ready_seconds {

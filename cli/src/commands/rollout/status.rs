@@ -83,7 +83,7 @@ async fn objects(session: &Session, name: Option<&str>) -> Result<Value, Error> 
     let mut objects: Vec<Value> = session
         .list_as::<NodeRollout, _>(None, &ListParams::default())
         .await?;
-    // Items of a list do not repeat these.
+    // The items of a list lack `apiVersion` and `kind`, so add them.
     for fields in objects.iter_mut().filter_map(Value::as_object_mut) {
         fields.insert("apiVersion".to_owned(), NodeRollout::api_version(&()).into());
         fields.insert("kind".to_owned(), NodeRollout::kind(&()).into());

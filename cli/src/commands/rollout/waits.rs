@@ -9,7 +9,7 @@ use drydock_machinery::rollout::child_spec;
 
 use crate::terminal::{note, printable};
 
-/// `spec` is the stored one, since a repeated command need not give every option again.
+/// Prints the warnings. `spec` is the rollout's stored spec, since a repeated command need not give every option again.
 pub(super) fn warn(facts: Option<Facts>, spec: &NodeRolloutSpec) {
     let Some(mut facts) = facts else { return };
     facts.spec = child_spec(&spec.template, "");
