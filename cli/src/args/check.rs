@@ -64,7 +64,7 @@ pub enum FailOn {
 }
 
 impl FailOn {
-    /// Whether a finding with this outcome fails. `down` leaves out what may block, which is normal for a healthy operator.
+    /// Whether a finding with this outcome fails the check. `down` excludes "may block", which is normal for a healthy operator.
     pub(crate) fn includes(self, outcome: Outcome, is_warning: bool) -> bool {
         match self {
             Self::Blocks => outcome == Outcome::Blocks,

@@ -71,7 +71,7 @@ impl NodesFlags {
     }
 }
 
-/// `node/NAME` and `NAME`.
+/// Strips a prefix such as `node/` from a node's name.
 pub(crate) fn node_name(word: &str) -> &str {
     ["node/", "nodes/", "no/"]
         .iter()

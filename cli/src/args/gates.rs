@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::selectors;
 
-/// Any value but `false` freezes, so that a typo does not let nodes start.
+/// The freeze gate's expression. Any value of `frozen` but `false` freezes, so that a typo does not let a node's drain start.
 const NOT_FROZEN: &str = "!has(object.data) || !('frozen' in object.data) || object.data.frozen == 'false'";
 
 #[derive(Debug, Clone, Args)]
@@ -79,7 +79,7 @@ fn on_objects(text: &str) -> Result<Gate, String> {
         'db=apps/v1/statefulsets/db -n shop: object.status.readyReplicas == 3'";
     let (name, rest) = text.split_once('=').ok_or(EXPECTED)?;
     let (source, expression) = rest.split_once(": ").ok_or(EXPECTED)?;
-    // A selector can contain spaces, so it is the rest.
+    // A selector can contain spaces, so everything after `-l` is the selector.
     let (source, selector) = source.split_once(" -l ").unwrap_or((source, ""));
     let (path, namespace) = match source.split_whitespace().collect::<Vec<_>>()[..] {
         [path] => (path, ""),

@@ -16,9 +16,10 @@ use crate::switch::Switch as _;
 
 const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
 const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
-/// kubectl evicts all pods at once, so storage that waits for its users never blocks it.
+/// kubectl evicts all pods at once, so a storage pod that waits for its clients to leave never blocks `kubectl drain`. A drain plan
+/// evicts in steps, so it needs this timeout to start the next step.
 const COMPATIBLE_ENTRY_TIMEOUT_SECONDS: i32 = 30;
-/// Scripts that were written for kubectl delete no maintenances.
+/// Completed maintenances are deleted after this time, because scripts that were written for kubectl never delete them.
 pub(crate) const COMPATIBLE_TTL_SECONDS: i32 = 600;
 
 /// The options of a drain.
@@ -149,7 +150,7 @@ impl DrainOptions {
         Ok(self.with_defaults(self.given()?))
     }
 
-    /// What the flags say, without defaults: a repeated drain changes nothing else.
+    /// The spec with only what the flags set. It has no defaults, so that a repeated `drain` changes no other field.
     pub(crate) fn given(&self) -> Result<NodeMaintenanceSpec, Error> {
         let kubectl = &self.kubectl;
         if self.is_compatible() && [self.kubectl_compatible, self.complete_on_uncordon].contains(&Some(false))
@@ -222,7 +223,8 @@ impl DrainOptions {
         Ok(Some(options))
     }
 
-    /// The wait for busy pods that no flag has asked for. It must not fail a script that limits its time.
+    /// The default of `--busy-pod-timeout`. There is none with `--timeout` or in a kubectl-compatible drain, because the wait must
+    /// not fail a script that limits its time.
     pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
         let is_free = self.busy_pod_timeout.is_none() && !self.has_timeout && !self.is_compatible();
         is_free.then_some(BUSY_POD_TIMEOUT_SECONDS)

@@ -240,12 +240,12 @@ impl StartFlags {
             .filter(|_| self.timeout.is_zero())
     }
 
-    /// The breaker of a rollout that gets its trigger now.
+    /// The circuit breaker, with the plugin's defaults, for a rollout that has had no trigger so far.
     pub(crate) fn first_breaker(&self) -> Option<Breaker> {
         self.trigger.breaker_with_defaults()
     }
 
-    /// Whether a rollout that has a breaker is to lose it.
+    /// Whether `--no-breaker` asks to remove the rollout's circuit breaker.
     pub(crate) fn removes_breaker(&self) -> bool {
         self.trigger.removes_breaker()
     }

@@ -55,7 +55,8 @@ impl TriggerFlags {
         (breaker != Breaker::default()).then_some(breaker)
     }
 
-    /// Conditions and taints report faults, which a whole fleet can have. An update that needs a reboot is expected everywhere.
+    /// Adds default limits if the trigger is a condition or a taint, since those report faults that a whole fleet can have.
+    /// `reboot-required` gets no defaults, since an update is expected to trigger every node.
     pub(super) fn breaker_with_defaults(&self) -> Option<Breaker> {
         let short = short_form(&self.when.as_ref()?.expression);
         if self.removes_breaker() || short.is_none_or(|short| short == REBOOT_REQUIRED) {
