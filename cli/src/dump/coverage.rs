@@ -37,7 +37,7 @@ struct Counts {
 struct Pods {
     of_owners: u64,
     ready: u64,
-    /// A PDB's `expectedPods` includes those that could not be created.
+    /// The sum of the PDBs' `currentHealthy`. `expectedPods` would include pods that could not be created.
     of_budgets: u64,
     present: u64,
 }
@@ -48,7 +48,7 @@ pub(super) fn lacks(
     pods: &[PackedPod],
     namespace: Option<&str>,
 ) -> Vec<(Subject, String)> {
-    // An application owner may not read nodes, and gets the findings that need none, as from the cluster.
+    // An application owner may not read nodes. Such a dump yields the findings that need no nodes, as a check of the cluster would.
     let is_of_owner = namespace.is_some() && objects.contains_key("poddisruptionbudgets");
     let nodes = missing_nodes(objects, pods).filter(|_| !is_of_owner || objects.contains_key("nodes"));
     let pods = missing_pods(objects, pods, namespace)
@@ -64,8 +64,8 @@ pub(super) fn lacks(
     .collect()
 }
 
-/// Without `-A` the owners are missing with their pods. But the namespaces are all there, `kube-system` is never empty,
-/// and `default` always has a Service.
+/// Detects a dump that was made without `-A`. Pod counts cannot show that, since the workloads are missing with their pods. But the
+/// dump still lists all Namespaces, `kube-system` is never empty, and `default` always has a Service.
 fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<String> {
     const SYSTEM: &str = "kube-system";
     let keys = objects.values().flat_map(BTreeMap::keys);
@@ -73,7 +73,7 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
     seen.remove("");
     let has_system = match objects.get("namespaces") {
         Some(all) => all.keys().any(|(_, name)| name == SYSTEM),
-        // Only a made-up cluster has no such namespace, and no kubelets.
+        // Without Namespaces, a kubelet version shows that the cluster is real, and so has `kube-system`.
         None => objects
             .get("nodes")?
             .values()
@@ -109,7 +109,8 @@ fn missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
     (missing * 2 > all).then(|| format!("the dump lacks {missing} of the {all} nodes on which its pods run"))
 }
 
-/// A node may have been deleted between two lists, but its absence can change the result.
+/// A warning if the dump lacks some, but at most half, of its pods' nodes. A node may just have been deleted between two lists, but
+/// its absence can change the result.
 pub(super) fn few_missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
     let (unknown, all) = unknown_nodes(objects, pods)?;
     let (first, missing) = (shown(unknown.first()?), unknown.len());
@@ -161,7 +162,7 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
     ))
 }
 
-/// However few pods are missing, those of a PDB that allows no disruption decide the result.
+/// Detects a PDB that allows no disruption and has no pod in the dump. Such pods decide the result, however few they are.
 fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) -> Option<String> {
     let all = objects.get("poddisruptionbudgets")?.iter();
     let closed = all.filter_map(|((within, name), json)| {
@@ -195,7 +196,7 @@ fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&st
     ))
 }
 
-/// Only its status says whether a PDB blocks.
+/// Detects a dump whose PDBs are all manifests. Only a PDB's status says whether the PDB blocks.
 fn missing_statuses(objects: &Objects) -> Option<String> {
     let mut found = objects.get("poddisruptionbudgets")?.values();
     found

@@ -16,7 +16,7 @@ pub(super) const MAX_YAML_DEPTH: usize = 64;
 /// How much of a parser's message an error repeats.
 const MAX_MESSAGE_BYTES: usize = 300;
 
-/// Why a file cannot be used. A number is that of a line.
+/// Why a file cannot be used. The first `usize` of a variant is a line number.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     #[error("the file is truncated: it ends inside a list or an object")]

@@ -13,7 +13,7 @@ pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Faul
             bracket_line = (next == b'[').then_some(line);
             document(text, dump)?;
         } else if bracket_line == Some(line) {
-            // As in `[me@host ~]$`.
+            // Text after `[...]` on the same line is a shell prompt, such as `[me@host ~]$`.
             return Err(Fault::Preamble(line));
         } else if !matches!(text.next_line()?.as_deref(), Some(b"" | b"---" | b"null")) {
             return Err(Fault::Invalid(line, "this is not JSON".to_owned()));
@@ -25,7 +25,7 @@ pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Faul
 /// A document as far as it is read.
 #[derive(Default)]
 struct Scanner {
-    /// Without the items that are complete.
+    /// The document's text so far, without the list items that were already passed on.
     json: Vec<u8>,
     depth: usize,
     is_in_string: bool,

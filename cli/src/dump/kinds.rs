@@ -24,7 +24,7 @@ use crate::api::Kind;
 
 pub(super) struct Known {
     pub(super) resource: ApiResource,
-    /// Whether the report says so if a dump has none.
+    /// Whether the report mentions that a dump has no object of this kind.
     pub(super) is_missed: bool,
     /// Parses an object, so that an error can name its file.
     pub(super) validate: fn(&str) -> serde_json::Result<()>,
@@ -64,7 +64,8 @@ pub(super) static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
     ]
 });
 
-/// By the group too: Knative has a Service, and Kruise a StatefulSet. In any case of letters, so that a wrong one is reported.
+/// Looks up a kind by group and name, since Knative also has a Service, and Kruise a StatefulSet. Ignores case, so that the caller
+/// can report a misspelled kind.
 pub(super) fn find(api_version: &str, kind: &str) -> Option<&'static Known> {
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
     KNOWN

@@ -52,7 +52,7 @@ const PROTECTING: [&str; 5] = [
 /// A namespace and a name.
 type Key = (String, String);
 
-/// What any object is recognized by. Those of unknown kinds may have anything in these fields.
+/// The `apiVersion` and `kind` of any object. Objects of unknown kinds may have values of any type in these fields.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Head {
@@ -72,11 +72,12 @@ pub(crate) struct Dump {
     objects: Objects,
     /// The pods again. They share their JSON with `objects`.
     pods: Vec<PackedPod>,
-    /// Their positions. A map of the pods themselves would be half empty, and they are large.
+    /// Each pod's index in `pods`. A map of the pods themselves would waste memory: a B-tree is half empty, and pods are large.
     positions: BTreeMap<Key, usize>,
     /// The pods of the current file that have no status, each with its line. Another file may have them running.
     manifests: Vec<(Key, usize)>,
-    /// Items whose kind only their list has, which may come after them. Each has its line.
+    /// List items without a `kind`, each with its line. They get the kind from their list, whose `kind` may follow them in the
+    /// file.
     unnamed: Vec<(Packed, usize)>,
     packer: Packer,
     pod_packer: PodPacker,
@@ -86,7 +87,7 @@ pub(crate) struct Dump {
     count: usize,
     /// The latest time that Kubernetes has written into an object.
     time: Option<Timestamp>,
-    /// Whether it has a kind of list that `kubectl cluster-info dump` writes, and `kubectl get` does not.
+    /// Whether the dump has a kind of list that `kubectl cluster-info dump` writes, and `kubectl get` does not.
     is_cluster_info: bool,
     /// The kinds of its lists from the API server, each with whether the last page is among them.
     has_last_page: BTreeMap<String, bool>,
@@ -97,11 +98,11 @@ pub(crate) struct Opened {
     pub(crate) session: Session,
     /// All pods, which are too large to be listed through the session.
     pub(crate) pods: Vec<PackedPod>,
-    /// The kinds of which it has no object. The cluster may have some.
+    /// The kinds of which the dump has no object. The cluster may have some.
     pub(crate) absent_kinds: Vec<&'static str>,
-    /// What it is known to leave out, and how that shows.
+    /// What the dump is known to omit, each with the evidence.
     pub(crate) lacks: Vec<(Subject, String)>,
-    /// Names the nodes that pods run on and that it lacks, if they are too few for `lacks`.
+    /// A warning about nodes that pods run on and the dump omits, if too few are missing to count in `lacks`.
     pub(crate) warning: Option<String>,
 }
 
@@ -134,7 +135,8 @@ impl Dump {
         Ok(dump)
     }
 
-    /// A manifest protects nothing until it is applied. In a made-up or redacted dump, manifests cannot be told from the rest.
+    /// Drops manifests of hooks, webhooks and the like, which protect nothing until they are applied. Drops none if no pod has a
+    /// resourceVersion: in a handwritten or redacted dump, manifests look like stored objects.
     fn drop_unapplied(&mut self) {
         if self.has_stored_pods {
             self.objects.retain(|plural, all| {
@@ -373,7 +375,7 @@ impl Sink for Dump {
     }
 }
 
-/// The name of an object, and the times at which it shows that the cluster ran.
+/// An object's name, and the fields whose timestamps show when the cluster was last running.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Dated {
@@ -450,7 +452,7 @@ fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
-        // A compressed part gets an error, since the rest would pass for the whole.
+        // Include compressed files, so that reading them fails. Skipping them would make a partial dump look complete.
         let unpacked = path.with_extension("");
         let is_packed = has_extension(&path, &["gz", "zip", "zst", "xz", "bz2"]) && !unpacked.exists();
         let is_dump = has_extension(

@@ -5,9 +5,9 @@ use std::io::{self, BufRead, BufReader, Read};
 use super::fault::{Fault, MAX_OBJECT_BYTES};
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// `kubectl cluster-info dump` prints each container's log between a line that begins so, and the same line with `END`.
+/// `kubectl cluster-info dump` prints each container's log between a line with this prefix and the same line with `END`.
 const START_OF_LOG: &[u8] = b"==== START logs for container ";
-/// Each of several files that were joined may begin with one.
+/// A byte order mark can also occur inside the text, if several files were concatenated.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// How kubectl begins a line on standard error, which `2>&1` puts into the dump.
 const WARNING: &[u8] = b"Warning: ";
@@ -137,7 +137,7 @@ impl<'a> Text<'a> {
         Ok(Some(Vec::new()))
     }
 
-    /// A line, or a part of it that exceeds the limit.
+    /// Reads a line. A line that exceeds `MAX_OBJECT_BYTES` is returned in pieces.
     fn piece(&mut self) -> io::Result<Option<Vec<u8>>> {
         let (mut line, most) = (Vec::new(), MAX_OBJECT_BYTES as u64 + 1);
         if self.bytes.by_ref().take(most).read_until(b'\n', &mut line)? == 0 {

@@ -19,7 +19,7 @@ enum Origin {
     Stored,
 }
 
-/// `kubectl create --dry-run` writes a status with zeros.
+/// Whether a status has any value other than zeros and empty fields, which `kubectl create --dry-run` also writes.
 fn says_something(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.values().any(says_something),
