@@ -24,7 +24,7 @@ pub struct History {
     observations: usize,
 }
 
-/// How a drain goes on.
+/// How fast a drain is progressing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pace {
     /// Nothing has been measured.
@@ -35,7 +35,7 @@ pub enum Pace {
     Standstill(u64),
 }
 
-/// Without a pod that leaves for this long, a drain stands still.
+/// A drain counts as stalled if no pod has left for this long.
 const STANDSTILL_SECONDS: i64 = 60;
 
 impl History {
@@ -54,7 +54,7 @@ impl History {
         if before != Some(left) {
             self.measurements.push_back((now, left));
         }
-        // The measurement before the window begins tells what it begins with.
+        // Keep the last measurement from before the window: it gives the number of pods at the window's start.
         while self.measurements.len() > 2
             && (self.measurements.len() > MAX_MEASUREMENTS
                 || self

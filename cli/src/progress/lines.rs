@@ -72,7 +72,7 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
     lines
 }
 
-/// The message, without the sentences at its start that the last line about the pod had.
+/// The message, without the leading sentences that the previous line about the same pod has already printed.
 fn unsaid<'a>(before: Option<&Snapshot>, held: &'a Held) -> &'a str {
     let known = before.iter().flat_map(|before| &before.intercepted);
     known
@@ -135,7 +135,7 @@ fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             .map(|one| &one.held)
             .chain(&after.blockers)
     };
-    // Else the last line would blame the interceptor for the pod's whole grace period.
+    // Report the end of each wait, or the pod's last line would blame the interceptor for the whole grace period.
     for known in before.iter().flat_map(|before| &before.intercepted) {
         if waiting().all(|held| held.pod != known.held.pod) {
             let what = match known.held.reason.as_str() {
@@ -158,7 +158,7 @@ fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             let (name, message) = (plain_names::interceptor(&held.reason), unsaid(before, held));
             let wait = match plain_names::built_in(&held.reason) {
                 _ if message.is_empty() => format!("waiting for {name}{until}"),
-                // Its message says what the pod waits for.
+                // A built-in interceptor's message already says what the pod waits for.
                 Some(_) => message.to_owned(),
                 None => format!("{name}{until}: {message}"),
             };

@@ -1,4 +1,4 @@
-//! The progress of a drain: what is left on which node, what holds it, how fast it goes.
+//! The progress of a drain: which pods are left on which node, what blocks the drain, and how fast it goes.
 //!
 //! ```text
 //! objects ──▶ Snapshot ──▶ History (peaks, rate) ──▶ screen (a terminal) or lines (everything else)
@@ -32,7 +32,7 @@ use serde::Serialize;
 use crate::controller::{CONTROLLER_DOWN, Liveness, WAITS_FOR_LEADER};
 use crate::terminal::{printable, wrap};
 
-/// How a drain stands at one moment.
+/// The state of a drain at one moment.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Snapshot {
@@ -59,13 +59,13 @@ pub struct Snapshot {
     pub selected_nodes: usize,
     /// The number of drained nodes.
     pub drained_nodes: usize,
-    /// What holds it, the oldest first.
+    /// What blocks the drain, the oldest first.
     pub blockers: Vec<Held>,
-    /// Drydock's own pods that stay. They do not hold it.
+    /// Drydock's own pods that stay on their nodes. They do not block the drain.
     pub staying: Vec<Held>,
-    /// Some of the interceptors that it waits for.
+    /// A sample of the interceptors that the drain waits for.
     pub intercepted: Vec<Intercepted>,
-    /// Sentences about the hooks that block it, each with its command.
+    /// Sentences about the hooks that block the drain, each with a suggested command if there is one.
     #[serde(skip)]
     pub hook_hints: Vec<(String, Option<String>)>,
     /// The warning about its nodes that do not exist.
@@ -83,14 +83,15 @@ pub struct Snapshot {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Intercepted {
-    /// Its pod and its message, with its name as the reason.
+    /// The pod and the interceptor's message. `reason` is the interceptor's name.
     pub held: Held,
     /// When it expects to be done.
     pub expected_finish: Option<Timestamp>,
 }
 
 impl Intercepted {
-    /// The active interceptor of the pod's request, unless that has completed, or evicts without a wait.
+    /// The active interceptor of the pod's request. `None` if that interceptor has completed, or only evicts the pod and is not
+    /// waiting.
     #[must_use]
     pub fn of(pod: &Pod, request: &EvictionRequest) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
@@ -125,7 +126,7 @@ fn stage_text<S: serde::Serializer>(stage: &Stage, serializer: S) -> Result<S::O
     serializer.serialize_str(stage.as_str())
 }
 
-/// How a node stands.
+/// The progress of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeProgress {
@@ -143,7 +144,7 @@ pub struct NodeProgress {
     pub message: String,
 }
 
-/// Something that holds a drain.
+/// Something that blocks a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Held {
@@ -197,7 +198,7 @@ impl Snapshot {
         let empty = NodeMaintenanceStatus::default();
         let status = maintenance.status.as_ref().unwrap_or(&empty);
         let reported = Self::with_nodes(maintenance, Vec::new());
-        // A full list may not name every pod that stays.
+        // The list of blockers is at its limit, so it may not name every pod that stays.
         let is_cut = reported.is_drained && status.blockers.len() >= MAX_BLOCKERS;
         let rules = Rules::of(&maintenance.spec).with_gate(nodes.iter().any(node_record::uses_gate));
         // By the controller's clock, which decided when to stop waiting for terminating pods.
@@ -253,7 +254,8 @@ impl Snapshot {
             .collect();
         let mut snapshot = Self::with_nodes(maintenance, progress);
         if snapshot.is_drained && snapshot.stage == Stage::Drain {
-            // The condition outlives the controller, and people reboot nodes on the strength of it.
+            // Verify `Drained` against the nodes: the condition goes stale while the controller is down, and people reboot nodes
+            // because of it.
             snapshot.drained_nodes = snapshot.nodes.len();
             snapshot.is_drained = !snapshot.nodes.is_empty();
             for node in snapshot
@@ -298,7 +300,8 @@ impl Snapshot {
         self
     }
 
-    /// The lines that name the own pods that stay, and what to do about blockers that concern Drydock itself.
+    /// Lines that name Drydock's own pods that stay, and give advice on blockers that concern Drydock itself, missing nodes and
+    /// hooks.
     #[must_use]
     pub fn hints(&self, columns: usize) -> Vec<String> {
         let mut lines = Vec::new();
@@ -334,7 +337,8 @@ impl Snapshot {
             .iter()
             .filter(|held| held.reason == RELEASED)
             .count();
-        // A full list may not name every released node. The controller counts only the pods of the other nodes.
+        // A list of blockers at its limit may not name every released node. So also use the controller's pod counts, which cover
+        // only the other nodes.
         let mut drain = maintenance.status.iter().flat_map(|status| &status.drain_status);
         let is_rest_empty =
             drain.any(|one| one.pods_pending_eviction_request == 0 && one.active_eviction_requests == 0);
@@ -364,8 +368,8 @@ impl Snapshot {
         self
     }
 
-    /// Reads a maintenance of so many nodes that only its status is read. It counts the pods that are asked to leave now,
-    /// and lists the nodes that are not drained first.
+    /// Builds a snapshot from the maintenance's status alone, as for a drain with too many nodes to read. It counts the pods that
+    /// are asked to leave now, and lists the nodes with such pods first.
     #[must_use]
     pub fn from_status(maintenance: &NodeMaintenance) -> Self {
         let statuses = maintenance.status.iter().flat_map(|status| &status.node_statuses);
@@ -450,7 +454,7 @@ fn has_own_pods(node: &Node) -> bool {
     node_record::record(node).is_some_and(|record| record.has_own_pods)
 }
 
-/// A count of the API.
+/// Converts a count from the API. A missing or negative count is 0.
 fn count(number: Option<i32>) -> usize {
     usize::try_from(number.unwrap_or_default()).unwrap_or_default()
 }
