@@ -16,13 +16,13 @@ use serde::Serialize;
 /// How late a recorder may be with its heartbeat.
 const GRACE: SignedDuration = SignedDuration::from_secs(30);
 
-/// Whose drains are meant.
+/// The node, maintenance or rollout that a report is limited to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Subject {
     Node(String),
     Maintenance(String),
     Rollout(String),
-    /// Any of them.
+    /// A node, maintenance or rollout of this name.
     Named(String),
 }
 
@@ -58,9 +58,9 @@ pub(crate) struct Scope {
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) history: History,
-    /// Whether the recorder's Lease has expired.
+    /// Whether the Lease of the controller's history recorder has expired.
     pub(crate) is_abandoned: bool,
-    /// Whether the recorder was waited for, and has not caught up.
+    /// Whether the recorder had not caught up when the plugin stopped waiting for it.
     pub(crate) is_behind: bool,
     /// The cluster's time.
     pub(crate) now: Timestamp,
@@ -74,7 +74,7 @@ pub(crate) struct Report {
     since: Timestamp,
     /// Later events are not recorded yet.
     recorded_until: Timestamp,
-    /// Whether it lists all that happened between the two.
+    /// Whether the report lists everything that happened between `since` and `recorded_until`.
     is_complete: bool,
     /// Whether nothing is being recorded, so that a workload that was still down may be up.
     #[serde(skip)]
@@ -93,7 +93,7 @@ pub(crate) struct Report {
     subject: Option<Subject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace: Option<String>,
-    /// In all namespaces.
+    /// The drains, which are not filtered by namespace.
     pub(crate) drains: Vec<NodeRow>,
     /// How many workloads had each effect as their worst. For one namespace, only the harmed ones.
     workloads: BTreeMap<Effect, usize>,
@@ -117,7 +117,7 @@ pub(crate) struct Report {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Cut {
-    /// How many harms are counted, and not listed.
+    /// How many disruptions are still counted, but have lost their details.
     harms: usize,
     /// Some of their namespaces.
     namespaces: Vec<String>,
@@ -149,7 +149,7 @@ pub(crate) struct NodeRow {
     stop: Option<Stop>,
 }
 
-/// A workload that suffered.
+/// One disruption of a workload.
 #[derive(Debug, Serialize)]
 pub(crate) struct Row {
     #[serde(flatten)]
@@ -246,7 +246,7 @@ impl Report {
         };
         let direct = harms.iter().filter(|(_, harm)| !harm.is_indirect());
         let direct: Vec<_> = direct.copied().collect();
-        // A gap may hide any drain, so each concerns every subject.
+        // Any drain may have happened during a gap in the recording, so gaps are not filtered by subject.
         let gaps = history.gaps.iter().copied().chain(open_gap);
         let mut report = Self {
             since: scope.since,
@@ -282,13 +282,13 @@ impl Report {
         report
     }
 
-    /// Whether a harm may be missing from the time that the history covers.
+    /// Whether a disruption may be missing from the period that the history covers.
     fn has_holes(&self) -> bool {
         let is_cut = self.cut.harms > 0 || self.cut.drains_until.is_some();
         is_cut || self.is_behind || !self.not_observed.is_empty() || !self.unconfirmed.is_empty()
     }
 
-    /// Every harm.
+    /// Every disruption: down, interrupted and degraded.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Row> {
         self.down.iter().chain(&self.interrupted).chain(&self.degraded)
     }

@@ -15,7 +15,7 @@ use crate::terminal::{Colour, Meaning, printable, wrap};
 
 /// How many gaps a brief report lists.
 const GAPS: usize = 3;
-/// How many stopped drains a brief report describes.
+/// How many drains that the eviction bridge has delayed are described in a brief report.
 const STOPS: usize = 2;
 /// How many drainers the heading names.
 const DRAINERS: usize = 4;
@@ -63,7 +63,7 @@ fn such_as(lead: &str, names: &[String]) -> String {
 }
 
 impl Report {
-    /// A time of today, or a date. The plugin does not know the local time zone.
+    /// Formats a time in UTC, with its date unless that is today. The plugin does not know the local time zone.
     fn time(&self, at: Timestamp, format: &str) -> String {
         let day = |at: Timestamp| at.strftime("%b %d ").to_string();
         let prefix = Some(day(at)).filter(|own| *own != day(self.now));
@@ -106,7 +106,8 @@ impl Report {
         }
     }
 
-    /// The nodes whose latest drain has left pods, each with what it removed: those that an earlier drain has emptied, or the others.
+    /// The nodes whose latest drain has left pods behind, each with the number of pods removed. `was_emptied` selects either the
+    /// nodes that an earlier drain had emptied, or the others.
     fn unfinished(&self, was_emptied: bool) -> Vec<String> {
         let emptied = self.drains.iter().filter(|drain| drain.is_drained);
         let emptied: BTreeSet<_> = emptied.map(|drain| &drain.node).collect();
@@ -121,7 +122,7 @@ impl Report {
             .collect()
     }
 
-    /// A note for each of the latest drains in whose way the bridge was.
+    /// A note for each of the latest drains that the eviction bridge has delayed.
     fn stops(&self, limit: usize) -> Vec<String> {
         let mut emptied = BTreeSet::new();
         let described = |drain: &NodeRow| {
@@ -173,7 +174,7 @@ impl Report {
             (hours @ 49.., 0) if hours % 24 == 0 => format!("{} days", hours / 24),
             _ => times::seconds(length),
         };
-        // It claims nothing for the time before the history.
+        // If the history begins within the period, the heading names that time, so that it claims nothing about the time before.
         let (word, period) = match self.history_begins {
             Some(at) => ("Since", self.time(at, "%H:%M:%SZ")),
             None => ("Last", period),
@@ -343,7 +344,7 @@ impl Report {
         }
     }
 
-    /// One sentence on a harm.
+    /// One sentence on a disruption.
     pub(crate) fn sentence(&self, row: &Row) -> String {
         let Cells {
             workload,
@@ -479,8 +480,8 @@ pub(crate) fn render(report: &Report, is_wide: bool, columns: usize, colour: Col
     blocks.collect::<Vec<_>>().join("\n")
 }
 
-/// The lines at the end of a drain. The history is some seconds behind it, so it is quoted only for a harm: its count of pods would
-/// contradict the lines above it.
+/// The lines to print at the end of a drain; none if no workload was disrupted. The history lags by some seconds, so its count of
+/// pods would contradict the progress lines above.
 pub(crate) fn epilogue(report: &Report, columns: usize) -> Vec<String> {
     if report.rows().next().is_none() {
         return Vec::new();
