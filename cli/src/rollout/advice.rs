@@ -43,7 +43,8 @@ pub(crate) struct Skippable {
     pub(crate) next: Option<String>,
     /// The nodes that use up the rollout's own limit, although nobody works on them.
     pub(crate) unavailable: Vec<String>,
-    /// That limit as a number. With a trigger, the counts of the status do not cover the pool.
+    /// The rollout's `maxUnavailable` as a number of nodes. With a trigger, the status does not count the whole pool, so the limit
+    /// cannot be computed from the status.
     pub(crate) limit: Option<usize>,
     /// The nodes on which the Job's pod cannot start, each with the rule of the pod that the node does not match.
     pub(crate) unmatched: BTreeMap<String, String>,
@@ -136,7 +137,7 @@ pub(crate) fn advise(
     advice
 }
 
-/// Where to find the cause that a node's entry names.
+/// Suggests a command to investigate the reason that the rollout's status gives for this node.
 fn look_at(node: &RolloutNode) -> Option<Advice> {
     let (text, command) = match NodeReason::from(node.reason.as_str()) {
         NodeReason::DrainTimeout => ("See what blocks a drain of", "kubectl drydock preflight "),
@@ -201,7 +202,7 @@ struct Details<'a> {
 }
 
 impl<'a> Details<'a> {
-    /// The message counts only if the controller is too old to set the fields.
+    /// Takes the cause and the gate from the status fields. Parses the message only if the controller is too old to set them.
     fn of(cause: Option<&Cause>, gate: &'a str, message: &'a str) -> Self {
         Self {
             cause: cause.cloned().or_else(|| phrases::cause(message)),
@@ -276,7 +277,7 @@ impl Adviser<'_> {
             )],
             BlockedReason::OwnStore => match self.details().cause {
                 cause @ (None | Some(Cause::OnlyStoreCopy)) => vec![own_store(cause.as_ref())],
-                // Without the next node, the same would hold for the one after it.
+                // Do not offer to skip the next node: the same cause would block the node after it.
                 cause => return vec![own_store(cause.as_ref())],
             },
         };
@@ -284,7 +285,7 @@ impl Adviser<'_> {
         advice
     }
 
-    /// Those of the condition `Blocked`.
+    /// The cause and the gate of the rollout's condition `Blocked`.
     fn details(&self) -> Details<'_> {
         match (&self.rollout.status, &self.progress.blocked) {
             (Some(status), Some(blocked)) => Details::of(
@@ -335,7 +336,7 @@ impl Adviser<'_> {
         self.gates(when).into_iter().find(|gate| gate.name == name)
     }
 
-    /// While the closed gate is not known, each is explained, and none is offered for removal.
+    /// Explains every gate, for when the closed gate is unknown. Offers to remove none.
     fn all_gates(&self, when: &GateTime) -> Vec<Advice> {
         self.gates(when).into_iter().map(|gate| self.gate(gate)).collect()
     }
@@ -352,7 +353,7 @@ impl Adviser<'_> {
             return self.all_gates(&GateTime::Before);
         };
         let mut advice = vec![self.gate(closed)];
-        // Other gates block every node alike.
+        // Skipping a node helps only with a gate on the node. Other gates block every node alike.
         if closed.is_on_node() {
             advice.extend(self.skip_next());
         }
@@ -496,7 +497,7 @@ impl Adviser<'_> {
             NodeReason::RebootBlocked => return Some(inhibited()),
             NodeReason::ControlPlane => return Some(control_plane()),
             NodeReason::OwnStore => return Some(own_store(Details::of_node(node).cause.as_ref())),
-            // There is no pod with a log, and the rollout is blocked for this reason.
+            // The Job has no pod and so no log. The advice on the rollout's `Blocked` condition covers this reason.
             NodeReason::JobTemplate => return None,
             _ => {}
         }

@@ -23,7 +23,7 @@ pub(crate) fn unmatched(job: &JobSpec, node: &Node) -> Option<String> {
     let required = affinity
         .required_during_scheduling_ignored_during_execution
         .as_ref()?;
-    // With the node as a host, its taints count as tolerated, as they are for a rollout's Job.
+    // The second argument makes the node's taints count as tolerated, as they are for a rollout's Job.
     if Constraints::of(pod).allow_any([node], [node]) {
         return None;
     }

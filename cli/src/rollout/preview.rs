@@ -133,7 +133,7 @@ impl<'a> Preview<'a> {
         format!("{order}{}\n", lines.join("\n"))
     }
 
-    /// What `start` warns about. The lines contain the text of users as it is.
+    /// The warnings of `rollout start`. They can contain control characters from users, so the caller must sanitize them.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let all = [
             self.counts_only_labeled_nodes(),
@@ -193,7 +193,8 @@ impl<'a> Preview<'a> {
         })
     }
 
-    /// Programs that set a condition usually report it as False on healthy nodes too, so a type that none has may be a typo.
+    /// Warns if no node has the trigger's condition type, which may be a typo. Programs that set a condition usually report it as
+    /// False on healthy nodes too.
     fn unknown_condition(&self) -> Option<String> {
         let form = short_form(&self.rollout.spec.trigger.as_ref()?.expression)?;
         let type_ = form.strip_prefix("condition=")?.split('=').next()?;
@@ -228,12 +229,13 @@ impl<'a> Preview<'a> {
         })
     }
 
-    /// Names the `After` gates that cannot be evaluated on a member. A typo would else show only after the first action.
+    /// Names the `After` gates that cannot be evaluated on a node of the rollout. A typo would otherwise show only after the first
+    /// action.
     fn faulty_gates(&self) -> Vec<String> {
         let Some(node) = self.pool().members.iter().find_map(|member| member.node) else {
             return Vec::new();
         };
-        // One by one: before the action a gate is usually false, which ends a check of all.
+        // Check each gate separately: before the action a gate is usually false, and a check of all gates would stop there.
         let checked = self.rollout.spec.gates.iter().filter_map(|gate| {
             let gates = Gates::compile(std::slice::from_ref(gate)).ok()?;
             gates.check(&GateTime::After, &json!(node)).err()

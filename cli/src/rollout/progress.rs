@@ -16,7 +16,7 @@ use crate::controller::{CONTROLLER_DOWN, Liveness};
 use crate::output::abridged;
 use crate::restored::is_restored;
 
-/// In the order of attention. These names are those of the JSON output; people see [`Progress::display_state`].
+/// A rollout's state, the most urgent first. The JSON output uses these names; people see [`Progress::display_state`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum State {
     /// Nodes have failed, and nothing happens until they are retried or skipped.
@@ -28,7 +28,7 @@ pub(crate) enum State {
     Paused,
     /// No node is active, and none can start.
     Waiting,
-    /// A continuous rollout has no node to take.
+    /// A continuous rollout has no node to process.
     Idle,
     Complete,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Progress {
     pub(crate) counts: Counts,
     /// The failed nodes, then the active ones.
     pub(crate) nodes: Vec<RolloutNode>,
-    /// The nodes that their action did not cure.
+    /// The nodes that still match the trigger after their action.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) still_triggered_nodes: Vec<String>,
     pub(crate) blocked: Option<Blocked>,
@@ -145,7 +145,7 @@ fn blocked(rollout: &NodeRollout) -> Option<Blocked> {
     if !is_restored(rollout) || is_complete(rollout) {
         return reported;
     }
-    // Until a controller has seen it, its status is that of the backup.
+    // Until a controller has seen the restored rollout, its status is that of the backup.
     let restored = reported.filter(|one| one.reason == BlockedReason::Restored.as_str());
     Some(restored.unwrap_or_else(|| Blocked {
         reason: BlockedReason::Restored.to_string(),
@@ -154,7 +154,7 @@ fn blocked(rollout: &NodeRollout) -> Option<Blocked> {
     }))
 }
 
-/// By the same rule as the server's column.
+/// The state, by the same rule as the server's column for `kubectl get noderollouts`.
 fn display_state(rollout: &NodeRollout, blocked: Option<&Blocked>) -> String {
     let is_seen = rollout
         .status
@@ -196,7 +196,7 @@ fn state(rollout: &NodeRollout) -> State {
     }
 }
 
-/// Whether failed nodes hold the rollout up, and none of them is about to be retried or skipped.
+/// Whether failed nodes block the rollout, and none of them is about to be retried or skipped.
 fn waits_for_decision(rollout: &NodeRollout) -> bool {
     // A condition can outlast the spec that it was computed from.
     let current = |type_| {

@@ -93,7 +93,7 @@ pub(crate) fn screen(
     lines
 }
 
-/// What has changed, a line each. They contain the text of users as it is.
+/// A line for each change. The lines can contain control characters from users, so the caller must sanitize them.
 pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestamp) -> Vec<String> {
     let known: BTreeMap<&str, &RolloutNode> = before
         .iter()
@@ -118,7 +118,8 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
             ])
         })
         .collect();
-    // The next gate, or the next node that is down, has the same reason. A drain's blocker is on its node's line.
+    // Compare the message too, since the next gate or the next unavailable node has the same reason. But not while a node is
+    // active: that node's line already shows its drain's blocker.
     let reason = |one: &Progress| {
         let blocked = one.blocked.as_ref()?;
         Some((
@@ -255,7 +256,7 @@ pub(super) fn opening(at: Timestamp, now: Timestamp) -> String {
     format!("{}, {left}", at.strftime("%a %Y-%m-%d %H:%M UTC"))
 }
 
-/// A node that its action did not cure is not shown as done.
+/// How many nodes are done, without those that still match the trigger after their action.
 fn cured(counts: &Counts) -> i32 {
     counts
         .done
@@ -299,7 +300,7 @@ fn blocked_for(blocked: &Blocked, now: Timestamp) -> String {
     }
 }
 
-/// Empty where it only repeats the phase.
+/// The node's reason, or an empty string if the reason only repeats the phase.
 fn reason_of(node: &RolloutNode) -> &str {
     if node.reason == NodeReason::Action.as_str() {
         ""

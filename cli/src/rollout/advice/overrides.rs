@@ -1,4 +1,5 @@
-//! The ways past a rollout's own safeguards. Each follows the harmless way, and says what it risks and how to undo it.
+//! Advice on overriding a rollout's safeguards. Each override comes after the harmless option, and says what it risks and how to
+//! undo it.
 
 use drydock_client::noderollout::{Gate, Phase};
 use drydock_drain::explain::{Advice, LONG_WAIT, does, patch, says};
@@ -67,7 +68,7 @@ impl Adviser<'_> {
                 format!("{} {}", self.command("skip"), names.join(" ")),
             ));
         } else if self.progress.in_phase(Phase::Failed).next().is_none() {
-            // The nodes are active and return by themselves, or the limit is not this rollout's.
+            // No override helps: the unavailable nodes are in progress and will return, or the limit is not this rollout's.
             return advice;
         }
         let total = usize::try_from(self.progress.counts.total).unwrap_or_default();
@@ -85,7 +86,8 @@ impl Adviser<'_> {
         advice
     }
 
-    /// Alerts, and objects such as a storage cluster, often close a gate for some minutes after each node.
+    /// Offers to remove the closed gate. A gate on alerts or on objects, such as a storage cluster, often closes for some minutes
+    /// after each node, so its removal is offered only after a long wait.
     pub(super) fn without_gate(&self, closed: &Gate) -> Vec<Advice> {
         let since = self.progress.blocked.as_ref().and_then(|blocked| blocked.since);
         if !closed.is_on_node() && since.is_some_and(|since| self.now.duration_since(since) < LONG_WAIT) {
