@@ -34,7 +34,7 @@ pub(crate) struct Cache {
     pub(crate) rollouts: Store<Lean<NodeRollout>>,
     pub(crate) requests: Store<Lean<EvictionRequest>>,
     pub(crate) health: Health,
-    /// The drains of the history. Only they know how many pods were removed before the page was opened.
+    /// The drains in the history, the only source of how many pods were removed before the page was opened.
     pub(crate) drains: Vec<Drain>,
     pub(crate) left_by_others: PodsLeft,
 }
@@ -116,7 +116,7 @@ impl<K: Cached> Store<K> {
         }
     }
 
-    /// The last known objects stay through an outage, but not without the permission to read them.
+    /// Records a failed watch. The cached objects are kept during an outage, but dropped if the user may no longer read them.
     pub(crate) fn fail(&mut self, error: &Error) {
         self.source = if error.is_forbidden() {
             self.objects.clear();
@@ -130,7 +130,7 @@ impl<K: Cached> Store<K> {
 impl Cached for Node {
     type Kept = Self;
 
-    /// What the grid and the advice of `explain` read. A heartbeat changes none of it.
+    /// Keeps the fields that the node grid and the advice of `explain` read. A kubelet's heartbeat changes none of them.
     fn keep(self) -> Option<Self> {
         let cordon = cordon_fields(&self);
         let mut annotations = self.metadata.annotations.unwrap_or_default();
@@ -192,14 +192,14 @@ pub(crate) struct Eviction {
     /// `NAMESPACE/POD`.
     pub(crate) pod: String,
     pub(crate) since: Option<Timestamp>,
-    /// The active one, in plain words.
+    /// The active interceptor, by its display name.
     interceptor: Option<String>,
     message: String,
     #[serde(skip)]
     pub(crate) blocked: Option<Blocked>,
 }
 
-/// A healthy wait, which the API reports as a blocker.
+/// Shows a routine wait as an eviction in progress, although the API reports it as a blocker.
 impl From<Held> for Eviction {
     fn from(held: Held) -> Self {
         Self {

@@ -115,7 +115,7 @@ fn equal_in_constant_time(given: &str, token: &str) -> bool {
     given.len() == token.len() && pairs.fold(0, |bits, (a, b)| std::hint::black_box(bits | (a ^ b))) == 0
 }
 
-/// Names become part of a path at the API server.
+/// Whether this is a valid object name. It must be checked, since it becomes part of a URL's path at the API server.
 fn is_name(name: &str) -> bool {
     drydock_machinery::names::dns_subdomain_errors(name).is_empty()
 }

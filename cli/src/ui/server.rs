@@ -23,7 +23,7 @@ const CONNECTION_DEADLINE: Duration = Duration::from_mins(1);
 pub(crate) struct Server {
     listener: TcpListener,
     token: String,
-    /// Contains the token.
+    /// The page's URL, which contains the secret token.
     pub(crate) url: String,
 }
 
@@ -36,7 +36,7 @@ impl Server {
         Ok(Self { listener, token, url })
     }
 
-    /// Never returns.
+    /// Accepts connections and serves their requests. Never returns.
     pub(crate) async fn serve(&self, respond: impl AsyncFn(Query) -> Response<String>) {
         let respond = &respond;
         let service = service_fn(move |request| async move {

@@ -37,7 +37,7 @@ pub(crate) struct State<'a> {
     maintenances: Vec<Maintenance>,
     other_drains: Oldest<OtherDrain<'a>>,
     blockers: Oldest<Held>,
-    /// Those that are not among the blockers.
+    /// The evictions that are not among the blockers.
     evictions: Oldest<Cow<'a, Eviction>>,
 }
 
@@ -176,7 +176,8 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
     }
 }
 
-/// The blocker of a maintenance starts anew with each retry of a hook. The pod's request has the whole wait.
+/// Takes each blocker's start time from the pod's request, which covers the whole wait. The time in the maintenance's status
+/// restarts with each retry of a hook.
 fn date_by_requests(blockers: &mut [Held], cache: &Cache) {
     let requests = cache.requests.values();
     let blocked: BTreeMap<_, _> = requests

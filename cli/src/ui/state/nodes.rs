@@ -66,7 +66,7 @@ pub(super) fn zones<'a>(
     let mut zones: BTreeMap<&str, Vec<Tile<'_>>> = BTreeMap::new();
     for node in nodes {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        // It spares matching every selector against every node.
+        // The node's annotation names its maintenances, which avoids matching every selector against every node.
         let record = record(node).unwrap_or_default();
         let zone = node.labels().get(ZONE_LABEL).map_or("", String::as_str);
         zones.entry(zone).or_default().push(Tile {

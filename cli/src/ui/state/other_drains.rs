@@ -10,17 +10,17 @@ use serde::Serialize;
 use crate::other_drains::{PodsLeft, is_under_way};
 use crate::progress::Held;
 
-/// A node that another program has marked.
+/// A node that another program has cordoned or tainted for a drain.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct OtherDrain<'a> {
     pub(super) node: &'a str,
     drainer: &'a str,
-    /// When it was marked, if the mark has a time.
+    /// When the node was cordoned or tainted, if that time is known.
     pub(super) since: Option<Timestamp>,
     /// Whether evictions have begun, and the node is not known to be empty.
     pub(super) is_draining: bool,
-    /// 0 if they are not counted.
+    /// How many pods must still leave the node; 0 if its pods were not read.
     pub(super) pods_left: usize,
     #[serde(skip)]
     pub(super) is_blocked: bool,

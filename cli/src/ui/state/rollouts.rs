@@ -42,7 +42,7 @@ pub(super) fn explained<'a>(
     all
 }
 
-/// By node, its memberships in unfinished rollouts. The one that has most to do with it comes first.
+/// Each node's memberships in unfinished rollouts, sorted by phase: active, failed, pending, and the rest.
 pub(super) fn memberships<'a>(
     rollouts: impl Iterator<Item = &'a NodeRollout>,
     nodes: &[&'a Node],
