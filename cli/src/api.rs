@@ -23,7 +23,7 @@ use crate::transport::Transport;
 const FIELD_MANAGER: &str = "kubectl-drydock";
 /// How many objects a page of a list has.
 const PAGE: u32 = 500;
-/// How many objects are parsed before the connection gets a turn on the one thread.
+/// How many objects are parsed before the task yields, so that the single-threaded runtime can download the next page.
 const ITEMS_PER_TURN: usize = 16;
 /// The path of Drydock's API.
 pub(crate) const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
@@ -56,7 +56,7 @@ pub enum DryRun {
 }
 
 impl DryRun {
-    /// What kubectl appends to a line.
+    /// The suffix that kubectl appends to a line of output in this mode.
     pub(crate) const fn suffix(self) -> &'static str {
         match self {
             Self::None => "",
@@ -69,7 +69,7 @@ impl DryRun {
 /// A cluster, the user, and the namespace of pods that are named without one.
 pub struct Session {
     client: Client,
-    /// For headers that HTTP/2 forbids. Its calls have no deadline.
+    /// An HTTP/1 client, for headers that HTTP/2 forbids. Its calls have no deadline.
     pub(crate) http1: Client,
     transport: Arc<Transport>,
     same_cluster: SameCluster,
@@ -96,12 +96,12 @@ impl Session {
         self.client.clone()
     }
 
-    /// The namespace of pods that are named.
+    /// The namespace of pods that the command line names without a namespace.
     pub(crate) fn namespace(&self) -> &str {
         self.client.default_namespace()
     }
 
-    /// A suggested command that reaches the cluster of this session.
+    /// Adds the user's `--kubeconfig` and `--context` to a suggested command, so that the command reaches the same cluster.
     pub(crate) fn for_same_cluster(&self, command: &str) -> String {
         self.same_cluster.command(command)
     }
@@ -126,7 +126,7 @@ impl Session {
         self.transport.retry_reads();
     }
 
-    /// Leaves out the server's warning that its own node is selected, for a command that has said more about that.
+    /// Suppresses the server's warning that the server's own node is selected. For a command that prints a fuller warning itself.
     pub(crate) fn omit_own_node_warning(&self) {
         self.transport.received().has_named_own_pods = true;
     }
@@ -173,7 +173,7 @@ impl Session {
         response.map_err(|error| Error::of_call(&error, path == DRYDOCK))
     }
 
-    /// The discovery document at [`DRYDOCK`], if a server has sent it.
+    /// The discovery document at [`DRYDOCK`]. Fails if the installer's stand-in has responded in place of Drydock's server.
     pub(crate) async fn discovery(&self) -> Result<Value, Error> {
         let document = self.get_path(DRYDOCK).await?;
         if drydock_drain::stand_in::has_answered(&document) {
@@ -236,7 +236,7 @@ impl Session {
             .await
     }
 
-    /// Reads the objects without the lists in their managed fields, and holds only what `keep` makes of each.
+    /// Lists objects without the field sets of their `managedFields`. Only what `keep` returns for each object stays in memory.
     pub(crate) async fn list_trimmed<K: Kind, T>(
         &self,
         namespace: Option<&str>,
@@ -247,7 +247,7 @@ impl Session {
             .await
     }
 
-    /// How many objects all namespaces have, if the server says so. It sends only one.
+    /// Counts the objects of all namespaces with a list of one item. `None` if the server does not report how many remain.
     pub(crate) async fn count<K: Kind>(&self) -> Result<Option<usize>, Error> {
         let text = self.page::<K>(None, &ListParams::default().limit(1)).await?;
         let page: Page<'_> = decoded(serde_json::from_str(&text))?;
@@ -260,7 +260,7 @@ impl Session {
         }))
     }
 
-    /// Not through [`Api`], whose objects would be converted twice more: that is most of the time of a large list.
+    /// Fetches one page as text. [`Api`] would convert each object twice more, which is most of the time of a large list.
     async fn page<K: Kind>(&self, namespace: Option<&str>, params: &ListParams) -> Result<String, Error> {
         let requests = kube::core::Request::new(K::url_path(&(), namespace));
         let request = requests
@@ -269,7 +269,7 @@ impl Session {
         checked::<K, _>(self.client.request_text(request).await)
     }
 
-    /// Holds only what `keep` makes of the JSON of each object.
+    /// Lists objects page by page, and passes the JSON of each to `keep`. Only what `keep` returns stays in memory.
     pub(crate) async fn list_with<K: Kind, T>(
         &self,
         namespace: Option<&str>,
@@ -308,12 +308,12 @@ impl Session {
         self.post::<K>(object, "").await
     }
 
-    /// Creates it only if the server knows every field; [`Error::UnknownField`] otherwise.
+    /// Creates a cluster-scoped object only if the server knows every field; [`Error::UnknownField`] otherwise.
     pub(crate) async fn create_strictly<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
         self.post::<K>(object, "&fieldValidation=Strict").await
     }
 
-    /// Without [`Api`], which cannot ask for strict validation of a POST.
+    /// Builds the request by hand, because [`Api`] cannot ask for strict validation of a POST.
     async fn post<K: Kind>(&self, object: &Value, query: &str) -> Result<Value, Error> {
         let dry_run = match self.dry_run {
             DryRun::Client => return Ok(object.clone()),
@@ -344,7 +344,7 @@ impl Session {
             .await
     }
 
-    /// The same as a dry run, whatever `--dry-run` says.
+    /// Sends a merge patch as a server-side dry run, whatever `--dry-run` says.
     pub(crate) async fn try_patch<K: Kind>(&self, name: &str, changes: &Value) -> Result<Value, Error> {
         self.send_patch::<K>(name, changes, true).await
     }

@@ -255,7 +255,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether it stands in for a command of kubectl, whose only failure code is 1.
+    /// Whether this command replaces a command of kubectl, and so must exit with 1 on any failure.
     pub(crate) fn is_compatible(&self) -> bool {
         match self {
             Self::Drain(flags) => flags.options.is_compatible(),

@@ -20,11 +20,11 @@ use crate::unread::{Subject, Unread};
 const MOST_CAUSES: usize = 8;
 /// How many workloads whose PDBs may block are named.
 const MOST_ROUTINE: usize = 3;
-/// Continues a line with text of tenants, which could otherwise pass for a remedy or a command.
+/// The prefix of a wrapped line that contains text from tenants, which could otherwise pass for a remedy or a command.
 const MARK: &str = "... ";
-/// Continues a line of our own text.
+/// The prefix of a wrapped line of the plugin's own text.
 const HANGING: &str = "  ";
-/// What a table and its headings say that workloads do.
+/// Each outcome with its label in the table and the title of its section.
 const OUTCOMES: [(Outcome, &str, &str); 4] = [
     (
         Outcome::Blocks,
@@ -53,7 +53,7 @@ pub(crate) struct Forecast {
     /// The namespaces of workloads that the bridge leaves out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unbridged_namespaces: BTreeSet<String>,
-    /// The leader's finding that kube-apiserver does not reach the bridge.
+    /// The failure of the controller's self-test, if kube-apiserver does not reach the bridge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bridge_failure: Option<BridgeFailure>,
     #[serde(flatten)]
@@ -68,7 +68,7 @@ pub(crate) struct Forecast {
 /// How much a summary says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Only the workloads that suffer with Drydock.
+    /// Only the workloads that block or go down even with Drydock. Printed before a rollout starts.
     Rollout,
     /// About one screen.
     Brief,
@@ -107,7 +107,8 @@ struct Group {
 type Member<'a> = (&'a Workload, &'a Effect);
 
 impl Forecast {
-    /// Whether a finding fails the next upgrade by another program, by its outcome and by whether it is a warning.
+    /// Whether `is_failure` holds for any finding that is not accepted, when another program drains the nodes. `is_failure` gets
+    /// the finding's outcome, and whether the finding is a warning.
     pub(crate) fn fails(&self, is_failure: impl Fn(Outcome, bool) -> bool) -> bool {
         let with = match self.installation {
             Installation::Bridged => Drainer::Drydock,
@@ -123,7 +124,7 @@ impl Forecast {
         })
     }
 
-    /// The workloads that have the outcome in one of these ways.
+    /// The section of the workloads that have this outcome in one of `cases`: without Drydock, with it, or either way.
     fn suffering(&self, title: String, outcome: Outcome, cases: &[Case], detail: Detail) -> Section {
         let all = self.upgrade.workloads.iter();
         let all = all.filter(|one| cases.contains(&(one.kubectl_drain == outcome, one.drydock == outcome)));
@@ -144,7 +145,7 @@ impl Forecast {
         }
     }
 
-    /// What the installed Drydock prevents. That is no cause for alarm, and needs no remedy.
+    /// The section of the workloads that have this outcome only without Drydock. They need neither an alarming colour nor a remedy.
     fn prevented(&self, title: &str, outcome: Outcome, detail: Detail) -> Section {
         let title = format!("{title} only without Drydock");
         let mut section = self.suffering(title, outcome, &[ONLY_WITHOUT], detail);
@@ -155,7 +156,8 @@ impl Forecast {
         section
     }
 
-    /// The outages of Drydock's own workloads, which are expected. What blocks is listed with all other workloads.
+    /// The section of the expected outages of Drydock's own workloads. If one of them blocks a drain, it is listed with the other
+    /// blocking workloads.
     fn own_outages(&self, detail: Detail) -> Section {
         let members = members(self.upgrade.workloads.iter(), |workload, one| {
             let worst = if is_outage(workload.drydock) {
@@ -298,7 +300,8 @@ impl Forecast {
         rows
     }
 
-    /// One line, which also shows if a tenant has accepted what blocks everybody's upgrade.
+    /// One line that counts the accepted findings. It counts the blocking ones too, because a tenant may have accepted a finding
+    /// that blocks everybody's upgrade.
     fn accepted(&self) -> Option<String> {
         let accepted = members(self.upgrade.workloads.iter(), |_, one| one.is_accepted);
         let count = |worst: Outcome| {
@@ -365,7 +368,8 @@ fn warns(effect: &Effect) -> bool {
     effect.with == Drainer::Drydock && effect.is_warning && !effect.is_accepted
 }
 
-/// The warning about a task's hook already says when the eviction continues.
+/// Whether this finding about a Job or running work is redundant: the warning about the workload's hook already says when the
+/// eviction continues.
 fn repeats_hook(workload: &Workload, effect: &Effect) -> bool {
     matches!(effect.check, Check::Job | Check::RunningWork)
         && workload
@@ -400,7 +404,7 @@ fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
         .collect()
 }
 
-/// The prediction without Drydock knows no hooks, and so advises one for a task that has one.
+/// The finding's remedy, unless it advises a hook that the workload already has. The prediction without Drydock ignores hooks.
 fn remedy((workload, effect): Member<'_>) -> Option<&'static str> {
     let has_advised_hook = effect.with == Drainer::KubectlDrain
         && matches!(effect.check, Check::Job | Check::RunningWork | Check::Unmanaged)
@@ -408,7 +412,7 @@ fn remedy((workload, effect): Member<'_>) -> Option<&'static str> {
     effect.remedy.filter(|_| !has_advised_hook)
 }
 
-/// The largest group comes first.
+/// Groups the findings by cause and remedy, the largest group first.
 fn section(title: String, outcome: Outcome, members: Vec<Member<'_>>, detail: Detail) -> Section {
     let mut causes: BTreeMap<_, Vec<Member<'_>>> = BTreeMap::new();
     for member in members {
@@ -497,7 +501,7 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
     (names.len(), group)
 }
 
-/// Each message with its workloads, and its command. Workloads share one only if it is about their PDBs.
+/// Each message with its workloads, and its command. Workloads share a line only if the message is about their PDBs.
 fn details(members: &[Member<'_>]) -> Vec<(String, Option<String>)> {
     let mut subjects: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
     for (workload, effect) in members {

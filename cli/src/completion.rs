@@ -192,7 +192,7 @@ async fn names(before: &[String], resources: &[Resource]) -> Result<Vec<(String,
         let found: Vec<Value> = match resource {
             Resource::Namespaces => session.list_as::<Namespace, _>(None, all).await?,
             Resource::NodeMaintenances => session.list_as::<NodeMaintenance, _>(None, all).await?,
-            // An older server has none.
+            // An older server does not serve rollouts.
             Resource::NodeRollouts => session
                 .list_as::<NodeRollout, _>(None, all)
                 .await
@@ -214,7 +214,7 @@ async fn session(before: &[String]) -> Result<Session, Error> {
     program.connection.connect().await
 }
 
-/// A command line with the connection flags among the words: the rest of an unfinished line may not parse.
+/// Builds a valid command line from only the connection flags among the words, since the rest of an unfinished line may not parse.
 fn connection_line(before: &[String]) -> Vec<String> {
     let program = Program::command();
     let mut line = vec!["kubectl-drydock".to_owned(), "status".to_owned()];

@@ -15,7 +15,7 @@ pub(crate) async fn each<I: IntoIterator, F: Future>(
     stream::iter(items).map(read).buffered(MOST_CALLS).collect().await
 }
 
-/// The same, or the error of the first item that has one.
+/// Like `each`, but returns the error of the first item that fails.
 pub(crate) async fn try_each<I: IntoIterator, T, F: Future<Output = Result<T, Error>>>(
     items: I,
     read: impl FnMut(I::Item) -> F,
@@ -27,7 +27,7 @@ pub(crate) async fn try_each<I: IntoIterator, T, F: Future<Output = Result<T, Er
         .await
 }
 
-/// The same for reads that each find any number of things.
+/// Like `try_each`, but flattens the results, for reads that each return any number of items.
 pub(crate) async fn try_flat<I: IntoIterator, T: IntoIterator, F: Future<Output = Result<T, Error>>>(
     items: I,
     read: impl FnMut(I::Item) -> F,

@@ -1,4 +1,4 @@
-//! Whether a controller acts, judged by its Lease and its pods. Pure functions over objects.
+//! Whether Drydock's controller is running, judged by its Lease and its pods. Pure functions over objects.
 
 pub use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR};
 use drydock_drain::pod_fields;
@@ -18,14 +18,14 @@ pub const WAITS_FOR_LEADER: &str =
 /// How long a new object may stay without a status.
 const FIRST_STATUS: SignedDuration = SignedDuration::from_secs(15);
 
-/// Whether a controller acts. Each variant has the evidence.
+/// Whether Drydock's controller is running. The strings describe the evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Liveness {
-    /// One does.
+    /// A controller is active.
     Running(String),
     /// The Lease is released or overdue, and another replica is about to acquire it.
     Handover,
-    /// None does.
+    /// No controller is active.
     Down(String),
     /// There is no Lease: the controller runs without leader election, or has never started.
     NoLease,
@@ -66,7 +66,8 @@ impl Liveness {
         }
     }
 
-    /// Why nothing happens. Without the Lease, an object that has had no status since `unseen_since` is the evidence.
+    /// A message if the controller is or may be down. If the Lease is missing or unreadable, the evidence is an object that has had
+    /// no status since `unseen_since`.
     #[must_use]
     pub fn problem(&self, unseen_since: Option<Timestamp>, now: Timestamp) -> Option<&str> {
         match self {

@@ -73,11 +73,11 @@ impl ExitStatus {
     }
 }
 
-/// What still works without Drydock's server.
+/// The advice during an outage: the commands that still work without Drydock's server.
 const RECOVERY: &str = "Find the cause: kubectl drydock doctor\nIf Drydock stays unavailable, you can return a node to service once nobody is \
     working on it (undo: kubectl cordon): kubectl drydock release NODE --force";
 
-/// Why a command failed. It displays without advice on an outage, so that other messages can quote it.
+/// Why a command failed. `Display` omits the advice on outages, so that other messages can quote the error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The command line is wrong in a way that clap cannot see.
@@ -120,8 +120,9 @@ pub enum Error {
     /// The credential has expired, and no new one was issued.
     #[error("the login failed: {0}")]
     LoginFailed(String),
-    /// In a wait, a 403 or a 404 without an object's name for a call that the cluster served before, or for a write. It is
-    /// neither [`Self::Forbidden`] nor [`Self::NotFound`], so that no command goes on without what it could not read.
+    /// During a wait, a 403, or a 404 that names no object, for a write or for a read that has succeeded before. kube-apiserver
+    /// responds so while it restarts. This is neither [`Self::Forbidden`] nor [`Self::NotFound`], which commands would tolerate by
+    /// continuing without the data.
     #[error("{message} ({code})")]
     NoLongerServed {
         /// The HTTP status.
@@ -255,7 +256,7 @@ impl Error {
         matches!(self, Self::Forbidden(_) | Self::Unauthorized(_))
     }
 
-    /// The message, and what to do about an outage. For the one place where the user is told that a command has failed.
+    /// The message, and what to do about an outage. For the final report of a failure, in the terminal or on the web page.
     pub(crate) fn with_advice(&self) -> String {
         match self {
             Self::NotInstalled => {
@@ -266,7 +267,8 @@ impl Error {
         }
     }
 
-    /// The same for a command that only predicts. Its timeout says nothing about Drydock, or about any node.
+    /// Like `with_advice`, for `check` and `preflight`. They get no advice after a timeout, which says nothing about Drydock or any
+    /// node.
     pub(crate) fn with_advice_for_reader(&self) -> String {
         match self {
             Self::NoResponse(_) => self.to_string(),
@@ -274,7 +276,7 @@ impl Error {
         }
     }
 
-    /// The stand-in has answered instead of a server.
+    /// The error when the installer's stand-in has responded in place of Drydock's server.
     pub(crate) fn of_stand_in() -> Self {
         Self::NotAvailable("a stand-in is responding in its place".to_owned())
     }
@@ -309,14 +311,15 @@ impl Error {
         let message = printable(&status.message);
         match status.code {
             404 if is_ours && !names_an_object(status) => Self::NotInstalled,
-            // Its message has advice of its own, for other clients.
+            // Replace the stand-in's message, whose advice is meant for other clients.
             503 if is_ours && has_cause(status, stand_in::CAUSE, stand_in::MESSAGE) => Self::of_stand_in(),
             503 if is_ours => Self::NotAvailable(message),
             404 => Self::NotFound(message),
             401 => Self::Unauthorized(message),
             403 => Self::Forbidden(message),
             409 => Self::Conflict(message),
-            // These are the words of kube-apiserver, which gives no cause, and only an older server says them.
+            // The message has kube-apiserver's wording and no machine-readable cause. Only a server older than the plugin rejects a
+            // field as unknown.
             422 | 400 if is_ours && message.contains("unknown field \"") => Self::UnknownField(message),
             422 | 400 => Self::Refused(message),
             code => Self::Response { code, message },

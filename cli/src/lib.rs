@@ -73,7 +73,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     let program = match Program::read(arguments) {
         Ok(program) => program,
         Err(error) => {
-            // Help and version are no errors; their output may have lost its reader.
+            // clap returns `--help` and `--version` as errors. A failure to print, such as a closed pipe, is ignored.
             drop(error.print());
             let is_help = !error.use_stderr();
             return ExitCode::from(
@@ -116,7 +116,7 @@ fn exit_code(result: Result<(), Error>, command: Option<&Command>) -> ExitCode {
 }
 
 fn execute(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    // It fails only when a provider is installed already, and then there is one.
+    // This fails only if a crypto provider is already installed, which is just as good.
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

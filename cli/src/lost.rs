@@ -10,7 +10,7 @@ use crate::output::abridged;
 use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, quoted};
 
-/// The restore comes first, since it replaces whatever was applied before it.
+/// The advice for lost hooks. It puts the restore first, since a restore overwrites whatever was applied before it.
 pub(crate) const RESTORE_FIRST: &str = "Pods are now evicted without those hooks and interceptors. If there is a backup, restore it first: see \
     docs/operations/backup-restore.md. Otherwise apply the missing objects again.";
 
@@ -22,7 +22,8 @@ pub(crate) struct Lost {
     pub(crate) command: Option<String>,
 }
 
-/// The hooks that are missing, and the nodes whose maintenances are. A store without hooks shows its loss only by the latter.
+/// Warnings about missing hooks, and about cordoned nodes whose maintenances are missing. If the store had no hooks, only those
+/// nodes reveal its loss.
 pub(crate) fn lost<'a>(
     loss: Option<&StoreLoss>,
     nodes: impl IntoIterator<Item = &'a Node>,
@@ -49,7 +50,8 @@ pub(crate) fn lost<'a>(
     hooks.into_iter().chain(nodes).collect()
 }
 
-/// By the controller's mark: comparing two lists would also find a maintenance that has just been created.
+/// Whether the node is cordoned, and the controller has recorded on it that a maintenance has vanished. Comparing the lists of
+/// nodes and maintenances would also flag a maintenance that has just been created.
 fn stays_cordoned(node: &Node) -> bool {
     node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
         && record(node).is_some_and(|record| !record.vanished.is_empty())

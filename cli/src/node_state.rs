@@ -1,4 +1,4 @@
-//! Whether a node is cordoned, and which maintenances select or hold it. Pure functions.
+//! Whether a node is cordoned, and which maintenances select it or keep it cordoned. Pure functions.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_machinery::node_release::{Mark, release, released_from};
@@ -18,7 +18,7 @@ pub(crate) fn is_cordoned(node: &Node) -> bool {
     node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
-/// The names of the maintenances in a node's record.
+/// The names of the maintenances that the controller has recorded in the node's annotation.
 pub(crate) fn holders(node: &Node) -> Vec<String> {
     release(node, Mark::Keep)
         .map(|release| release.maintenances)
@@ -38,7 +38,7 @@ pub(crate) fn selects_any(maintenance: &NodeMaintenance, nodes: &[Node]) -> bool
         .is_some_and(|matcher| nodes.iter().any(|node| matches(&matcher, node)))
 }
 
-/// The nodes on which a maintenance is in effect, by its status. That of a large maintenance lists only some.
+/// The nodes that the status of an active maintenance names. The status of a large maintenance names only some nodes.
 pub(crate) fn reported_nodes(maintenance: &NodeMaintenance) -> impl Iterator<Item = &String> {
     let is_active = matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain);
     let names = maintenance.status.iter().flat_map(|status| {

@@ -52,7 +52,7 @@ pub(crate) fn describe(node: &Node, deadline: Option<DeadlineSetting>, now: Time
     };
     let end = match (drain.notice, drain.limit) {
         (Some(Notice::Announced(window)), _) => ends("The termination notice for its machine", window),
-        // The time runs only once evictions have begun.
+        // The drainer's time limit starts only with its first eviction attempt.
         (_, Some(limit)) if first_attempt.is_some() => ends("The drainer's time limit", limit),
         _ => String::new(),
     };

@@ -11,7 +11,7 @@ use crate::unread::{Subject, Unread};
 
 /// How many pods a finding names.
 const MOST_NAMES: usize = 5;
-/// More like findings than this are printed as one.
+/// If more findings than this have the same cause, they are printed as one.
 const MOST_ALIKE: usize = 3;
 /// Where the text of a finding begins.
 const INDENT: usize = 10;
@@ -159,7 +159,7 @@ impl Checked {
         let shown = merged.iter().take(MOST_WARNINGS);
         let mut lines: Vec<String> = shown
             .map(|((.., check, message), pods)| {
-                // Every upgrade comes to the node of Drydock's server.
+                // Only a note, since every cluster upgrade has to drain the node of Drydock's server.
                 let label = if *check == Check::OwnServer {
                     "Note"
                 } else {
@@ -193,7 +193,7 @@ fn node_line(node: &str, counts: Counts, colour: Colour) -> String {
     )
 }
 
-/// One finding for those that differ only in their nodes. One without pods may name its nodes instead.
+/// Merges findings that differ only in their nodes and pods. With `names_nodes`, a finding without pods lists its nodes.
 fn merged(alike: &[&Finding], names_nodes: bool) -> Vec<Finding> {
     let mut equal: BTreeMap<_, Vec<&Finding>> = BTreeMap::new();
     for one in alike {
@@ -255,7 +255,7 @@ fn labelled(severity: Severity, text: &str, columns: usize, colour: Colour) -> V
         let label = if index == 0 {
             format!("{label:8}")
         } else {
-            // Wrapped text of users must not pass for a command.
+            // Prefix wrapped lines, so that text written by users cannot pass for a suggested command.
             "      | ".to_owned()
         };
         lines.push(format!("  {}{line}", colour.paint(meaning, &label)));

@@ -13,7 +13,8 @@ pub(crate) fn is_restored(object: &impl ResourceExt) -> bool {
     object.annotations().contains_key(RESTORED_ANNOTATION)
 }
 
-/// Replaces the blockers of the nodes that a restored maintenance no longer has, as the controller will.
+/// Adds a `Restored` blocker for each selected node that no longer has a record of the restored maintenance, in place of the node's
+/// stale blockers. The controller will do the same.
 pub(crate) fn mark<'a>(maintenance: &mut NodeMaintenance, nodes: impl IntoIterator<Item = &'a Node>) {
     if !is_restored(maintenance) || !matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain) {
         return;

@@ -26,7 +26,7 @@ pub enum Colour {
 pub enum Meaning {
     /// Done, or as it should be.
     Good,
-    /// Held, or wrong.
+    /// Blocked, or wrong.
     Bad,
     /// Worth a look.
     Warning,
@@ -134,7 +134,7 @@ pub fn shown_lines(line: &str, columns: usize) -> usize {
     width.div_ceil(columns.max(1)).max(1)
 }
 
-/// Cuts a name in the middle: those of one node pool differ at their end.
+/// Shortens a name by cutting out its middle, since the names in a node pool differ at their end.
 #[must_use]
 pub fn cut_middle(name: &str, columns: usize) -> String {
     let length = name.chars().count();

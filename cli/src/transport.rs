@@ -33,12 +33,12 @@ const LONGEST_CALL: Duration = Duration::from_mins(10);
 /// How long the cluster's address may take to accept a connection, after a failed login.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a request is repeated that a busy server has refused.
+/// How often a request is retried.
 const MAX_REPEATS: usize = 5;
-/// The longest pause before that.
+/// The longest pause before a retry after a 429, whatever `Retry-After` says.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// The pauses before a read is repeated that an API server or its load balancer has failed, as one does when it restarts.
+/// The pauses before the retries of a read that has failed with a 5xx, as when an API server or its load balancer restarts.
 const READ_PAUSES: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_millis(600),
@@ -50,7 +50,7 @@ const READ_PAUSES: [Duration; 3] = [
 pub(crate) struct Received {
     /// The `Date` of the last response.
     pub(crate) date: Option<Timestamp>,
-    /// Each is printed once.
+    /// The server's distinct warnings. Each is printed once.
     pub(crate) warnings: BTreeSet<String>,
     /// Whether the command has said what becomes of Drydock's own pods.
     pub(crate) has_named_own_pods: bool,
@@ -85,7 +85,7 @@ pub(crate) struct Transport {
     retries_reads: AtomicBool,
 }
 
-/// While it exists, calls can fail with [`Error::NoLongerServed`].
+/// A guard for one poll of a wait. While it exists, calls can fail with [`Error::NoLongerServed`].
 pub(crate) struct Polling<'a>(&'a Transport);
 
 impl Drop for Polling<'_> {
@@ -111,7 +111,7 @@ impl Transport {
         })
     }
 
-    /// The cluster, unless a dump or a mock stands for it.
+    /// The cluster's connection settings; `None` for a dump or a mock.
     pub(crate) const fn target(&self) -> Option<&Target> {
         self.settings.target.as_ref()
     }
@@ -137,7 +137,8 @@ impl Transport {
         Client::new(service, namespace)
     }
 
-    /// For a command that makes many reads, and has nothing to show if one fails. Others report an outage at once.
+    /// Turns on retries of reads after a 5xx, for a command that makes many reads and has nothing to show if one fails. Other
+    /// commands report an outage at once.
     pub(crate) fn retry_reads(&self) {
         self.retries_reads.store(true, Ordering::Relaxed);
     }

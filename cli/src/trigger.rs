@@ -3,10 +3,10 @@
 use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
 use drydock_machinery::names::label_key_errors;
 
-/// The short form for the label of the node agent's sentinel.
+/// The short form for the label that the node agent sets when its sentinel file says that the node needs a reboot.
 pub(crate) const REBOOT_REQUIRED: &str = "reboot-required";
 
-/// The expression for the value of `--when`. What is no short form is CEL already.
+/// Expands the value of `--when` to CEL. A value that is not a short form is taken to be CEL already.
 pub(crate) fn expression(text: &str) -> Result<String, String> {
     // A valid name needs no escaping in CEL.
     let checked = |name: &str| match label_key_errors(name).first() {

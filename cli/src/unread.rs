@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-/// What was to be read. Those with a variant decide what a report can claim.
+/// What could not be read. PDBs, nodes and pods have variants of their own, since a report's verdict depends on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subject {
     Budgets,
@@ -66,7 +66,7 @@ impl Unread {
         self.0.keys().map(String::as_str)
     }
 
-    /// Those of which objects may exist.
+    /// The unread subjects, without the kinds that the cluster does not serve and so has no objects of.
     pub(crate) fn served(&self) -> impl Iterator<Item = &str> {
         let served = self.0.iter().filter(|(_, (_, why))| *why != Why::NotServed);
         served.map(|(text, _)| text.as_str())

@@ -14,7 +14,7 @@ use crate::output::abridged;
 pub(crate) enum Installation {
     #[default]
     NotInstalled,
-    /// Without a working eviction bridge.
+    /// Drydock is installed, but has no working eviction bridge.
     Installed,
     Bridged,
     /// It is installed, and the user may not read whether it has the bridge.

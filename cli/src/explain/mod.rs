@@ -13,7 +13,7 @@ use crate::terminal::{Colour, Meaning, printable, wrap};
 
 /// Where the second column begins.
 const INDENT: usize = 13;
-/// Begins each line that could otherwise begin with the text of a user, and pass for advice.
+/// The prefix of each line that could otherwise begin with text from a user, and pass for the plugin's advice.
 const QUOTE: &str = "| ";
 
 /// The explanation as lines of at most `columns`, except for commands, which are never broken.
@@ -93,7 +93,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     text.lines.join("\n") + "\n"
 }
 
-/// Whether the pod leaves last. In a maintenance, only the message of its eviction says so.
+/// Whether the pod waits until the node's other pods have left. In a maintenance, only the eviction step's message says so.
 fn is_staying(explanation: &Explanation) -> bool {
     let says_so =
         |turn: &Turn| turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::WORDS);
@@ -119,7 +119,7 @@ fn details(turn: &Turn, has_failed: bool, now: Timestamp) -> Option<String> {
     let heartbeat = turn
         .heartbeat
         .map(|at| format!("heartbeat {} ago", ago(Some(at), now)));
-    // The time of a hook that has failed is mostly that of its next attempt, which ends nothing.
+    // After a hook has failed, its expected finish is usually the time of the next attempt and not an end, so omit it.
     let finish = turn.expected_finish.filter(|_| !has_failed);
     let finish = finish.map(|finish| match until(finish, now) {
         Some(until) if turn.is_hook => format!("this attempt times out in {until}, at {finish}"),
@@ -242,7 +242,7 @@ impl Text {
         let columns = self.columns.saturating_sub(INDENT);
         let clean = printable(value);
         if clean.chars().count() <= columns {
-            // As it is, with its spaces.
+            // The text fits, so skip `wrap`, which would collapse the spaces that align it.
             self.field(label, &clean);
             return;
         }

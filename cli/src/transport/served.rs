@@ -8,7 +8,7 @@ use kube::core::Status;
 use crate::error::{Error, names_an_object};
 use crate::terminal::printable;
 
-/// Further reads are not remembered. Each poll begins with one of the first.
+/// How many distinct reads are remembered. The limit is harmless, since each poll begins with a read that was among the first.
 const MOST_READS: usize = 10_000;
 
 #[derive(Default)]
@@ -19,7 +19,8 @@ pub(super) struct Served {
 }
 
 impl Served {
-    /// Takes note of a response. In a poll it may fail with [`Error::NoLongerServed`].
+    /// Remembers a read that was served. During a poll, a 403 or a 404 that names no object fails with [`Error::NoLongerServed`] if
+    /// the call is a write or a remembered read.
     pub(super) fn check(
         &mut self,
         method: &Method,
