@@ -116,7 +116,7 @@ impl Transport {
         self.settings.target.as_ref()
     }
 
-    /// Marks the calls that follow as those of a wait.
+    /// Marks the calls that follow as one poll of a wait, such as `drain --wait`, until the guard is dropped.
     pub(crate) fn polling(&self) -> Polling<'_> {
         lock(&self.served).polls += 1;
         Polling(self)

@@ -276,8 +276,8 @@ async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<Network>
         Err(error) if error.is_forbidden() || error.is_not_found() => Vec::new(),
         read => read?,
     };
-    // Without a `NetworkPolicy`, probe only while Drydock's API works, to find a fault that this hides. Other findings report an
-    // outage.
+    // Without a `NetworkPolicy`, probe only while Drydock's API works: the probes then look for a network fault that a working API
+    // hides. Other findings report an outage.
     if policies.is_empty() && (facts.api.is_err() || network::targets(facts).next().is_none()) {
         return Ok(None);
     }
