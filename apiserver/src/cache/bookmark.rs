@@ -1,8 +1,8 @@
 //! When a watch sends a bookmark, which says that everything up to a revision has been sent.
 //!
-//! About once a minute and two seconds before the watch ends, and only for a revision after its start. The revision
-//! must have been applied *before* the watch was found to be at the head of its log, and must not be lower than an
-//! event that was sent already.
+//! A bookmark is due about once a minute, and two seconds before the watch ends. It is sent only for a revision after the watch's
+//! start. The cache must have applied that revision *before* the watch was found to have no events left to send, and the revision
+//! must not be lower than that of an event already sent.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// The bookmarks of one watch.
 #[derive(Debug)]
 pub(super) struct Bookmarks {
-    /// The client knows this revision from the start.
+    /// The revision after which the watch started. The client knows it, so it needs no bookmark.
     after: Revision,
     due: Instant,
     /// When the last bookmark is due, if that is still to come.
@@ -62,8 +62,8 @@ impl Bookmarks {
         self.last.map_or(self.due, |last| last.min(self.due))
     }
 
-    /// The revision of a bookmark to send now, if any, at the head of the log. `applied` was read before the head was
-    /// reached; every event up to `seen` has been sent.
+    /// The revision of the bookmark to send now, if any, for a watch that has no events left to send. The caller read the cache's
+    /// revision `applied` before it found no events. Every event up to `seen` has been sent.
     pub(super) fn take_due(&mut self, now: Instant, applied: Revision, seen: Revision) -> Option<Revision> {
         if applied < seen {
             self.set_due(now, RETRY);

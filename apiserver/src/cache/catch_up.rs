@@ -38,7 +38,7 @@ impl CatchUp {
         }
     }
 
-    /// Notices outages, and when every cache has reached the store's revision after one. Never returns.
+    /// Detects outages of the store, and ends the unreadiness once every cache has reached the store's revision. Never returns.
     pub async fn run<S: Store>(self, health: impl Fn() -> Health, caches: Vec<WatchCache<S>>) {
         loop {
             if matches!(health(), Health::Unreachable(_)) {

@@ -4,8 +4,8 @@
 //! matched once per class, through indexes, and noted in the log of every class that it concerns: 16 bytes with its
 //! position in the event history and its kind for that class. Watches are cursors in these logs.
 //!
-//! A class log is complete from `covered_from` on. A watch before that reads the event history instead. Both use the
-//! same positions, so changing from one to the other neither skips nor repeats an event.
+//! A class log is complete from position `covered_from` on. A watch at an earlier position reads the event history instead. Both
+//! logs use the same positions, so a watch that switches between them neither skips nor repeats an event.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -83,7 +83,7 @@ impl Chunks {
         {
             self.held.fetch_sub(oldest.weight(), Ordering::Relaxed);
         }
-        // Without room, each watch packs its own buffer.
+        // Over the budget the buffer is not shared, and each watch packs its own.
         let weight = chunk.weight();
         if self.held.fetch_add(weight, Ordering::Relaxed) + weight > self.budget {
             self.held.fetch_sub(weight, Ordering::Relaxed);
@@ -119,9 +119,9 @@ impl Drop for Chunks {
 pub(super) enum Taken {
     /// Entries at and after the cursor; never empty.
     Entries(Vec<Entry>),
-    /// The same, packed by another watch.
+    /// The frames of the next entries, already packed by another watch.
     Chunk(Chunk),
-    /// The cursor is at the head.
+    /// The log has no entries at or after the cursor.
     Nothing,
     /// The log begins after the cursor, at this position.
     CoveredFrom(u64),
@@ -207,12 +207,12 @@ impl Class {
         self.wake.subscribe()
     }
 
-    /// Wakes all watches, whatever the pace.
+    /// Wakes all watches of the class, however recently they were last woken.
     fn wake_now(&self) {
         self.wake.send_modify(|count| *count = count.wrapping_add(1));
     }
 
-    /// Wakes the watches if the last wake-up is long enough ago; otherwise returns when it will be.
+    /// Wakes the watches if enough time has passed since the last wake-up. Otherwise returns the time at which they may be woken.
     pub(super) fn wake(&self, now: Instant) -> Option<Instant> {
         let watchers = u32::try_from(self.watchers.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
         let pace = PACE_PER_WATCH.saturating_mul(watchers).min(SLOWEST_PACE);
@@ -308,7 +308,7 @@ impl Drop for Member {
 /// All classes of a resource, indexed by what an event must have to concern them.
 #[derive(Debug)]
 pub(super) struct Classes {
-    /// The entries that all logs together may hold, as long as each may have [`MIN_ENTRIES`].
+    /// The most entries that all class logs together may hold, except that each log may always hold [`MIN_ENTRIES`].
     max_entries: usize,
     chunk_budget: u64,
     chunk_bytes: Arc<AtomicU64>,
@@ -316,7 +316,7 @@ pub(super) struct Classes {
     matched: u64,
     by_identity: HashMap<String, Arc<Class>>,
     by_key: HashMap<String, Vec<Arc<Class>>>,
-    /// Classes of one name in all namespaces.
+    /// Classes that select one object name across all namespaces.
     by_name: HashMap<String, Vec<Arc<Class>>>,
     by_term: HashMap<Term, Vec<Arc<Class>>>,
     by_namespace: HashMap<String, Vec<Arc<Class>>>,
@@ -364,7 +364,8 @@ impl Classes {
         class
     }
 
-    /// The list that holds the class of a selection: that of the rarest thing its events must have.
+    /// The index bucket for the class of a selection, chosen by the most selective condition: name, label or field, then
+    /// namespace.
     fn place(&mut self, selection: &Selection) -> &mut Vec<Arc<Class>> {
         if let Some(name) = selection.name() {
             return self.by_name.entry(name.to_owned()).or_default();
@@ -418,7 +419,7 @@ impl Classes {
         if self.by_term.is_empty() {
             return;
         }
-        // Each class is listed under one term, so it is noted once if each term is taken once.
+        // Each class is indexed under one term, so deduplicating the terms notes the event only once per class.
         let terms = event
             .new
             .iter()
@@ -432,7 +433,8 @@ impl Classes {
         }
     }
 
-    /// Drops what the history has dropped, and classes that have been without watches for a while.
+    /// Drops log entries whose events have left the history, all packed buffers, and classes that have had no watches for a
+    /// while.
     pub(super) fn sweep(&mut self, history_first: u64, now: Instant) {
         let mut abandoned = Vec::new();
         for class in self.by_identity.values() {
@@ -452,7 +454,8 @@ impl Classes {
         self.by_namespace.retain(|_, classes| !classes.is_empty());
     }
 
-    /// Starts over after a gap: cursors before `position` have missed events. Wakes no watch.
+    /// Empties all class logs after the cache has missed events, so that cursors before `position` detect the gap. Wakes no
+    /// watch.
     pub(super) fn restart(&mut self, position: u64) {
         self.matched = position;
         for class in self.by_identity.values() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::metrics::CacheMetrics;
 use super::object::Extract;
 
-/// What a cache holds, and how.
+/// The resource that a cache holds, and the cache's settings.
 #[derive(Clone)]
 pub struct CacheConfig {
     /// The API group of the stored objects.

@@ -9,7 +9,7 @@ use super::parts::CacheParts;
 use super::root::Root;
 use super::source::SCAN_PAGE;
 
-/// Compares without end, once per [`super::CacheLimits::check_period`].
+/// Compares the cache with the store in an endless loop, once per [`super::CacheLimits::check_period`].
 pub(super) async fn run_checks<S: Store>(cache: &CacheParts<S>, mut random: fastrand::Rng) {
     loop {
         let period = cache.limits.check_period;
@@ -59,7 +59,8 @@ async fn first_difference<S: Store>(
     let mut cached = root.objects.cursor().peekable();
     let mut after = String::new();
     let mut damaged = BTreeSet::new();
-    // A value of the store opens that did not when the cache was loaded: nothing is wrong, but it has to be loaded again.
+    // Whether the store can now decrypt a value that it could not decrypt earlier. That is no inconsistency, but the cache must
+    // be reloaded to get the object.
     let mut opens_again = false;
     loop {
         let page = ScanPage {
@@ -70,7 +71,7 @@ async fn first_difference<S: Store>(
         let scan = source.store.scan(&source.range, At::Exactly(root.revision), page);
         let scan = scan.await?;
         damaged.extend(scan.damaged.into_iter().map(|(key, _)| key));
-        // An object whose stored value has become damaged since cannot be compared.
+        // Skips cached objects whose stored value has become unreadable, because they cannot be compared.
         let mut next = |until: Option<&Key>| loop {
             let object = cached.next_if(|object| until.is_none_or(|key| object.key() <= key))?;
             if !damaged.contains(object.key()) {

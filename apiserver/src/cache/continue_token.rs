@@ -10,7 +10,7 @@ use drydock_storage::Revision;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The message for a token whose state is gone, sent with a token for the newest state.
+/// The message for a token whose revision has expired. The response also has a new token, which continues at the newest revision.
 pub const EXPIRED_WITH_TOKEN: &str = "The provided continue parameter is too old to display a consistent list \
     result. You can start a new list without the continue parameter, or use the continue token in this response \
     to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent \
@@ -146,7 +146,7 @@ pub fn fuzz_continue_token(bytes: &[u8]) {
     }
 }
 
-/// The position that Go names in the error.
+/// The byte offset that Go's base64 decoder would report for this error.
 fn position(error: &DecodeError) -> usize {
     match error {
         DecodeError::InvalidByte(position, _) => *position,

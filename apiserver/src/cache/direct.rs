@@ -1,7 +1,7 @@
 //! Reads from the store, for the time before the cache has been filled.
 //!
-//! Only what costs the store little: one object, or a page of a list without selectors. Both are as consistent as
-//! reads from the cache. Everything else has to wait.
+//! Only cheap reads go to the store: one object, or a page of a list without selectors. Both are as consistent as reads from the
+//! cache. All other reads are rejected until the cache is filled.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::request::freshness::{Freshness, ListState};
 /// The most objects of a page. A client that asks for more gets a continue token for the rest.
 const MAX_PAGE: usize = 1_000;
 
-/// One object. The store's newest state satisfies any freshness, unless its revision is still too low.
+/// Reads one object from the store's newest state. Fails if the client requires a revision that the store has not reached.
 pub(super) async fn get<S: Store>(
     cache: &CacheParts<S>,
     key: &Key,
@@ -91,7 +91,7 @@ pub(super) async fn list<S: Store>(
         revision: scan.revision,
         objects: Objects::collected(objects.collect()),
         next,
-        // Counting them would take as long as filling the cache.
+        // Counting the remaining objects would take as long as filling the cache.
         remaining: None,
     })
 }

@@ -69,8 +69,8 @@ pub trait EventEncoder: Send + Sync {
     /// Appends a bookmark; with `ends_initial_events`, it has the annotation `k8s.io/initial-events-end`.
     fn bookmark(&self, revision: Revision, ends_initial_events: bool, out: &mut BytesMut);
 
-    /// The encoder of all frames after the first one of a stream, if it is a different one: only the first table of
-    /// a stream has columns.
+    /// The encoder for every frame after a stream's first, if that needs a different encoder. In a watch of tables, only the
+    /// first frame has the column definitions.
     fn following(&self) -> Option<&dyn EventEncoder> {
         None
     }
@@ -100,7 +100,8 @@ impl Encodings {
         }
     }
 
-    /// The frame of `encoder` for `kind`, encoded by `encode` if it does not exist yet. Also returns whether it did.
+    /// The frame of `encoder` for `kind`, encoded by `encode` if it does not exist yet. The flag is true if the frame already
+    /// existed.
     pub(super) fn get(
         &self,
         encoder: EncoderId,

@@ -17,7 +17,7 @@ pub enum ReadError {
         /// When to retry; grows with the time since the start.
         retry_after: Duration,
     },
-    /// The cache did not reach the newest revision in time, or too many reads of history run: 429.
+    /// The cache did not reach the store's revision in time, or too many requests are reading the store's history: 429.
     #[error("the cache is busy")]
     Busy {
         /// When to retry.
@@ -39,8 +39,8 @@ pub enum ReadError {
         /// The oldest revision that can be listed.
         oldest: Revision,
     },
-    /// Values that belong to the result are sealed and do not open: 500, never a shorter list. Their keys, the first ones, and
-    /// why.
+    /// Some values of the result cannot be decrypted: 500, never a list without them. Holds the first of their keys, each with
+    /// the reason.
     #[error("values cannot be decrypted")]
     Sealed(Vec<(Key, Arc<str>)>),
     /// The store failed.

@@ -1,7 +1,8 @@
-//! The logs that watches read: the event history, and one log for each class of watches.
+//! The logs that watches read: the event history, and one log for each *class*, the watches that have the same scope and
+//! selectors.
 //!
-//! An event goes into the history first, then into the logs of the classes it concerns, and only then is the root
-//! published that contains it. So a reader that sees a revision finds all its events.
+//! An event goes into the history first, then into the logs of the classes it concerns. Only then is the root (the snapshot of
+//! all objects) that contains the event published. So a reader that sees a revision finds all events up to that revision.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub(super) struct EventLogs {
 /// What the logs hold.
 pub(super) struct LogSizes {
     pub(super) classes: usize,
-    /// With encoded frames and shared buffers.
+    /// The size of all logs, including encoded frames and shared buffers.
     pub(super) bytes: u64,
 }
 
@@ -53,7 +54,8 @@ impl EventLogs {
         lock(&self.classes).join(selection)
     }
 
-    /// Starts class logs over after a gap, at `position`, which [`History::restart`] has returned.
+    /// Empties the class logs after the cache has missed events. They continue at `position`, which [`History::restart`] has
+    /// returned.
     pub(super) fn restart_classes(&self, position: u64) {
         lock(&self.classes).restart(position);
     }
@@ -74,7 +76,7 @@ impl EventLogs {
         }
     }
 
-    /// Holds up everyone who needs the classes.
+    /// Locks the classes, so that a test can block every task that needs them.
     #[cfg(test)]
     pub(super) fn lock_classes(&self) -> std::sync::MutexGuard<'_, Classes> {
         lock(&self.classes)

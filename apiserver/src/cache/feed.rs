@@ -1,7 +1,8 @@
 //! The task that applies the store's events to the cache.
 //!
-//! One task per resource. It loads the whole resource once, then applies events in batches: to the trees, the event
-//! history and the class logs. Then it publishes the new root and wakes the watches concerned.
+//! One task per resource. It loads the whole resource once, then applies events in batches: to the trees of objects, to the event
+//! history, and to the log of each *class* (the watches with the same scope and selectors). Then it publishes the new *root* (an
+//! immutable snapshot of all objects) and wakes the watches concerned.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const BATCH: usize = 512;
 /// How often old events, states and classes are dropped.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
 
-/// How many sealed values are tried with each [`HOUSEKEEPING`].
+/// How many undecryptable values are read again every [`HOUSEKEEPING`], to see whether they can be decrypted by now.
 const TRIED_AT_ONCE: usize = 4;
 
 /// The first and the longest wait after the store failed.
@@ -36,11 +37,12 @@ pub struct Feeder<S: Store> {
     cache: Arc<CacheParts<S>>,
     /// Classes with new events whose watches were woken too recently.
     paced: Vec<Arc<Class>>,
-    /// When to wake them.
+    /// When to wake the watches of the classes in `paced`.
     pace: Option<Instant>,
     /// The cache was found to differ from the store and has not been reloaded since.
     is_wrong: bool,
-    /// Finds out whether sealed values open by now. Not in the feed: with etcd it may wait for a key service.
+    /// The task that checks whether undecryptable values can be decrypted by now. It runs apart from the feed, because with etcd
+    /// a read may wait for a key management service.
     trial: Option<AbortOnDropHandle<bool>>,
     random: fastrand::Rng,
 }
@@ -102,9 +104,9 @@ impl<S: Store> Feeder<S> {
         }
     }
 
-    /// Loads the whole resource and publishes it, unconnected to what was published before.
+    /// Loads the whole resource and publishes it as a fresh start: no events lead from the previous root to the new root.
     async fn load(&mut self) -> Result<Root, StoreError> {
-        // It was about what was loaded before.
+        // A running decryption check is about the previously loaded values, so abort it.
         self.trial = None;
         let cache = Arc::clone(&self.cache);
         let position = |revision| cache.logs.history().restart(revision);
@@ -123,7 +125,7 @@ impl<S: Store> Feeder<S> {
         );
     }
 
-    /// Damaged values each, sealed ones in one line: a key that is missing concerns all of them.
+    /// Logs each corrupt value, but all undecryptable values in one line, because a missing encryption key affects them all.
     fn log_unread(&self, root: &Root) {
         let mut sealed = 0;
         let mut first = None;
@@ -147,8 +149,8 @@ impl<S: Store> Feeder<S> {
         }
     }
 
-    /// Publishes a root that does not continue the one before. Watches of the old root have missed events; where it
-    /// was wrong, they must not resume either.
+    /// Publishes a root that does not continue the previous root, so open watches have missed events. If the previous root
+    /// `was_wrong`, those watches expire instead of resuming from the store's history.
     fn start_over(&self, root: &Root, was_wrong: bool) {
         let cache = &self.cache;
         cache.published.clear_past();
@@ -160,10 +162,11 @@ impl<S: Store> Feeder<S> {
                 cache.termination.start_generation();
             }
         };
-        // Twice. Before the new root, so that no watch of the old root continues with the new one; and after it, for
-        // watches that began with the old root in between.
+        // A new generation expires the open watches, and is started twice. Before the new root is published, so that no watch of
+        // the old root continues with the new root. And afterwards, for watches that began with the old root in between.
         start_generation();
-        // Class logs before the root: a watch that sees the new position then finds that its cursor lies before a gap.
+        // Restart the class logs before publishing: a watch that sees the new root's position then detects that it has missed
+        // events.
         cache.logs.restart_classes(root.position);
         cache.published.publish(root);
         start_generation();
@@ -177,8 +180,8 @@ impl<S: Store> Feeder<S> {
             && root.objects.get(event.key.as_str()).is_none()
     }
 
-    /// Continues without an object that could not be read. Watches cannot be sent its last state, so all of them end
-    /// and their clients list again.
+    /// Applies the deletion of an object that the cache could not read. Watches cannot be sent the object's last state, so they
+    /// all end and their clients list again.
     fn drop_unread(&self, key: &Key, revision: Revision, root: &mut Root) {
         let resource = self.cache.source.resource.as_str();
         tracing::warn!(resource, %key, "a value that could not be read was removed");
@@ -195,7 +198,7 @@ impl<S: Store> Feeder<S> {
         self.wake(touched);
     }
 
-    /// Applies the events after `root` until that is no longer possible.
+    /// Applies the store's events after `root`. Returns when the cache has to be reloaded.
     async fn follow(&mut self, mut root: Root) {
         let mut back_off = BACK_OFF.0;
         loop {
@@ -289,7 +292,7 @@ impl<S: Store> Feeder<S> {
                     }
                     root.revision = revision;
                     let Ok(event) = self.apply(event, root) else {
-                        // The events before it are not published either: they may build on a wrong state.
+                        // The earlier events of this batch are not published either: they may build on a wrong state.
                         self.is_wrong = true;
                         return ControlFlow::Break(StreamEnd::Reload);
                     };
@@ -337,11 +340,11 @@ impl<S: Store> Feeder<S> {
         Ok(event)
     }
 
-    /// Whether an event continues what the cache has.
+    /// Checks that the event's previous state of the object matches the cached object.
     fn check(&self, event: &Event, root: &Root) -> Result<(), Contradiction> {
         let cached = root.objects.get(event.key.as_str());
         let cached = cached.map(|object| object.modified());
-        // A backend may have lost the old value, but not the fact that there was one.
+        // A backend may omit the old value, but the event's kind still says whether the object existed.
         let continues = match (event.kind, &event.old) {
             (EventKind::Created, _) => cached.is_none(),
             (_, Some(old)) => cached == Some(old.modified),
@@ -363,7 +366,7 @@ impl<S: Store> Feeder<S> {
         Err(Contradiction)
     }
 
-    /// Checks the keys whose value may be damaged, and publishes those that are.
+    /// Reads the keys that were reported as unreadable from the store, and publishes a root that records those that really are.
     async fn check_suspects(&self, root: &mut Root) {
         let before = root.damaged.len();
         for key in self.cache.repairs.take_suspects() {
@@ -389,8 +392,7 @@ impl<S: Store> Feeder<S> {
         }
     }
 
-    /// Begins to find out whether a value opens by now that did not before: the store has been given its key. Tries a few at a
-    /// time.
+    /// Starts a task that reads a few undecryptable values again, to detect that the store has been given their encryption key.
     fn begin_trial(&mut self, root: &Root) {
         if self.trial.is_some() {
             return;
@@ -421,14 +423,15 @@ impl<S: Store> Feeder<S> {
         })));
     }
 
-    /// Waits for the end of a trial, for ever if there is none; whether a value opened. Cancel safe.
+    /// Waits for the decryption check to end, or for ever if none is running. Returns whether a value could be decrypted. Cancel
+    /// safe.
     async fn trial_ended(trial: &mut Option<AbortOnDropHandle<bool>>) -> bool {
         let Some(running) = trial else {
             return std::future::pending().await;
         };
         let ended = running.await;
         *trial = None;
-        // A trial that panicked found nothing; the next one tries others.
+        // A check that panicked counts as failed. The next check picks its keys anew.
         ended.unwrap_or(false)
     }
 
@@ -442,7 +445,7 @@ impl<S: Store> Feeder<S> {
         }
     }
 
-    /// Drops what is too old, and measures.
+    /// Drops old events, old roots and idle classes, and updates the metrics.
     fn do_housekeeping(&self) {
         let cache = &self.cache;
         let metrics = &cache.metrics;

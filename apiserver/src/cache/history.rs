@@ -38,7 +38,7 @@ impl CacheEvent {
         self.new.as_ref().or(self.old.as_ref())
     }
 
-    /// The kind of the event as seen through `selection`; none when it does not concern it.
+    /// The kind of the event for a watch with this selection; none if neither the old nor the new object matches.
     pub(super) fn kind_for(&self, selection: &Selection) -> Option<WatchKind> {
         kind_for(selection, self.old.as_deref(), self.new.as_deref())
     }
@@ -86,7 +86,7 @@ pub(super) fn kind_for(
     }
 }
 
-/// For some frames: when their first event of each kind entered the cache.
+/// For one buffer of frames: when its first added, modified and deleted event entered the cache. Used for the latency metric.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Entered([Option<Instant>; 3]);
 
@@ -168,8 +168,8 @@ impl History {
         self.log.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts over after a gap: no event up to `floor` is held. Returns the position of the next event, which no
-    /// event had before.
+    /// Empties the log after the cache has missed events: no event up to revision `floor` is held. Returns the position of the
+    /// next event, which no event had before.
     pub(super) fn restart(&self, floor: Revision) -> u64 {
         let mut log = self.log.write().unwrap_or_else(PoisonError::into_inner);
         let next = log.end() + 1;
@@ -210,7 +210,7 @@ impl History {
             log.events.extend(events.iter().cloned());
             self.shrink(&mut log, None)
         };
-        // Freed without the lock: it takes a while.
+        // Freeing the events is slow, so it happens after the lock is released.
         drop(gone);
     }
 
@@ -265,7 +265,7 @@ impl History {
             .collect()
     }
 
-    /// The position of the first event after `revision`; none when some of those are gone.
+    /// The position of the first event after `revision`; none if any event after `revision` has been dropped.
     pub(super) fn position_after(&self, revision: Revision) -> Option<u64> {
         let log = self.read();
         if revision < log.floor {

@@ -12,15 +12,16 @@ use drydock_storage::Key;
 use super::object::{CachedObject, Term};
 use super::tree::{Builder, Cursor, Item, Tree};
 
-/// The stored bytes that an object needs for each indexed label. An entry takes about a quarter of that.
+/// An object is indexed if it has at least this many stored bytes per label, within the two bounds below. An index entry takes
+/// about a quarter of that size.
 const BYTES_PER_LABEL: usize = 128;
 /// Objects with up to this many labels are always indexed.
 const MIN_LABELS: usize = 2;
 /// Objects with more labels are never indexed, which bounds the work for one write.
 const MAX_LABELS: usize = 64;
 
-/// The object under `key` has `term`. It names the object instead of holding it, so that writes which change neither
-/// labels nor fields leave the index alone.
+/// An index entry: the object under `key` has the label or field value `term`. The entry holds the key instead of the object, so
+/// that writes which change neither labels nor fields leave the index alone.
 #[derive(Clone, Debug)]
 struct Posting {
     term: Term,

@@ -1,5 +1,5 @@
-//! One buffer of a live watch: the next events from its class log, or from the event history where that reaches back
-//! further.
+//! Fills one buffer for a *live* watch, which reads events from memory. The events come from the log that all watches with the
+//! same selection (a *class*) share, or from the event history if the class log does not reach back far enough.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) enum Pulled {
     Frames(Bytes),
     /// Only events that do not match.
     NoMatch,
-    /// Nothing: every event up to this applied revision has been sent.
+    /// The watch has caught up: every event up to this revision of the cache has been sent.
     Head(Revision),
     /// The next event is not in memory any more.
     NotInMemory,
@@ -33,7 +33,7 @@ struct Packed {
     count: usize,
 }
 
-/// A watch at the logs.
+/// What a watch needs to read its next events from memory.
 pub(super) struct Live<'a> {
     pub(super) history: &'a History,
     pub(super) metrics: &'a ResourceMetrics,
@@ -43,8 +43,8 @@ pub(super) struct Live<'a> {
 }
 
 impl Live<'_> {
-    /// Takes the next events, up to one buffer. `head` is the revision and position of the newest root, read before
-    /// this call: all its events are then in the logs.
+    /// Takes the next events, up to one buffer. `head` is the revision and log position of the newest published snapshot. The
+    /// caller reads `head` before this call, so that all events up to `head` are already in the logs.
     pub(super) fn pull(mut self, head: Option<(Revision, u64)>) -> Result<Pulled, WatchEnd> {
         let progress = &mut *self.progress;
         let (applied, position) = head.unwrap_or((progress.seen, progress.next));
@@ -131,7 +131,7 @@ impl Live<'_> {
         })
     }
 
-    /// Leaves a packed buffer to the other watches of the class.
+    /// Shares a packed buffer with the other watches of the class.
     fn share(&self, wanted: &[(Arc<CacheEvent>, WatchKind)], packed: &Packed, encoder: EncoderId) {
         let events = wanted.get(..packed.count).unwrap_or_default();
         let (Some((first, _)), Some((last, _))) = (events.first(), events.last()) else {

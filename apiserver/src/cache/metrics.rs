@@ -92,7 +92,7 @@ fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, he
     metric
 }
 
-/// The same for histograms, whose buckets `new` chooses.
+/// Makes a family of histograms and registers it. `new` chooses the buckets.
 fn histograms<L>(registry: &mut Registry, name: &str, help: &str, new: fn() -> Histogram) -> Histograms<L>
 where
     Histograms<L>: Metric,
@@ -261,7 +261,7 @@ pub(super) struct ResourceMetrics {
 }
 
 impl ResourceMetrics {
-    /// Counts a frame, which another watch had encoded before or not.
+    /// Counts a requested frame as a hit if it had already been encoded, and otherwise as a miss.
     pub(super) fn frame(&self, was_encoded: bool) {
         let counter = if was_encoded {
             &self.encodings_shared

@@ -4,8 +4,8 @@
 //!
 //! Invariants:
 //! - readers hold no lock while they read, and the feeder waits for no reader;
-//! - an event is in all logs before the root that contains it is published;
-//! - positions in the event history are the common coordinate of all logs;
+//! - an event is in all logs before the root (the snapshot of all objects) that contains the event is published;
+//! - all logs identify an event by its position in the event history;
 //! - a revision is one event, so a watch that has sent an event has sent its whole revision.
 
 mod bookmark;

@@ -22,7 +22,7 @@ pub struct Attributes {
 /// Reads the attributes of a payload; supplied by the registry of the kind.
 pub type Extract = dyn Fn(&Key, &Value) -> Attributes + Send + Sync;
 
-/// Whether a term is a label or a field.
+/// Whether an index key is made from a label or from a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum TermKind {
     /// A label of the object.
@@ -31,8 +31,8 @@ pub(super) enum TermKind {
     Field,
 }
 
-/// The hash of a label or field with its value. Terms only find candidates, which selectors then match, so a collision
-/// changes no result.
+/// The hash of a label or field with its value, as a key of the index. The index only finds candidates, which are then matched
+/// against the selectors, so a hash collision changes no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Term(u64);
 
@@ -78,7 +78,7 @@ impl CachedObject {
         &self.key
     }
 
-    /// The stored payload, without resourceVersion, and the offset at which that is spliced in.
+    /// The stored payload, which has no resourceVersion, and the offset at which a response inserts the resourceVersion.
     #[must_use]
     pub fn value(&self) -> &Value {
         &self.value

@@ -26,10 +26,10 @@ pub(super) struct Cursor {
     seen: AtomicU64,
 }
 
-/// In place of a position: the watch reads something other than events in memory.
+/// Sentinel position: the watch is waiting, or is reading initial events or the store's history.
 const NOT_LIVE: u64 = u64::MAX;
 
-/// In place of a position: the watch reads nothing more. Behind every real position, so such a watch does not lag.
+/// Sentinel position: the watch has ended. Greater than every real position, so that such a watch does not lag.
 const ENDED: u64 = u64::MAX - 1;
 
 impl Cursor {
@@ -98,7 +98,7 @@ impl OpenWatches {
         }
     }
 
-    /// Registers a watch of `class` at `next`. It must be closed.
+    /// Registers a watch of `class` at position `next`. The caller must call `close` when the watch ends.
     pub(super) fn open(&self, class: &Arc<Class>, next: u64, seen: Revision) -> Opened {
         let id = self.opened.fetch_add(1, Ordering::Relaxed);
         let cursor = Arc::new(Cursor {
@@ -120,7 +120,7 @@ impl OpenWatches {
 
     /// How many revisions each open watch lags behind `applied`; 0 for one that does not.
     pub(super) fn lags(&self, history: &History, applied: Revision, now: Instant) -> Vec<u64> {
-        // Copied first: looking at class logs and the history must not block watches that open or close.
+        // Copy the cursors and release the lock: reading the logs must not block watches that open or close.
         let cursors: Vec<_> = lock(&self.cursors).values().cloned().collect();
         let lags = cursors.iter().map(|cursor| cursor.lag(history, applied, now));
         lags.collect()

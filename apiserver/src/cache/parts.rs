@@ -15,13 +15,13 @@ use super::termination::Termination;
 
 /// The parts of one cache. See the module.
 pub(super) struct CacheParts<S: Store> {
-    /// The store below.
+    /// The resource in the store, from which the cache is filled.
     pub(super) source: Source<S>,
-    /// What readers see.
+    /// The snapshots that gets and lists read.
     pub(super) published: Published,
-    /// What watches read.
+    /// The event logs that watches read.
     pub(super) logs: EventLogs,
-    /// Where watches are.
+    /// The position of each open watch.
     pub(super) watches: OpenWatches,
     /// When watches end early.
     pub(super) termination: Termination,
@@ -55,7 +55,7 @@ impl<S: Store> CacheParts<S> {
         self.logs.wake_all();
     }
 
-    /// The error of a read below the oldest revision, which is counted.
+    /// Counts a read of a revision that has been compacted, and returns its error.
     pub(super) fn expired(&self, requested: Revision, oldest: Revision) -> ReadError {
         self.metrics.expired.inc();
         ReadError::Expired { requested, oldest }

@@ -1,8 +1,8 @@
-//! Past snapshots, sampled more sparsely with age; the event history fills the gaps.
+//! Past *roots* (snapshots of all objects), sampled more sparsely with age. The event history fills the gaps between them.
 //!
-//! Also kept: roots that a limited list was read from, so that its next pages show the same revision, and roots that
-//! were read from the store. A kept root keeps all objects alive that were replaced since, so a root is dropped when
-//! it is older than the event history, whose memory is bounded.
+//! Two more kinds of roots are kept: those that a paginated list was read from, so that its next pages show the same revision,
+//! and those that were read from the store. A kept root prevents freeing the objects that were replaced since. So a root that the
+//! cache published is dropped once it is older than the event history, whose memory is bounded.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::root::Root;
 
-/// The distance between kept roots, by their age.
+/// Pairs of a maximum age, and the minimum time between kept roots up to that age.
 const SPACING: [(Duration, Duration); 3] = [
     (Duration::from_secs(15), Duration::from_secs(1)),
     (Duration::from_secs(75), Duration::from_secs(5)),
@@ -125,7 +125,7 @@ impl Past {
         });
     }
 
-    /// Drops everything: the roots lie before a gap, or may be wrong.
+    /// Drops all roots, because the cache has missed events since they were published, or because they may be wrong.
     pub(super) fn clear(&mut self) {
         self.roots.clear();
         self.pinned.clear();
@@ -171,7 +171,7 @@ mod tests {
             *ages.last().unwrap() < 300 && *ages.last().unwrap() >= 270,
             "{ages:?}"
         );
-        // 15 of 1 s, 12 of 5 s, 15 of 15 s.
+        // About 15 roots that are 1 s apart, 12 that are 5 s apart, and 15 that are 15 s apart.
         assert!((38..=46).contains(&ages.len()), "{} roots", ages.len());
         for pair in ages.windows(2) {
             assert!(pair[1] - pair[0] <= 20, "too far apart: {ages:?}");

@@ -16,12 +16,13 @@ pub(super) struct Progress {
     pub(super) seen: Revision,
     /// Whether a frame has been sent.
     pub(super) has_begun: bool,
-    /// When the events of the last buffer entered the cache; measured once the client has taken it.
+    /// When the events of the last buffer entered the cache. Their latency is recorded once the connection has taken the buffer.
     pub(super) pending: Entered,
 }
 
 impl Progress {
-    /// The encoder of the next frame but `frames`.
+    /// The encoder for the next frame, if the current buffer already has `frames` frames. A stream's first frame may need its own
+    /// encoder.
     pub(super) fn encoder<'e>(&self, encoder: &'e dyn EventEncoder, frames: usize) -> &'e dyn EventEncoder {
         if self.has_begun || frames > 0 {
             encoder.following().unwrap_or(encoder)
@@ -30,7 +31,7 @@ impl Progress {
         }
     }
 
-    /// The end of a watch that cannot continue after `seen`, which is counted.
+    /// Counts a watch that cannot continue after `seen` as expired, and returns its error.
     pub(super) fn expired(&self, oldest: Revision, metrics: &ResourceMetrics) -> WatchEnd {
         metrics.expired.inc();
         WatchEnd::Expired {

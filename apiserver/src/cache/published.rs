@@ -1,4 +1,4 @@
-//! The states that readers see: the newest root, its revision, and roots of the past.
+//! The *roots* (immutable snapshots of all objects) that readers see: the newest root, its revision, and past roots.
 //!
 //! The feeder is the only writer. Readers take a root with one atomic load and then hold no lock.
 
@@ -20,7 +20,7 @@ use super::snapshot::Snapshot;
 pub(super) struct Published {
     /// None until the first load.
     newest: ArcSwapOption<Root>,
-    /// The revision of `newest`, for those who wait for one. Set after it.
+    /// The revision of `newest`, for readers that wait for a revision. Updated after `newest`.
     applied: watch::Sender<Revision>,
     past: Arc<Mutex<Past>>,
 }
@@ -85,7 +85,7 @@ impl Published {
     /// The newest kept root at or before `revision`, and the oldest one after it.
     pub(super) fn around(&self, revision: Revision) -> (Option<Arc<Root>>, Option<Arc<Root>>) {
         let (before, after) = lock(&self.past).around(revision);
-        // Read after the past: the newest root may not be kept there.
+        // Fall back to the newest root, which may not be among the past roots. It is read last.
         (before, after.or_else(|| self.newest()))
     }
 
@@ -97,7 +97,7 @@ impl Published {
         past.count()
     }
 
-    /// Drops all past roots: they lie before a gap, or may be wrong.
+    /// Drops all past roots, because the cache has missed events since they were published, or because they may be wrong.
     pub(super) fn clear_past(&self) {
         lock(&self.past).clear();
     }

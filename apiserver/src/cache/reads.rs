@@ -1,6 +1,7 @@
 //! Which state a read gets: the newest one, one that is recent enough, or one of the past.
 //!
-//! A past state is rebuilt from the nearest kept root and the events between, or else read from the store.
+//! A past state is rebuilt from the nearest kept root (a snapshot of all objects) and the events between, or else read from the
+//! store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +43,7 @@ impl<S: Store> Reads<S> {
         &self.parts
     }
 
-    /// The error before the first load. The time to wait grows from 1 to 30 s with the time that has passed.
+    /// The error for a read before the cache is filled. Its retry delay is the age of the cache, from 1 to 30 s.
     pub(super) fn not_ready(&self) -> ReadError {
         let waited = self.started.elapsed().as_secs();
         ReadError::NotReady {

@@ -1,4 +1,5 @@
-//! What other tasks ask of the feeder: to check keys whose value may be damaged, and to reload the cache.
+//! What other tasks ask of the feeder, the task that updates the cache: to check keys whose value may be unreadable, and to
+//! reload.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -23,7 +24,7 @@ impl Repairs {
         self.suspected.notify_one();
     }
 
-    /// Waits until there are suspects. Cancel safe.
+    /// Waits until a check of keys is requested. Cancel safe.
     pub(super) async fn suspected(&self) {
         self.suspected.notified().await;
     }

@@ -13,33 +13,33 @@ use super::parts::CacheParts;
 use super::progress::Progress;
 use super::selection::Selection;
 
-/// A watch at the store's history. Its stream is not kept here while the client takes its time, see
+/// A watch that reads the store's history. While the client reads a buffer, the stream is parked elsewhere: see
 /// [`super::replays`].
 pub(super) struct Replay<E> {
     stream: Option<E>,
 }
 
-/// What came from the store's history, with the permit to read on what is available without waiting.
+/// The next signal from the store's history, with the permit under which the watch may read further signals that are ready.
 pub(super) enum Next {
     Signal(Option<Signal>, Option<OwnedSemaphorePermit>),
     /// Nothing came in time.
     Nothing,
 }
 
-/// A buffer of frames, and why nothing follows it.
+/// A buffer of frames, and the reason why the replay ends after it, if it does.
 pub(super) struct Filled {
     pub(super) frames: BytesMut,
     pub(super) end: Option<ReplayEnd>,
 }
 
 pub(super) enum ReplayEnd {
-    /// The next event is not in the store any more; this is the oldest that is.
+    /// The store has compacted the next event. Holds the oldest revision that the store still has.
     Compacted(Revision),
     Failed(WatchEnd),
 }
 
 impl<E: Events> Replay<E> {
-    /// Before the first event.
+    /// A replay that has not opened a stream yet.
     pub(super) fn new() -> Self {
         Self { stream: None }
     }
@@ -71,7 +71,8 @@ impl<E: Events> Replay<E> {
             let stream = cache.source.store.watch(range, seen.next()).await?;
             self.stream.insert(stream)
         };
-        // There should be something, or the watch would be live. If it takes long, the permit is given to others.
+        // The store should have an event, or the watch would be reading from memory. If none arrives in time, release the permit
+        // for other watches.
         match tokio::time::timeout(cache.limits.read_wait, stream.next()).await {
             Ok(signal) => Ok(Next::Signal(signal, permit)),
             Err(_) => Ok(Next::Nothing),

@@ -28,7 +28,7 @@ struct Parked<E> {
 }
 
 impl<E> Replays<E> {
-    /// As many permits as parked streams.
+    /// Allows `capacity` permits, and the same number of parked streams.
     pub(super) fn new(capacity: usize, wait: Duration) -> Self {
         Self {
             permits: Arc::new(Semaphore::new(capacity)),
@@ -46,8 +46,8 @@ impl<E> Replays<E> {
         Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
-    /// Whether a permit can be had in time. Permits are held briefly, so that all watches that resume after a restart
-    /// get one soon.
+    /// Checks that a permit becomes available in time. Permits are held briefly, so that all watches that resume after a restart
+    /// get a permit soon.
     ///
     /// # Errors
     /// [`ReadError::Busy`].

@@ -13,7 +13,7 @@ use super::object::CachedObject;
 use super::selection::Selection;
 use super::tree::Tree;
 
-/// How many keys an error about values that do not open names.
+/// The most keys that an error about undecryptable values lists.
 const MOST_NAMED: usize = 100;
 
 /// The objects and their index at one revision.
@@ -30,7 +30,7 @@ pub(super) struct Root {
 }
 
 impl Root {
-    /// A root of these objects, without damage.
+    /// A root of these objects, with no unreadable keys.
     pub(super) fn build(revision: Revision, position: u64, objects: Tree<Arc<CachedObject>>) -> Self {
         Self {
             revision,
@@ -41,8 +41,8 @@ impl Root {
         }
     }
 
-    /// This root as it is kept for lists of the past, which scan. Each label of a later write copies a node of the index, so
-    /// a kept root would soon hold a whole index of its own.
+    /// This root without its index, as it is kept for lists of past revisions, which scan all objects. Each label of a later
+    /// write copies a node of the index, so a kept root would soon hold a whole index of its own.
     pub(super) fn without_index(&self) -> Self {
         Self {
             index: None,
@@ -58,7 +58,7 @@ impl Root {
     /// Whether every object that may match can be read.
     ///
     /// # Errors
-    /// [`ReadError::Sealed`] if values do not open; else [`StoreError::Corrupt`] with the first key that is damaged.
+    /// [`ReadError::Sealed`] if values cannot be decrypted; else [`StoreError::Corrupt`] with the first corrupt key.
     pub(super) fn check_readable(&self, selection: &Selection) -> Result<(), ReadError> {
         let damaged = self.damaged.iter().filter(|(key, _)| selection.may_match(key));
         let mut first_damaged = None;
@@ -90,7 +90,7 @@ impl Root {
         Ok(self.objects.get(key.as_str()).cloned())
     }
 
-    /// Puts `new` under `key`, or nothing, and returns what was there.
+    /// Stores `new` under `key`, or removes the key if `new` is none. Returns the previous object.
     pub(super) fn set(&mut self, key: &Key, new: Option<&Arc<CachedObject>>) -> Option<Arc<CachedObject>> {
         let old = match new {
             Some(new) => self.objects.insert(Arc::clone(new)),
@@ -102,7 +102,8 @@ impl Root {
         old
     }
 
-    /// This root moved to `revision`: each change is an object and the state its key has there.
+    /// A copy of this root at another revision, without an index. Each change is a pair: an object that gives the key, and the
+    /// state to put under that key (none to remove it).
     pub(super) fn changed<'a>(
         &self,
         revision: Revision,
@@ -119,12 +120,12 @@ impl Root {
         root
     }
 
-    /// Whether the value under `key` is sealed and did not open.
+    /// Whether the value under `key` is encrypted and could not be decrypted.
     pub(super) fn is_sealed(&self, key: &Key) -> bool {
         matches!(self.damaged.get(key), Some(Unread::Sealed(_)))
     }
 
-    /// The value under `key` is known, whatever the store has of it.
+    /// Stops treating `key` as unreadable, because an event has given its state.
     pub(super) fn clear_damage(&mut self, key: &Key) {
         if self.damaged.contains_key(key) {
             Arc::make_mut(&mut self.damaged).remove(key);
@@ -140,7 +141,8 @@ mod tests {
     use super::super::object::Attributes;
     use super::*;
 
-    /// Damage found now once made past states unreadable in which the object did not exist or was intact.
+    /// Regression test: a value that is corrupt now must not make past states unreadable in which the object was absent or
+    /// intact.
     #[test]
     fn a_past_state_rebuilt_from_events_is_readable_whatever_is_damaged_now() {
         let key = Key::new("g", "things", "n", "one").unwrap();

@@ -25,9 +25,9 @@ pub enum Scope {
 
 /// A label or field selector.
 pub trait Predicate: fmt::Display + Send + Sync {
-    /// Whether an object matches whose values `lookup` returns by name.
+    /// Whether the selector matches an object. `lookup` returns the value of the object's label or field with a given name.
     fn matches<'a>(&self, lookup: &dyn Fn(&str) -> Option<&'a str>) -> bool;
-    /// Names and the only value each may have in an object that matches.
+    /// The selector's equality requirements, as pairs of name and value.
     fn equalities(&self) -> Vec<(String, String)>;
     /// Whether everything matches.
     fn is_empty(&self) -> bool;
@@ -137,7 +137,7 @@ impl Selection {
         &self.inner.scope
     }
 
-    /// Terms that every matching object has.
+    /// The index keys of the label and field values that every matching object has.
     pub(super) fn equalities(&self) -> &[Term] {
         &self.inner.equalities
     }

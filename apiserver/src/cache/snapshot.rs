@@ -1,6 +1,6 @@
 //! One state of a resource, as gets and lists read it.
 //!
-//! A [`Snapshot`] is a root that is held: it never changes, needs no lock, and costs only the objects it keeps alive.
+//! A [`Snapshot`] holds an immutable tree of all objects (a *root*). It needs no lock, and costs only the objects it keeps alive.
 //! Lists walk it with a cursor, as slowly as their clients read.
 
 use std::borrow::Cow;
@@ -205,7 +205,7 @@ impl fmt::Debug for Snapshot {
 pub struct Objects(Source);
 
 enum Source {
-    /// A walk over the keys; `left` counts matches.
+    /// A walk over a range of keys. `left` is how many more matches may be returned.
     Range {
         cursor: Cursor<Arc<CachedObject>>,
         left: u64,
@@ -228,8 +228,8 @@ enum Source {
     Collected(std::vec::IntoIter<Arc<CachedObject>>),
 }
 
-/// The object of a name in the first namespace that has keys at or after `start`, and the start of the next
-/// namespace. The object may be absent; none when the selection's range has no such keys.
+/// Finds the first namespace that has keys at or after `start`. Returns that namespace's object called `name`, if any, and the
+/// key from which to search for the next namespace. None if no such namespace is in the selection's range.
 fn in_next_namespace(
     objects: &Tree<Arc<CachedObject>>,
     name: &str,
@@ -243,7 +243,7 @@ fn in_next_namespace(
     }
     let key = format!("{namespace}/{name}");
     let found = objects.get(key.as_str()).filter(|_| key.as_str() >= start);
-    // '0' follows '/', which ends the namespace.
+    // '0' is the character after '/', so this key sorts after all keys of the namespace.
     Some((found.cloned(), format!("{namespace}0")))
 }
 

@@ -12,8 +12,8 @@ use super::object::{CachedObject, Extract};
 use super::root::Root;
 use super::tree::Builder;
 
-/// How many entries of the newest state are read from the store at a time. Each later page has to undo all that was
-/// written since the first one, so pages are large.
+/// How many entries of the newest state are read from the store at a time. For each later page, the store has to undo all writes
+/// since the first page, so pages are large.
 pub(super) const SCAN_PAGE: usize = 25_000;
 
 /// One resource of a store.
@@ -42,7 +42,7 @@ impl<S: Store> Source<S> {
         CachedObject::new(key, entry, &*self.extract)
     }
 
-    /// Reads the state of the resource. `position` names the position of the first event after the revision that was read.
+    /// Reads all objects of the resource. `position` maps the revision that was read to the log position of the next event.
     pub(super) async fn root(
         &self,
         at: At,

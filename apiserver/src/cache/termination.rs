@@ -1,8 +1,8 @@
 //! When watches must end before their timeout.
 //!
-//! Two cases. With the server: all watches end, spread over a time, each with a last bookmark. After a reload of the
-//! cache after a gap: watches that have missed events expire, spread over [`CacheLimits::stagger`], so that their
-//! clients do not all list at once. Each watch has a random offset in these windows, its *stagger*, from 0 to 1.
+//! There are two cases. When the server shuts down, all watches end, spread over a time window, each with a last bookmark. When
+//! the cache is reloaded, watches that cannot recover the missed events expire, spread over [`CacheLimits::stagger`], so that
+//! their clients do not all list at once. Each watch has a random offset in these windows, its *stagger*, from 0 to 1.
 //!
 //! A cache that was found to differ from the store starts a new *generation*: what watches of an older generation
 //! have sent may be wrong, so they expire and must not resume.
@@ -20,9 +20,9 @@ use super::lock::lock;
 /// The early ends of all watches of a cache. See the module.
 #[derive(Debug)]
 pub(super) struct Termination {
-    /// When the watches started to end with the server, and over how long.
+    /// When the server's shutdown began to end watches, and the time over which their ends are spread.
     shutdown: OnceLock<(Instant, Duration)>,
-    /// When the cache was last reloaded after a gap.
+    /// When the cache was last reloaded from the store.
     reloaded: Mutex<Option<Instant>>,
     generation: AtomicU64,
     /// The time over which watches expire after a reload.
@@ -44,13 +44,13 @@ impl Termination {
         let _later = self.shutdown.set((Instant::now(), window)).is_err();
     }
 
-    /// When the watch at `stagger` ends with the server; none while the server does not end.
+    /// When the shutdown ends the watch with the offset `stagger`; none if the server is not shutting down.
     pub(super) fn shutdown_at(&self, stagger: f64) -> Option<Instant> {
         let (from, window) = self.shutdown.get()?;
         Some(*from + window.mul_f64(stagger))
     }
 
-    /// Notes a reload after a gap; none for the first load, which no watch has seen.
+    /// Records when the cache was reloaded. `at` is none for the first load, when no watch is open yet.
     pub(super) fn note_reload(&self, at: Option<Instant>) {
         *lock(&self.reloaded) = at;
     }

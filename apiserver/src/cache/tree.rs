@@ -60,8 +60,8 @@ enum Node<T: Item> {
     Branch(Vec<Child<T>>),
 }
 
-/// A child with its sums. The separator is at or before its first item, and after the last item of the child before.
-/// The separator of the first child is never read.
+/// A child node, with the number and total size of its items. The separator is at or before its first item, and after the last
+/// item of the child before. The separator of the first child is never read.
 #[derive(Clone)]
 struct Child<T: Item> {
     separator: T::Separator,
@@ -293,7 +293,7 @@ impl<T: Item> Builder<T> {
         let highest = self.levels.len().saturating_sub(1);
         for (level, mut children) in self.levels.into_iter().enumerate() {
             children.extend(top);
-            // Only the root may be omitted when it has one child: elsewhere leaves would be on different levels.
+            // A branch with one child may be omitted only at the root. Elsewhere, leaves would end up on different levels.
             top = if level == highest && children.len() == 1 {
                 children.pop()
             } else {
@@ -368,7 +368,7 @@ impl<T: Item> Node<T> {
 }
 
 impl<T: Item> Child<T> {
-    /// The node with its sums; none if it is empty.
+    /// Wraps a node with the number and total size of its items; none if the node is empty.
     fn new(node: Node<T>) -> Option<Self> {
         let separator = node.first_separator()?;
         let (count, bytes) = match &node {

@@ -78,9 +78,9 @@ impl<S: Store> WatchCache<S> {
         }
     }
 
-    /// A page of a list; all of it for [`Freshness::Any`], as with kube-apiserver's cache. When another page follows,
-    /// the state is kept for a while, so that the next page has the same revision. While the cache has not been
-    /// filled, limited lists without selectors are read from the store.
+    /// A page of a list. With [`Freshness::Any`] the limit is ignored, as in kube-apiserver's cache. When another page follows,
+    /// the state is kept for a while, so that the next page has the same revision. While the cache has not been filled, lists
+    /// with a limit and without selectors are read from the store.
     ///
     /// # Errors
     /// - [`ReadError::Store`] with [`drydock_storage::StoreError::Corrupt`] when the value of a key that may match is
@@ -113,8 +113,8 @@ impl<S: Store> WatchCache<S> {
     /// Begins a watch.
     ///
     /// # Errors
-    /// Only errors that replace the stream: [`ReadError::NotReady`], [`ReadError::Busy`] and the store's errors.
-    /// Errors that belong into the stream are returned by the watcher.
+    /// Only errors that are sent instead of a stream: [`ReadError::NotReady`], [`ReadError::Busy`] and the store's errors. The
+    /// watcher returns the errors that are sent as an ERROR event.
     pub async fn subscribe(&self, request: WatchRequest) -> Result<Watcher<S>, ReadError> {
         Watcher::begin(&self.reads, request).await
     }
@@ -124,7 +124,8 @@ impl<S: Store> WatchCache<S> {
         self.parts().end_watches(window);
     }
 
-    /// Reports that the store could not read the value of this key. The feeder checks it and marks it as damaged.
+    /// Reports that the store could not read the value of this key. The feeder reads the key again, and records it if it is
+    /// unreadable.
     pub fn suspect(&self, key: &str) {
         if let Ok(key) = Key::parse(key)
             && self.parts().source.range.contains(key.as_str())

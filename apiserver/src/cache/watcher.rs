@@ -1,7 +1,8 @@
 //! One watch: every event that matches its selection, exactly once, at its client's speed.
 //!
-//! A watcher is a cursor and has no queue. The events it has not sent yet are in its class log or the event history,
-//! and later only in the store. So a slow client holds up neither the feeder nor other watches.
+//! A watcher is a cursor and has no queue. Its unsent events are in the log of its *class* (the watches with the same selection)
+//! or in the event history, and later only in the store. So a slow client blocks neither the updates of the cache nor other
+//! watches.
 //!
 //! ```text
 //! Await ──► Live ◄──► Replay          Await: the start lies in the future; expired if the store never had it
@@ -35,9 +36,9 @@ use super::selection::Selection;
 use super::snapshot::Objects;
 use crate::request::freshness::{Freshness, WatchStart};
 
-/// How often a watch that waits for a revision asks the store whether it has it: ten times as long as reads wait for one.
+/// How often a watch that waits for a future revision checks whether the store has reached it: ten times the wait of a read.
 const ASK_EVERY: Duration = Duration::from_secs(30);
-/// How long a watch that ends with the server may still send pending events.
+/// How long a watch may still send pending events after the server's shutdown has ended it.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// What a watch asks for.
@@ -62,7 +63,7 @@ pub struct Watcher<S: Store> {
     class: Member,
     woken: watch::Receiver<u64>,
     state: State<S>,
-    /// The generation of the cache when the watch began.
+    /// The cache's generation when the watch began. It increases when the cache turns out to be wrong, which expires the watch.
     generation: u64,
     progress: Progress,
     bookmarks: Option<Bookmarks>,
@@ -73,7 +74,8 @@ pub struct Watcher<S: Store> {
 }
 
 enum State<S: Store> {
-    /// Nothing is sent until the cache has reached this revision. At this time the store is asked for its own.
+    /// Nothing is sent until the cache has reached this revision. The instant is when the watch next asks for the store's
+    /// revision.
     Await(Revision, watch::Receiver<Revision>, Instant),
     /// Sends the objects of a state, at its revision.
     Initial(Objects, Revision),
@@ -95,11 +97,12 @@ enum Step {
 impl<S: Store> Watcher<S> {
     pub(super) async fn begin(reads: &Reads<S>, request: WatchRequest) -> Result<Self, ReadError> {
         let parts = Arc::clone(reads.parts());
-        // Read before any root: a root that turns out to be wrong later then belongs to an older generation.
+        // Read the generation before any snapshot: if that snapshot later turns out to be wrong, this watch then counts as
+        // outdated.
         let generation = parts.termination.generation();
         let newest = reads.newest()?;
         let deadline = Instant::now() + request.timeout;
-        // Joined before the start is chosen: from here on, events are noted for this watch.
+        // Join the class before choosing the start position: from here on, the class log records the events for this watch.
         let class = parts.logs.join(&request.selection);
         let (next, seen) = (newest.position(), newest.revision());
         drop(newest);
@@ -174,7 +177,8 @@ impl<S: Store> Watcher<S> {
         if let Some(end) = self.expiry() {
             self.fail_at(end, Instant::now());
         } else {
-            // Where no permit is free for long, refuse the watch now instead of opening a silent stream.
+            // If no permit to read the store's history becomes free in time, refuse the watch now instead of opening a silent
+            // stream.
             self.parts.replays.check_admission().await?;
             self.state = State::Replay(Replay::new());
         }
@@ -185,11 +189,12 @@ impl<S: Store> Watcher<S> {
         self.state = State::Failing(Some(end), at);
     }
 
-    /// Goes live if the event history has everything after `seen`, or waits until it will; returns whether it did.
+    /// Switches to events in memory if the event history has everything after `seen`, or to waiting if the cache has not reached
+    /// `seen`. Returns false if memory no longer has the next event.
     fn join_memory(&mut self) -> bool {
         let seen = self.progress.seen;
-        // The store's history may be ahead of the cache. What follows `seen` has no position before the cache has
-        // reached it.
+        // A replay from the store may be ahead of the cache. The events after `seen` have no log position until the cache reaches
+        // `seen`.
         let mut applied = self.parts.published.subscribe();
         if seen > *applied.borrow_and_update() {
             self.state = State::Await(seen, applied, Instant::now() + ASK_EVERY);
@@ -230,7 +235,7 @@ impl<S: Store> Watcher<S> {
     /// The next frames, packed; waits until there are some. None when the watch has ended normally. Nothing follows an
     /// error. Cancel safe.
     pub async fn next_buffer(&mut self, encoder: &dyn EventEncoder) -> Option<Result<Bytes, WatchEnd>> {
-        // A caller that asks for more has passed on the last buffer.
+        // A caller that asks for more has sent the previous buffer, so record the latency of that buffer's events.
         for (kind, at) in std::mem::take(&mut self.progress.pending).iter() {
             let metric = self.parts.metrics.publish_to_socket(kind);
             metric.observe(at.elapsed().as_secs_f64());
@@ -294,8 +299,8 @@ impl<S: Store> Watcher<S> {
         }
     }
 
-    /// Ends the watch if the store itself has not reached the revision: it is from another life of the store, and events
-    /// would not come before the store has counted up to it. Cancel safe: the store is asked again.
+    /// Ends the watch if the store itself has not reached the revision. The revision is then from another incarnation of the
+    /// store, and no event would be sent until this store has counted up to it. Cancel safe: the store is asked again.
     async fn ask_store(&mut self, requested: Revision) -> Step {
         let current = self.parts.source.store.current_revision().await;
         if let State::Await(_, _, ask_at) = &mut self.state {
@@ -306,12 +311,12 @@ impl<S: Store> Watcher<S> {
                 self.parts.metrics.expired.inc();
                 Step::Failed(WatchEnd::NeverReached { requested, current })
             }
-            // The cache is behind, or nobody knows.
+            // Either only the cache is behind, or the store's revision could not be read.
             Ok(_) | Err(_) => Step::Wait,
         }
     }
 
-    /// When the watch has ended by its timeout or with the server; none if it has not.
+    /// When the watch's timeout or the server's shutdown ended the watch; none if neither has.
     fn ended_at(&self) -> Option<Instant> {
         let now = Instant::now();
         let shutdown = self.parts.termination.shutdown_at(self.stagger);
@@ -319,8 +324,8 @@ impl<S: Store> Watcher<S> {
         (end <= now).then_some(end)
     }
 
-    /// What is still sent when the watch has ended: with the server's end the pending events and a bookmark, so that
-    /// the client can resume; otherwise nothing.
+    /// The frames to send after the watch has ended. At a shutdown, these are the pending events and a bookmark, so that the
+    /// client can resume. After a timeout there are none.
     fn last_frames(&mut self, encoder: &dyn EventEncoder, ended_at: Instant) -> Option<Bytes> {
         let is_live = matches!(self.state, State::Live);
         let now = Instant::now();
@@ -361,7 +366,7 @@ impl<S: Store> Watcher<S> {
         }
     }
 
-    /// Sets the timer to the next time at which there is something to do in any case.
+    /// Sets the timer to the next time at which the watch must act even without an event, such as for a bookmark or its timeout.
     fn set_timer(&mut self) {
         let own = match (&self.state, &self.bookmarks) {
             (State::Live, Some(bookmarks)) => Some(bookmarks.next_at()),
@@ -489,7 +494,7 @@ impl<S: Store> Watcher<S> {
         };
         let selection = &self.class.selection;
         let Filled { frames, end } = replay.fill(signal, &self.parts, selection, &mut self.progress, encoder);
-        // The client may take any time over the frames; others read meanwhile.
+        // The client may be slow to read the frames, so park the stream. Other watches use the permit meanwhile.
         if !frames.is_empty()
             && end.is_none()
             && let Some(stream) = replay.take_stream()
