@@ -35,7 +35,7 @@ pub enum Options<'a> {
     Delete(&'a DeleteOptions),
 }
 
-/// A write as admission sees it. The objects are hubs.
+/// A write as admission sees it. The objects are in the stored version (the hub).
 #[derive(Debug, Clone, Copy)]
 pub struct WriteAttributes<'a> {
     /// The kind of write.
@@ -46,13 +46,13 @@ pub struct WriteAttributes<'a> {
     pub endpoint: &'a Endpoint,
     /// The client.
     pub caller: Caller<'a>,
-    /// The part that is written.
+    /// Whether the status or the rest of the object is written.
     pub part: Part,
     /// The namespace; empty for cluster-scoped objects.
     pub namespace: &'a str,
     /// The name; empty for a create with `generateName` before the name is generated.
     pub name: &'a str,
-    /// The object as it will be stored, or before that in the mutating phase; `None` for a delete.
+    /// The object as it will be stored, or in the mutating phase as the client wrote it; `None` for a delete.
     pub object: Option<&'a Value>,
     /// The stored object; `None` for a create.
     pub old: Option<&'a Value>,
@@ -67,7 +67,7 @@ pub struct WriteAttributes<'a> {
 }
 
 impl WriteAttributes<'_> {
-    /// The name in the version of the request.
+    /// The object's name in the version of the request, which may differ from the stored name.
     #[must_use]
     pub fn shown_name(&self) -> Cow<'_, str> {
         match self.object.or(self.old) {
@@ -76,10 +76,11 @@ impl WriteAttributes<'_> {
         }
     }
 
-    /// Tells the audit log how a review of the rights on what the write is about has ended, unless it could not be made.
+    /// Records in the audit log whether the caller was authorized for the write's target, such as a pod or nodes. Records nothing
+    /// if the check failed with an error other than 403.
     ///
     /// # Errors
-    /// The outcome itself.
+    /// The error in `outcome`, unchanged.
     pub fn record_target_authorization(&self, outcome: Result<(), ApiError>) -> Result<(), ApiError> {
         let decision = match &outcome {
             Ok(()) => "allow",
@@ -115,8 +116,8 @@ fn without<'a>(
 /// Changes writes, and decides whether they are allowed. Both phases run again for each attempt to commit, and for dry runs
 /// too. A write is rejected if the decision cannot be made.
 pub trait Admission: Send + Sync {
-    /// Whether the mutating phase has something to do for such a write. If it has not, the write costs nothing more than
-    /// this call. The objects of the write are not read.
+    /// Whether the mutating phase applies to such a write. If not, the phase costs nothing more than this call. The objects of
+    /// the write are not read.
     fn mutates(&self, write: &WriteAttributes<'_>) -> bool;
 
     /// The mutating phase: the policy of the cluster may change the object. Runs before the strategy prepares the object.
@@ -130,14 +131,14 @@ pub trait Admission: Send + Sync {
     /// Checks that the namespace accepts a new object. Runs before the mutating phase; `object` is `None`.
     ///
     /// # Errors
-    /// 403 and 404 for the namespace, 500 if the host cannot be reached.
+    /// 403 and 404 for the namespace, 500 if the host cluster's kube-apiserver cannot be reached.
     fn check_namespace<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// The rules of this server: checks a write after the validation of the kind. Returns a new object with what the server
-    /// determines for it from other objects, or `None` if that is nothing.
+    /// Checks Drydock's own admission rules, after the validation of the kind. Returns the object with the values that the server
+    /// derives from other objects, or `None` if there are none to add.
     ///
     /// # Errors
-    /// 403, 404 and 422 for what the object refers to, and 500 if the host cannot be reached.
+    /// 403, 404 and 422 for what the object refers to, and 500 if the host cluster's kube-apiserver cannot be reached.
     fn check<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<Option<Value>, ApiError>>;
 
     /// The validating phase: the policy of the cluster checks the final object.
@@ -149,7 +150,7 @@ pub trait Admission: Send + Sync {
     /// Whether the caller may create an object: an apply that creates one was authorized as a patch only.
     ///
     /// # Errors
-    /// 403, or 500 when the host does not answer.
+    /// 403, or 500 when the host cluster's kube-apiserver does not answer.
     fn check_create<'a>(
         &'a self,
         caller: Caller<'a>,
@@ -161,7 +162,7 @@ pub trait Admission: Send + Sync {
     /// Checks that the caller may remove an object that cannot be read. No other rule can be checked for it.
     ///
     /// # Errors
-    /// 403, also if the host cannot be reached.
+    /// 403, also if the host cluster's kube-apiserver cannot be reached.
     fn check_unsafe_delete<'a>(
         &'a self,
         caller: Caller<'a>,

@@ -42,7 +42,7 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
     })
 }
 
-/// Labels are the same in every version.
+/// Reads the labels directly from the stored bytes. They need no conversion, since they are the same in every version.
 fn labels(stored: &Bytes) -> Option<Labels> {
     let head: Head<'_> = serde_json::from_slice(stored).ok()?;
     let json = head.metadata.labels?.get();

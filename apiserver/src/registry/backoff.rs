@@ -9,7 +9,7 @@ const FIRST_LIMIT: Duration = Duration::from_millis(2);
 /// How often the upper bound doubles, up to 128 ms.
 const DOUBLINGS: u32 = 6;
 
-/// The backoff of one write. The request's deadline bounds the retries, not their number.
+/// The backoff of one write. The number of retries is not limited: the request's deadline ends them.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     conflicts: u32,

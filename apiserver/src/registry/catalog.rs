@@ -23,8 +23,7 @@ impl Catalog {
         self.resources.iter()
     }
 
-    /// Groups with their versions in the order of preference: groups as they first occur, versions as their resources
-    /// list them.
+    /// All pairs of group and version, in the order of preference: resource by resource, each with its versions in its own order.
     #[must_use]
     pub fn group_versions(&self) -> Vec<(&'static str, &'static str)> {
         let mut found: Vec<(&'static str, &'static str)> = Vec::new();

@@ -18,8 +18,8 @@ pub enum Deletion {
     Unchanged,
 }
 
-/// Decides what a delete does. `collection` are the finalizers of the garbage collector, `is_released` tells which finalizers
-/// hold the object no longer, and `grace` is the grace period in seconds, `None` for kinds without graceful deletion.
+/// Decides what a delete does. `collection` has the names of the garbage collector's finalizers. `is_released` tells whether a
+/// finalizer no longer blocks the removal. `grace` is the grace period in seconds, or `None` for kinds without graceful deletion.
 #[must_use]
 pub fn decide(
     object: &Value,
@@ -144,7 +144,8 @@ fn grace_period(object: &Value) -> i64 {
         .unwrap_or(0)
 }
 
-/// Whether an update completes a deletion: the object is being deleted, no grace period is left, and no finalizer holds it.
+/// Whether an update completes a deletion: the object is being deleted, no grace period is left, and no finalizer blocks the
+/// removal.
 #[must_use]
 pub fn is_complete(new: &Value, is_released: impl Fn(&str) -> bool) -> bool {
     is_terminating(new)

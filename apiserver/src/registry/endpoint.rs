@@ -1,5 +1,8 @@
-//! An endpoint is a resource in one served version. Only here does an object in that version become the stored form
-//! (the hub), and the stored form an object in that version.
+//! An endpoint is a resource in one served version (a *face*). Only this module converts the objects of requests and responses
+//! between that version and the stored version (the *hub*).
+//!
+//! A version can be an *alias*: a separate resource that shows the same stored objects under other names and UIDs, as Evacuations
+//! show EvictionRequests.
 //!
 //! ```text
 //! body ── conform ── into_hub ──► hub ── Resource::encode ──► stored value
@@ -33,8 +36,8 @@ pub struct Endpoint {
     face: Arc<Face>,
 }
 
-/// The annotation in which a converted object carries the hub it was shown from, while ownership is compared in several
-/// versions. It is never stored and never sent.
+/// A temporary annotation in which a converted object carries the hub that it was converted from, while field ownership is
+/// compared across versions. It is never stored and never sent.
 const SHOWN_FROM: &str = "conversion.coordination.k8s.io/shown-from";
 
 impl Endpoint {
@@ -101,7 +104,7 @@ impl Endpoint {
         }
     }
 
-    /// The key of the object with a name. A name that no object can have names none.
+    /// The storage key of the object that has this name in this version. A name that no object can have is reported as not found.
     ///
     /// # Errors
     /// 404.
@@ -122,7 +125,7 @@ impl Endpoint {
         ApiError::not_found(self.group_resource(), name)
     }
 
-    /// The name of a hub in this version.
+    /// The name that a stored object has in this version.
     #[must_use]
     pub fn name_of<'a>(&self, hub: &'a Value) -> Cow<'a, str> {
         match self.face.alias {
@@ -131,7 +134,7 @@ impl Endpoint {
         }
     }
 
-    /// The uid in this version of an object with a stored uid. The stored one, given that of this version.
+    /// Converts a stored UID to the UID that this version shows, or the reverse: the conversion is its own inverse.
     #[must_use]
     pub fn other_uid<'a>(&self, uid: &'a str) -> Cow<'a, str> {
         match self.face.alias {
@@ -140,7 +143,8 @@ impl Endpoint {
         }
     }
 
-    /// Checks that the object found under the key of a name has that name in this version.
+    /// Checks that the stored object really has `name` in this version. In an alias, several names can map to the same storage
+    /// key.
     ///
     /// # Errors
     /// 404; 500 for a stored value that cannot be decoded.
@@ -151,7 +155,7 @@ impl Endpoint {
         Err(self.not_found(name))
     }
 
-    /// Errors of a hub, with the paths that its fields have in this version.
+    /// Rewrites the field paths of validation errors from the stored version to this version.
     #[must_use]
     pub fn shown_errors(&self, errors: ErrorList) -> ErrorList {
         if self.face.paths.is_empty() {
@@ -219,8 +223,9 @@ impl Endpoint {
         Ok(object)
     }
 
-    /// The version of managed fields as it is stored. `coordination.k8s.io/v1alpha1` alone would be ambiguous where two
-    /// resources of a version show the same objects: that of a resource of its own has its plural before the group.
+    /// Converts the `apiVersion` of a managed fields entry from how an alias shows it to how it is stored; `None` if it stays the
+    /// same. `coordination.k8s.io/v1alpha1` alone would be ambiguous, because two resources of that version show the same
+    /// objects. So the alias's entries are stored with the alias's plural before the group.
     fn stored_owner(&self, version: &str) -> Option<String> {
         let alias = self.face.alias?;
         if *version == *self.face.api_version {
@@ -230,7 +235,8 @@ impl Endpoint {
         (*own == *self.face.api_version).then(|| own.to_owned())
     }
 
-    /// The version of managed fields as this version shows it: the reverse of [`Self::stored_owner`].
+    /// Converts the stored `apiVersion` of a managed fields entry to how an alias shows it: the reverse of
+    /// [`Self::stored_owner`].
     fn shown_owner(&self, version: &str) -> Option<String> {
         let alias = self.face.alias?;
         if *version == *self.face.api_version {
@@ -264,7 +270,7 @@ impl Endpoint {
         sort_entries(entries);
     }
 
-    /// Managed fields of an object in this version as they are stored.
+    /// Converts managed fields entries from how this version shows them to how they are stored.
     #[must_use]
     pub fn stored_owners(&self, mut entries: Option<Value>) -> Option<Value> {
         if self.face.alias.is_some()
@@ -275,7 +281,7 @@ impl Endpoint {
         entries
     }
 
-    /// The face with this version in managed fields as this version shows them.
+    /// The served version that the `apiVersion` of a managed fields entry refers to, given as this endpoint shows it.
     fn owner_face(&self, version: &str) -> Option<&Arc<Face>> {
         let stored = self.stored_owner(version);
         let stored = stored.as_deref().unwrap_or(version);
@@ -325,7 +331,8 @@ impl Endpoint {
     }
 }
 
-/// The versions of a resource while the ownership of fields is compared, relative to that of an endpoint.
+/// Converts objects between an endpoint's version and the resource's other versions, so that field ownership can be compared with
+/// managers that wrote in those versions.
 #[derive(Debug)]
 pub struct OwnerVersions<'a> {
     endpoint: &'a Endpoint,
@@ -334,7 +341,7 @@ pub struct OwnerVersions<'a> {
 }
 
 impl<'a> OwnerVersions<'a> {
-    /// Those of a write at this time.
+    /// The conversions for a write to `endpoint` at the time `now`.
     #[must_use]
     pub fn new(endpoint: &'a Endpoint, now: Timestamp) -> Self {
         Self {
@@ -344,7 +351,7 @@ impl<'a> OwnerVersions<'a> {
         }
     }
 
-    /// The same versions, which take what the endpoint does not show from a stored hub.
+    /// A copy whose conversions take the fields that the endpoint does not show from the stored object `hub`.
     pub(super) fn with_stored(&self, hub: &'a Value) -> Self {
         Self {
             endpoint: self.endpoint,
@@ -353,7 +360,8 @@ impl<'a> OwnerVersions<'a> {
         }
     }
 
-    /// Converts an object between two faces. If it carries the hub that it was shown from, that hub is the stored one.
+    /// Converts an object between two served versions. If the object carries the hub that it was converted from, the conversion
+    /// uses that hub as the stored object.
     fn between(&self, mut object: Value, from: &Face, to: &Face) -> Option<Value> {
         let storage = self.endpoint.resource.storage_face();
         let shown_from = take_shown_from(&mut object);
@@ -378,7 +386,7 @@ impl<'a> OwnerVersions<'a> {
     }
 }
 
-/// Removes the hub that an object was shown from, and returns it.
+/// Removes the annotation [`SHOWN_FROM`], and returns the hub that it held.
 fn take_shown_from(object: &mut Value) -> Option<Value> {
     let metadata = object.get_mut("metadata")?.as_object_mut()?;
     let annotations = metadata.get_mut("annotations")?.as_object_mut()?;

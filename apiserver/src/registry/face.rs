@@ -30,7 +30,7 @@ pub struct Face {
     pub api_version: Arc<str>,
     /// The names of the resource and its kind in this version.
     pub names: Names,
-    /// Set if this version is a resource of its own.
+    /// Set if this version is a separate resource that shows the same stored objects, as Evacuations show EvictionRequests.
     pub alias: Option<&'static Alias>,
     /// The fields an object may have, with their defaults.
     pub schema: Arc<Structural>,
@@ -40,8 +40,7 @@ pub struct Face {
     pub table: Table,
     /// How objects convert between this version and the hub.
     pub conversion: Conversion,
-    /// The paths of fields in the hub whose path in this version differs, and that path. See
-    /// [`drydock_proto::kinds::Face::paths`].
+    /// Pairs of a field's path in the hub and its different path in this version. See [`drydock_proto::kinds::Face::paths`].
     pub paths: &'static [(&'static str, &'static str)],
 }
 
@@ -52,7 +51,7 @@ impl Face {
         matches!(self.conversion, Conversion::Identity)
     }
 
-    /// Tells this face from the others of its kind.
+    /// An identifier that is unique among the served versions of the kind.
     #[must_use]
     pub fn id(&self) -> &'static str {
         self.alias.map_or(self.version, |alias| alias.names.plural)
@@ -66,8 +65,7 @@ impl Face {
         }
     }
 
-    /// Converts an object of this version to the hub, with the defaults of the hub. `apiVersion` and `kind` become those of
-    /// `storage`, the stored version.
+    /// Converts an object of this version to the hub. `apiVersion` and `kind` become those of `storage`, the stored version.
     pub(super) fn convert_to_hub(
         &self,
         mut object: Value,
@@ -100,7 +98,8 @@ impl Face {
         });
         match renamed {
             None => Cow::Borrowed(hub),
-            // This version has a field in place of a list, or another list: it has no such item.
+            // The hub's path points into a list item. This version has a single field or a different list there, so the index and
+            // the rest of the path are dropped.
             Some((own, _)) if plain.len() < hub.len() => Cow::Owned(own.to_owned()),
             Some((own, rest)) => Cow::Owned(format!("{own}{rest}")),
         }
@@ -114,7 +113,7 @@ impl Face {
     }
 }
 
-/// A path without `[0]`.
+/// The path without its subscripts, such as `[0]`.
 fn without_indices(path: &str) -> String {
     path.split('[')
         .enumerate()
@@ -125,7 +124,7 @@ fn without_indices(path: &str) -> String {
         .collect()
 }
 
-/// Sets `apiVersion` and, for a resource of its own, `kind`.
+/// Sets `apiVersion`, and `kind` if the object has one, to those of the served version.
 fn set_type(object: &mut Value, face: &Face) {
     set_text(object, "apiVersion", &face.api_version);
     if object.get("kind").is_some() {

@@ -58,7 +58,7 @@ pub fn generation(object: &Value) -> i64 {
         .unwrap_or(0)
 }
 
-/// Sets the namespace of the URL.
+/// Sets the object's namespace to the namespace in the URL, or removes it from a cluster-scoped object.
 ///
 /// # Errors
 /// 400 if the body names another namespace.
@@ -81,7 +81,7 @@ pub fn set_namespace(resource: &Resource, object: &mut Value, namespace: &str) -
     Ok(())
 }
 
-/// Drops the system metadata that a client sent for a new object, before the policy of the cluster sees it.
+/// Drops the system metadata that a client sent for a new object, before mutating admission sees the object.
 pub fn forget_on_create(object: &mut Value) {
     let metadata = metadata_mut(object);
     for member in [

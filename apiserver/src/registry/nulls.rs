@@ -1,5 +1,5 @@
-//! Warnings about fields of a spec that were sent as `null`. YAML reads `reboot:` so, and it then means the opposite of
-//! `reboot: {}`.
+//! Warnings about fields of a spec that were sent as `null`. YAML reads a bare `reboot:` as `null`, which leaves the field unset:
+//! the opposite of `reboot: {}`.
 
 use drydock_machinery::excerpt;
 use serde_json::Value;
@@ -31,7 +31,7 @@ fn collect(value: &Value, path: &str, found: &mut Vec<String>) {
     }
     match value {
         Value::Null if !found.iter().any(|known| known == path) => found.push(path.to_owned()),
-        // There, null is the empty value of a label.
+        // In `matchLabels`, null means a label with an empty value.
         Value::Object(_) if path.ends_with(".matchLabels") => {}
         Value::Object(fields) => {
             for (name, field) in fields {

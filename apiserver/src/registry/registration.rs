@@ -20,7 +20,7 @@ pub type MakeStrategy = fn(names: &Arc<AllowedNames>) -> Box<dyn Strategy>;
 pub struct Sample {
     /// `metadata.name` of the object with a number from 0 to 99.
     pub name: fn(usize) -> String,
-    /// Its `spec`, in the shape of the hub.
+    /// The object's `spec`, in the stored version.
     pub spec: fn(usize) -> Value,
     /// A valid update of `spec`, as a merge patch of it.
     pub change: fn() -> Value,
@@ -47,7 +47,7 @@ pub struct UnusableSchema {
 }
 
 impl Registration {
-    /// Registers a kind. `tables` has one table for each face of the kind, in the same order.
+    /// Registers a kind. `tables` has one table for each served version (face) of the kind, in the same order.
     ///
     /// # Panics
     /// If the numbers of tables and faces differ. Registrations are constants, so such a kind does not compile.
@@ -72,7 +72,7 @@ impl Registration {
         }
     }
 
-    /// The names, the scope and the faces of the kind.
+    /// The names, the scope and the served versions of the kind.
     #[must_use]
     pub const fn kind(&self) -> &Kind {
         &self.kind

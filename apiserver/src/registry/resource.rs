@@ -34,7 +34,8 @@ pub type DecodeProtobuf = fn(body: &[u8]) -> Result<Value, ApiError>;
 /// The optional features of a resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Capabilities {
-    /// The fields that field selectors may use besides `metadata.name` and `metadata.namespace`: paths of scalars in the hub.
+    /// The fields that field selectors may use besides `metadata.name` and `metadata.namespace`: paths of scalars in the stored
+    /// version.
     pub selectable_fields: &'static [&'static str],
     /// Subresources besides `status`.
     pub more_subresources: &'static [Subresource],
@@ -44,7 +45,7 @@ pub struct Capabilities {
     pub grace_period: Option<GracePeriod>,
     /// How strategic merge patches are applied; if `None`, by the schema of the version.
     pub strategic_merge: Option<StrategicMerge>,
-    /// How protobuf bodies are read, for a kind without a complete message in its versions.
+    /// How protobuf bodies are read, for a kind whose served versions have no complete protobuf message definition.
     pub decode_protobuf: Option<DecodeProtobuf>,
 }
 
@@ -137,7 +138,7 @@ impl Resource {
         faces.find(|face| face.names.plural == plural)
     }
 
-    /// The served version with this `apiVersion`, under the names of the kind.
+    /// The served version with this `apiVersion`, ignoring aliases (other resources that show the same objects).
     #[must_use]
     pub fn face_of(&self, api_version: &str) -> Option<&Arc<Face>> {
         let mut faces = self.faces.iter().filter(|face| face.alias.is_none());
@@ -154,7 +155,8 @@ impl Resource {
         self.faces.first().expect("a resource has a version")
     }
 
-    /// Decodes a stored value to the hub. A value stored in another served version is converted.
+    /// Decodes a stored value to an object of the current storage version (the hub). A value stored in another served version is
+    /// converted.
     ///
     /// # Errors
     /// 500 for bytes that are not JSON, for a stored version that is not served, and for a value that cannot be converted.
@@ -180,7 +182,7 @@ impl Resource {
             .map_err(|error| undecodable().because(error))
     }
 
-    /// Encodes a hub as a stored value.
+    /// Encodes an object of the storage version for the store.
     ///
     /// # Errors
     /// 500 for an object without a uid, 413 for one of 4 GiB or more.

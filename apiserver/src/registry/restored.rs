@@ -1,4 +1,5 @@
-//! Annotates restored objects that could drain or evict: what they asked for may have ended since the backup.
+//! Annotates objects that are restored from a backup and could start a drain or an eviction, so that they wait for a person's
+//! confirmation. The work that they asked for may have ended since the backup.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
@@ -25,17 +26,18 @@ pub fn mark(kind: &str, object: &mut Value, now: Timestamp) -> bool {
     true
 }
 
-/// Annotates a new object that Velero restores. It comes without its status, so one that had ended looks like a new order.
+/// Annotates a new object that Velero restores. The object comes without its status, so finished work would look like new work.
 ///
-/// This is not for requests: Velero labels pods too, and a request may have its pod's labels.
+/// Not used for EvictionRequests: Velero labels restored pods too, and a request may have its pod's labels.
 pub(super) fn mark_if_from_velero(kind: &str, object: &mut Value, now: Timestamp) {
     if object.pointer(VELERO_LABEL).is_some() {
         mark(kind, object, now);
     }
 }
 
-/// The same for a restore with the policy `update`, which patches an object to equal its backup. That must neither confirm it nor
-/// bring back an earlier spec. One that only gets the restore's labels goes on.
+/// Annotates an existing object that a Velero restore with the policy `update` patches to equal its backup. Such a patch must
+/// neither confirm the object by removing the annotation, nor put an earlier spec into effect. An unannotated object whose spec
+/// stays the same is not annotated, and keeps running.
 pub(super) fn mark_if_updated_by_velero(kind: &str, new: &mut Value, old: &Value, now: Timestamp) {
     let annotations = old.pointer("/metadata/annotations");
     let was_marked = annotations.is_some_and(|all| all.get(nodemaintenance::RESTORED_ANNOTATION).is_some());
@@ -46,7 +48,7 @@ pub(super) fn mark_if_updated_by_velero(kind: &str, new: &mut Value, old: &Value
     }
 }
 
-/// The annotation of an object, unless it is known to be harmless.
+/// The name of the annotation to set on a restored object; `None` if the object has finished or its kind is harmless.
 fn annotation(kind: &str, object: &Value) -> Option<&'static str> {
     if kind == nodemaintenance::KIND.kind {
         let is_complete =

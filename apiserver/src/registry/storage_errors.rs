@@ -10,7 +10,7 @@ use crate::registry::resource::CORE_KEY_GROUP;
 /// The message for a list at a revision that has been compacted.
 const LIST_TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
 
-/// What kube-apiserver says about a value that does not open.
+/// The message that kube-apiserver gives for a value that cannot be decrypted.
 fn unopened(key: &str, reason: &str) -> String {
     format!(
         "StorageError: corrupt object, Code: 7, Key: /{key}, ResourceVersion: 0, AdditionalErrorMsg: data from the \

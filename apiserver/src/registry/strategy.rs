@@ -1,6 +1,6 @@
-//! The rules of one kind, as pure functions over the hub. [`super::store`] calls them; everything that holds for every
-//! kind (system metadata, generation, managed fields, the split between spec and status, checks of metadata,
-//! conflicts, storage) is done there.
+//! The rules of one kind, as pure functions over objects in the stored version (the *hub*). [`super::store`] calls them, and
+//! itself handles what is the same for every kind: system metadata, generation, managed fields, the split between spec and
+//! status, checks of metadata, conflicts and storage.
 //!
 //! The hooks in the order in which a write runs them. Only the `prepare_` hooks may change the object:
 //!
@@ -38,7 +38,7 @@ pub enum Origin {
     Hub,
     /// It is another version of the same resource.
     OtherVersion,
-    /// It is another resource.
+    /// It is another resource that shows the same stored objects, as Evacuations show EvictionRequests.
     Alias,
 }
 
@@ -54,14 +54,15 @@ impl Origin {
 
 /// The rules of one kind. Every object passed in is a hub that fits the schema, with defaults applied.
 pub trait Strategy: Send + Sync + 'static {
-    /// Whether the hooks may take many milliseconds for a small object: writes are processed beside the workers then, as those
-    /// of large objects are.
+    /// Whether these methods may take many milliseconds even for a small object. If so, writes run off the runtime's worker
+    /// threads, like writes of large objects.
     fn is_heavy(&self) -> bool {
         false
     }
 
-    /// Warnings about an object as the client sent it, for what decoding drops, or errors that are clearer than those of
-    /// decoding. Unlike in the other methods, it may have any shape, and may be an apply configuration.
+    /// Checks an object as the client sent it, before decoding. Returns warnings about what decoding drops, or errors that are
+    /// clearer than those of decoding. Unlike in the other methods, the object may have any shape, and may be an apply
+    /// configuration.
     ///
     /// # Errors
     /// Fields that decoding would reject too.
@@ -116,17 +117,18 @@ pub trait Strategy: Send + Sync + 'static {
         ErrorList::new()
     }
 
-    /// Whether an update of the main resource stops work or leads to a node's return, so that a full store accepts it.
+    /// Whether an update of the main resource stops work or helps a node return to service. A full store still accepts such an
+    /// update.
     fn stops_work(&self, _new: &Value, _old: &Value) -> bool {
         false
     }
 
-    /// JSON pointers to the fields that such an update may add or lengthen in a full store.
+    /// JSON pointers to the fields that an update which stops work may add or lengthen in a full store.
     fn stop_fields(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Whether a finalizer of the object has served its purpose, so that it does not hold a deleted object any more.
+    /// Whether a finalizer of the object has served its purpose, so that it no longer blocks the removal of the deleted object.
     fn is_released(&self, _object: &Value, _finalizer: &str) -> bool {
         false
     }

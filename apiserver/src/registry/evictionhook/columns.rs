@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::registry::view::part;
 
-/// How many holders of slots are named.
+/// The most pods that the column Slots names.
 const PODS_NAMED: usize = 3;
 
 pub(super) const COLUMNS: [Column; 10] = [

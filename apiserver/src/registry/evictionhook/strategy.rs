@@ -14,7 +14,7 @@ use crate::registry::view::{part, text};
 pub struct EvictionHookStrategy;
 
 impl Strategy for EvictionHookStrategy {
-    /// Expressions are compiled.
+    /// Validation compiles CEL expressions, which can be slow.
     fn is_heavy(&self) -> bool {
         true
     }

@@ -22,7 +22,8 @@ use crate::registry::numbers::{negative_error, range_error};
 const MAX_PORT_NAME_BYTES: usize = 15;
 /// The maximum length of `spec.http.path`.
 const MAX_PATH_BYTES: usize = 1024;
-/// The maximum number of labels, requirements and values of a selector together. It is matched with every pod of the namespace.
+/// The maximum number of labels, requirements and values of a selector together, since it is matched against every pod of the
+/// namespace.
 const MAX_SELECTOR_ITEMS: usize = 128;
 const PORT_RULE: &str = "must be the name of a container port: at most 15 lowercase letters, digits and '-', with at least one letter";
 
@@ -52,7 +53,8 @@ pub(super) fn validate(name: &str, spec: &EvictionHookSpec) -> ErrorList {
 /// All errors of a change of the spec.
 pub(super) fn validate_change(new: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList {
     let mut errors = ErrorList::new();
-    // Requests keep their order, and two that meet two hooks in opposite orders would wait for each other's slots.
+    // An EvictionRequest keeps the order of interceptors that it started with. After a change of priority, two requests could
+    // reach two hooks in opposite orders, and each would wait for the other's slot.
     if new.effective_priority() != old.effective_priority() {
         errors.push(FieldError::invalid(
             &field("priority"),
@@ -64,7 +66,8 @@ pub(super) fn validate_change(new: &EvictionHookSpec, old: &EvictionHookSpec) ->
     errors
 }
 
-/// Expressions that `old` has are not compiled again: another release may have accepted what this one rejects.
+/// The errors of the fields that may change. Expressions that `old` already has are not compiled again: another release may have
+/// accepted an expression that this release rejects.
 fn mutable_errors(spec: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList {
     let mut errors = ErrorList::new();
     match &spec.pod_selector {

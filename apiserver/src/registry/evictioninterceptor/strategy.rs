@@ -1,4 +1,4 @@
-//! The strategy of EvictionInterceptor: which rules run in which hook.
+//! The strategy of EvictionInterceptor: which rules run for which write.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl EvictionInterceptorStrategy {
 }
 
 impl Strategy for EvictionInterceptorStrategy {
-    /// Expressions are compiled.
+    /// Validation compiles CEL expressions, which can be slow.
     fn is_heavy(&self) -> bool {
         true
     }

@@ -24,7 +24,7 @@ pub(super) fn validate_names(name: &str, spec: &EvictionInterceptorSpec, names: 
         let detail = format!("names under {INTERCEPTOR_DOMAIN} are reserved for EvictionHooks");
         errors.push(FieldError::forbidden(&path, &detail));
     }
-    // The rules of metadata reject what is not a name.
+    // A malformed `metadata.name` is left to the validation of metadata.
     if errors.is_empty() && name != expected && dns_subdomain_errors(name).is_empty() {
         let detail = format!(
             "must be spec.interceptorName with \"/\" written as \".\": {}",

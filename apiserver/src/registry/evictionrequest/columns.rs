@@ -189,7 +189,8 @@ enum State {
     Pending,
     /// An interceptor is active.
     Intercepted,
-    /// The active interceptor has sent no heartbeat for [`UNRESPONSIVE_AFTER`].
+    /// The active interceptor has not reported within [`UNRESPONSIVE_AFTER`] of its activation, or the condition Blocked calls it
+    /// silent.
     Unresponsive,
     /// The pod's eviction API is called.
     Evicting,
@@ -271,8 +272,8 @@ fn true_condition<'a>(status: &'a EvictionRequestStatus, type_: &str) -> Option<
         .find(|condition| condition.type_ == type_ && condition.status == "True")
 }
 
-/// The message of the outcome, else of what blocks the pod, else of the active interceptor, else of the last processed
-/// one.
+/// The message of the condition Evicted, Canceled or Blocked if one is True, else of the active interceptor, else of the last
+/// processed interceptor.
 fn message(status: &EvictionRequestStatus) -> &str {
     let condition = [EVICTED, CANCELED, BLOCKED]
         .into_iter()

@@ -1,4 +1,6 @@
-//! The rules that only the older versions have. The objects are in those versions; all other rules hold for the hub.
+//! The rules that only the older served versions have: the `v1alpha1` EvictionRequest, and the Evacuation (the version with an
+//! `alias`). Objects here are in those versions, unless a function says otherwise. All other rules apply to the stored version
+//! (the *hub*).
 
 use std::collections::HashSet;
 
@@ -46,8 +48,9 @@ pub(super) fn validate(face: &Face, part: Part, new: &Value, old: Option<&Value>
     errors
 }
 
-/// The versions have different default deadlines, and the field is immutable. A requester who sends its own version's
-/// default can still join a request that has the hub's. Returns a warning if `sent` was changed.
+/// Replaces this version's default deadline in `sent` by the stored deadline, if that is the hub's default. The versions have
+/// different defaults and the field is immutable, so a requester that sends its own version's default could otherwise not join
+/// such a request. Returns a warning if `sent` was changed.
 pub(super) fn keep_default_deadline(face: &Face, sent: &mut Value, current: &Value) -> Option<String> {
     let (field, default) = match face.alias {
         Some(_) => ("progressDeadlineSeconds", DEFAULT_PROGRESS_DEADLINE_SECONDS),
@@ -64,7 +67,7 @@ pub(super) fn keep_default_deadline(face: &Face, sent: &mut Value, current: &Val
     })
 }
 
-/// Sets or removes the annotation of a hub that `spec.evacuators` is read from.
+/// Sets or removes the annotation of a stored object from which an Evacuation's `spec.evacuators` is read.
 pub(crate) fn record_evacuators(hub: &mut Value, evacuators: Option<Value>) {
     let metadata = metadata_mut(hub);
     let mut annotations = match metadata.remove("annotations") {
@@ -127,7 +130,8 @@ const EVACUATION: Names = Names {
     ],
 };
 
-/// The controller determines the interceptors from the pod, so that all requesters get the same ones.
+/// Rejects a client that sets or changes the interceptors. The controller determines them from the pod, so that all requesters
+/// get the same interceptors.
 fn interceptors_error(new: &Value, old: Option<&Value>, field: &str) -> Option<FieldError> {
     let list = |object: &Value| {
         let list = object.get("spec").and_then(|spec| spec.get(field));
@@ -145,7 +149,8 @@ fn interceptors_error(new: &Value, old: Option<&Value>, field: &str) -> Option<F
     }
 }
 
-/// Without an interceptor that is or was active there is nobody whose report could change.
+/// Rejects a change of the progress fields or the message if no interceptor is or was active, since nobody could report them.
+/// Also rejects an active interceptor in a final request.
 fn inactive_errors(new: &Value, old: Option<&Value>, names: &Names) -> ErrorList {
     let mut errors = ErrorList::new();
     let status = |object: Option<&Value>, field: &str| {
@@ -188,7 +193,7 @@ fn is_final(object: &Value) -> bool {
     })
 }
 
-/// Complete follows from Evicted and Canceled.
+/// Rejects a client that sets or changes the condition Complete, which is derived from Evicted and Canceled.
 fn complete_error(new: &Value, old: Option<&Value>) -> Option<FieldError> {
     let find = |object: &Value| {
         let conditions = object.pointer("/status/conditions").and_then(Value::as_array)?;

@@ -1,4 +1,4 @@
-//! The strategy of EvictionRequest: which rules run in which hook.
+//! The strategy of EvictionRequest: which rules run for which write.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl EvictionRequestStrategy {
 }
 
 impl Strategy for EvictionRequestStrategy {
-    /// The instigators of an Evacuation wait for its deletion.
+    /// A request that is created as an Evacuation gets a TTL of 0, because its instigators (requesters) wait for its deletion.
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
         if context.origin == Origin::Alias
             && let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut)
@@ -91,7 +91,8 @@ impl Strategy for EvictionRequestStrategy {
         faces::keep_default_deadline(face, sent, current)
     }
 
-    /// Keeps an omitted activationTime: it is the controller's, and interceptors need not know it.
+    /// Keeps the stored `activationTime` if an update omits it. The controller sets that field, and interceptors need not know
+    /// about it.
     fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
         const ENTRIES: &str = "/status/interceptors";
         let stored = old.pointer(ENTRIES).and_then(Value::as_array);
@@ -133,7 +134,8 @@ impl Strategy for EvictionRequestStrategy {
         faces::validate(face, part, new, old)
     }
 
-    /// The list of requesters gets shorter when one withdraws, or drops its deadlines because it may not withdraw.
+    /// An update stops work if the JSON of the requesters gets shorter: a requester withdraws, or drops its deadlines because it
+    /// may not withdraw. At the same length, a change of one of the `STOP_ANNOTATIONS` counts too.
     fn stops_work(&self, new: &Value, old: &Value) -> bool {
         let length = |object: &Value| {
             object

@@ -1,8 +1,9 @@
 //! Which changes of an eviction request are allowed, given the old and the new object.
 //!
-//! Updates of the main resource may change the requesters and little else. Updates of `status` come from the controller
-//! and from every interceptor, so the server checks the parts separately: [`activation`] which interceptor may be
-//! declared, active and processed, [`reports`] what an interceptor may report, [`attempts`] the calls of the eviction API.
+//! Updates of the main resource may change the requesters and little else. Updates of `status` come from the controller and from
+//! every interceptor, so the server checks the parts separately. [`activation`] checks which interceptors are declared, active
+//! and processed, [`reports`] checks what an interceptor reports, and [`attempts`] checks the record of calls of the eviction
+//! API.
 
 mod activation;
 mod attempts;

@@ -80,8 +80,8 @@ fn validate_target(target: &EvictionTarget, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// All errors of a list of requesters. The names in `known`, those of the stored object, are not validated again: a flag of
-/// the server decides which reserved names are allowed, so a stored name may no longer be.
+/// All errors of a list of requesters. `known` has the names in the stored object, which are not validated again: a flag of the
+/// server decides which reserved names are allowed, and may have changed since they were stored.
 pub(super) fn validate_requesters(
     requesters: &[Requester],
     known: &BTreeSet<&str>,

@@ -5,10 +5,10 @@ use serde_json::Value;
 
 use crate::registry::view::text;
 
-/// The field manager that requests for maintenances.
+/// The field manager with which Drydock's controller requests evictions for NodeMaintenances.
 const CONTROLLER: &str = "drydock-controller";
 
-/// Warns anybody but the controller who adds the requester of maintenances.
+/// Warns a client other than Drydock's controller that adds the requester name reserved for NodeMaintenances.
 pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let is_listed = |object: &Value| {
         items(object, "/spec/requesters").any(|one| text(one, "/name") == NODE_MAINTENANCE_REQUESTER)

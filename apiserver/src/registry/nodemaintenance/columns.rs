@@ -13,7 +13,7 @@ pub(super) const V1ALPHA3: Table = Table {
     cells,
 };
 
-/// Without the columns whose fields this version does not have.
+/// The table of `v1alpha1`, which omits the columns whose fields that version does not have.
 pub(super) const V1ALPHA1: Table = Table {
     columns: &[Column::NAME, STAGE, PODS_LEFT, Column::AGE, REASON],
     cells: |object, now| {

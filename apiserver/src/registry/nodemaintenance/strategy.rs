@@ -1,4 +1,4 @@
-//! The strategy of NodeMaintenance: which rules run in which hook.
+//! The strategy of NodeMaintenance: which rules run for which write.
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_machinery::field_error::ErrorList;
@@ -12,8 +12,8 @@ use crate::registry::strategy::{Strategy, WriteContext};
 use crate::registry::view::{part, text};
 
 const STAGE: &str = "/spec/stage";
-/// The stage, and the annotations through which a rollout's action on a drained node starts and ends. The rollout returns
-/// the node only after that action.
+/// The fields that an update may lengthen even in a full store, so that nodes can return to service. They are the stage, and the
+/// annotations that start and end a rollout's action on a drained node: the rollout returns the node only after that action.
 const STOP_FIELDS: [&str; 4] = [
     STAGE,
     "/metadata/annotations/noderollout.coordination.k8s.io~1exec",
@@ -43,7 +43,8 @@ impl Strategy for NodeMaintenanceStrategy {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, context: &WriteContext) {
-        // A client may send the incomplete plan of its manifest again: completed, it equals the stored plan.
+        // A client may resend its manifest's plan without the default steps. With them added, that plan equals the stored,
+        // immutable plan.
         complete_plan(new);
         restored::mark_if_updated_by_velero(KIND.kind, new, old, context.now);
     }

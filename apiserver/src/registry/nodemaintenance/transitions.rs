@@ -18,7 +18,7 @@ use crate::registry::numbers::negative_error;
 
 const IMMUTABLE: &str = "field is immutable";
 
-/// All errors of a change of the spec. Both drain plans are complete.
+/// All errors of a change of the spec. Both drain plans already have their default steps.
 pub(super) fn validate_spec_change(
     new: &NodeMaintenanceSpec,
     old: &NodeMaintenanceSpec,
@@ -148,7 +148,7 @@ fn stage_status_errors(new: &[StageStatus], old: &[StageStatus], path: &FieldPat
     errors
 }
 
-/// A set of node names.
+/// The errors of `status.cordonedBefore`, which must list distinct, valid node names.
 fn cordoned_before_errors(nodes: &[String], path: &FieldPath) -> ErrorList {
     if nodes.len() > MAX_CORDONED_BEFORE {
         return FieldError::too_many(path, nodes.len(), MAX_CORDONED_BEFORE).into();

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{drain_plan, options};
 
-/// All errors of the spec of a new maintenance. The plan is complete.
+/// All errors of the spec of a new maintenance. The default steps have already been added to `plan`, unless it is invalid.
 pub(super) fn validate_spec(spec: &NodeMaintenanceSpec, plan: &[Value]) -> ErrorList {
     let mut errors = validate_selector(spec);
     errors.extend(validate_stage(&spec.stage));

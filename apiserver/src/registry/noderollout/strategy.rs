@@ -1,4 +1,4 @@
-//! The strategy of NodeRollout: which rules run in which hook.
+//! The strategy of NodeRollout: which rules run for which write.
 
 use drydock_client::nodemaintenance::DaemonSetPods;
 use drydock_client::noderollout::NodeRolloutSpec;
@@ -22,7 +22,7 @@ const SKIPPED_NODES: &str = "/spec/skippedNodes";
 pub struct NodeRolloutStrategy;
 
 impl Strategy for NodeRolloutStrategy {
-    /// Gates and the trigger are compiled.
+    /// Validation compiles the CEL expressions of the gates and the trigger, which can be slow.
     fn is_heavy(&self) -> bool {
         true
     }
@@ -44,7 +44,7 @@ impl Strategy for NodeRolloutStrategy {
     }
 
     fn warnings_on_create(&self, object: &Value) -> Vec<String> {
-        // The selector has the same path in both kinds.
+        // The node selector has the same path in a NodeMaintenance, so that kind's warnings apply.
         let mut warnings = NodeMaintenanceStrategy.warnings_on_create(object);
         let spec: NodeRolloutSpec = part(object, "spec").unwrap_or_default();
         if spec.template.daemon_set_pods == Some(DaemonSetPods::Drain) && spec.action.external.is_none() {

@@ -59,7 +59,8 @@ fn breaker_errors(breaker: &Breaker, path: &FieldPath) -> ErrorList {
             &error.to_string(),
         ));
     }
-    // The status lists the starts that count.
+    // `status.breaker.starts` lists each start that counts towards `maxStarts`, so the limit of that list also bounds
+    // `maxStarts`.
     let most_starts = i32::try_from(MAX_LISTED_NODES).unwrap_or(i32::MAX);
     for (name, value, most) in [
         ("maxStarts", breaker.max_starts, most_starts),

@@ -61,7 +61,8 @@ fn field(name: &str) -> FieldPath {
 fn maintenance_errors(spec: &NodeRolloutSpec, context: &WriteContext) -> ErrorList {
     let mut maintenance = json!({ "spec": NodeMaintenanceSpec {
         node_selector: spec.node_selector.clone(),
-        // It requires a selector of one node, which every child has.
+        // Left out, because this option requires a selector of one node. The rollout's selector may match many nodes, but each
+        // NodeMaintenance that the rollout creates selects one.
         complete_on_uncordon: None,
         ..child_spec(&spec.template, "")
     }});
@@ -214,7 +215,7 @@ fn node_list_errors<'a>(
     errors
 }
 
-/// The errors of a required name with a syntax.
+/// The errors of a name that must be set and must pass the check `syntax`.
 pub(super) fn name_errors(name: &str, syntax: fn(&str) -> Vec<String>, path: &FieldPath) -> ErrorList {
     if name.is_empty() {
         return FieldError::required(path, "").into();

@@ -51,7 +51,8 @@ impl Change for Application<'_> {
 
     fn apply_converted(&mut self, current: &Value, hub: &Value) -> Result<Value, ApiError> {
         if self.writer.subresource.is_none() {
-            // Before the merge, which would report a conflict.
+            // Normalize the configuration before the merge, which would otherwise report a conflict for this version's default
+            // value.
             let mut config = self.config.clone();
             self.request.prepare_in_face(&mut config, current);
             return Application {
@@ -60,7 +61,8 @@ impl Change for Application<'_> {
             }
             .merge(Some(current));
         }
-        // Without the stored status, a heartbeat converts to an activation and conflicts with the controller's.
+        // Conversions need the stored status. Without it, an interceptor's heartbeat would convert to an activation of that
+        // interceptor, and conflict with the fields that the controller owns.
         let versions = self.versions.with_stored(hub);
         let target = Target {
             versions: &versions,
@@ -112,7 +114,8 @@ impl<S: Store> ResourceStore<S> {
             }
             match self.create_applied(request, namespace, name, &application).await {
                 Ok(written) => return Ok(Applied::Created(written)),
-                // Another client created it meanwhile. A resource of its own may also show it under another name.
+                // Another client created the object meanwhile, so retry the update. Not for an alias resource such as
+                // Evacuations: it may show the existing object under another name, so the update would never find it.
                 Err(error) if error.is(Reason::AlreadyExists) && request.endpoint.face().alias.is_none() => {}
                 Err(error) => return Err(error),
             }

@@ -1,21 +1,21 @@
 //! Limits how much JSON the large writes of a resource hold decoded at the same time.
 //!
-//! Decoded, a body or an object takes tens of times its size, and a write keeps it while it waits for admission and for
-//! the commit. A write reserves its body first and the stored object second, from separate budgets, so writes cannot
-//! deadlock. Flow control bounds the number that wait, and their deadlines the time.
+//! Decoded, a body or an object takes tens of times its size, and a write keeps it while it waits for admission and for the
+//! commit. A write reserves its body first and the stored object second, from separate budgets, so writes cannot deadlock. Flow
+//! control limits how many writes wait, and their deadlines limit how long.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::threads::{HEAVY_BYTES, Heavy};
 
-/// Bytes of JSON, granted in the order of arrival.
+/// A memory budget in bytes of JSON, granted to writes in the order of arrival.
 pub(super) struct Budget {
     free: Semaphore,
     largest: usize,
 }
 
 impl Budget {
-    /// Room for two documents of the largest size.
+    /// A budget for two documents of the largest size.
     pub(super) fn for_two(largest: usize) -> Self {
         Self {
             free: Semaphore::new(2 * largest),
@@ -23,7 +23,7 @@ impl Budget {
         }
     }
 
-    /// Waits for room for a document. Small ones need none.
+    /// Waits until a document of this size fits the budget. A small document needs no reservation, and gets `None`.
     pub(super) async fn reserve(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         if bytes < HEAVY_BYTES {
             return None;
@@ -32,7 +32,8 @@ impl Budget {
         self.free.acquire_many(bytes).await.ok()
     }
 
-    /// Runs the write of a document; that of a large one when there is room, and off the worker threads.
+    /// Runs a write. If its document is large, the write first waits for the budget, and then runs off the runtime's worker
+    /// threads.
     pub(super) async fn run<F: Future + Unpin>(&self, bytes: usize, write: F) -> F::Output {
         match self.reserve(bytes).await {
             Some(_reserved) => Heavy::new(write).await,

@@ -105,13 +105,13 @@ impl<S: Store> ResourceStore<S> {
             ..self.attributes(request, Operation::Create, namespace, object)
         };
         if !sent_name.is_empty() {
-            // Policy may have changed it, but not what the request names.
+            // Mutating admission may have changed the object's name, but the attributes keep the name that the client sent.
             attributes.name = sent_name;
         }
         attributes
     }
 
-    /// Checks that the namespace takes new objects. The error names an object without a name by its `generateName`.
+    /// Checks that the namespace accepts new objects. If the object has no name yet, the error uses its `generateName`.
     async fn check_namespace(
         &self,
         request: WriteRequest<'_>,
@@ -125,8 +125,8 @@ impl<S: Store> ResourceStore<S> {
         self.admission.check_namespace(&attributes).await
     }
 
-    /// Runs the mutating phase of admission, if it has something to do, on the object as the client sent it with the managed
-    /// fields of the new object. Returns whether it ran.
+    /// Runs the mutating phase of admission, if it applies to this write. Admission sees the object as the client sent it, plus
+    /// the managed fields that the new object would get. Returns whether the phase ran.
     async fn mutate_new(
         &self,
         request: WriteRequest<'_>,

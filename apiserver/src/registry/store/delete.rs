@@ -41,7 +41,7 @@ pub enum Deleted {
     Marked(Written),
 }
 
-/// The circumstances of a delete: the client, the version and the options.
+/// The parameters of a delete: the client, the API version and the options.
 #[derive(Debug, Clone, Copy)]
 pub struct DeleteRequest<'a> {
     /// The client.
@@ -78,7 +78,7 @@ impl<S: Store> ResourceStore<S> {
         self.delete_entry(request, &key, object.entry()).await
     }
 
-    /// Deletes an object, given a state of it.
+    /// Deletes an object, starting from its last known `entry`. After a conflict, retries with the newer entry.
     async fn delete_entry(
         &self,
         request: DeleteRequest<'_>,
@@ -108,7 +108,7 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// Removes an object only if its stored value cannot be read. Preconditions, finalizers and admission context cannot be
+    /// Removes an object only if its stored value cannot be read. Preconditions, finalizers and admission rules cannot be
     /// checked, so the user needs a separate permission.
     ///
     /// # Errors
@@ -161,7 +161,8 @@ impl<S: Store> ResourceStore<S> {
         request: DeleteRequest<'_>,
         objects: &[Arc<CachedObject>],
     ) -> Result<(), ApiError> {
-        // Large objects go one by one: a plan that is paused during the commit of others must not hold the budget.
+        // Large objects are deleted one by one. In a batch, pending deletes are paused while others commit, and a paused delete
+        // must not hold the memory budget.
         let is_small = |object: &CachedObject| object.value().bytes.len() < HEAVY_BYTES;
         let runs: Vec<_> = objects
             .chunk_by(|one, next| is_small(one) && is_small(next))
@@ -188,7 +189,8 @@ impl<S: Store> ResourceStore<S> {
             .buffered(DELETES_PLANNED)
             .ready_chunks(DELETE_BATCH);
         let mut plans = pin!(plans);
-        // What is planned is committed before a plan is waited for: slow webhooks delay a collection and do not stop it.
+        // Commit the deletes that are ready before waiting for more. Slow webhooks then delay the deletion of a collection, but
+        // do not keep it from making progress.
         while let Some(batch) = plans.next().await {
             let mut transactions = Vec::with_capacity(batch.len());
             let mut planned = Vec::with_capacity(batch.len());
@@ -249,7 +251,7 @@ impl<S: Store> ResourceStore<S> {
         .boxed()
     }
 
-    /// Checks preconditions, admission and the kind's context, and decides what the delete does.
+    /// Checks preconditions, admission and the kind's rules, and decides what the delete does.
     async fn plan_delete(
         &self,
         request: DeleteRequest<'_>,
@@ -292,7 +294,7 @@ impl<S: Store> ResourceStore<S> {
         let strategy = &self.resource.strategy;
         let is_held = is_held(endpoint, &object);
         if is_held || strategy.refuse_delete(&object, &context).is_some() {
-            // Looked up only if the result matters: the lookup of a missing namespace is a request to the host.
+            // Looked up only if the result matters: the lookup of a missing namespace is a request to kube-apiserver.
             context.namespace_terminating = self.admission.is_namespace_terminating(key.namespace()).await;
         }
         if let Some(why) = strategy.refuse_delete(&object, &context) {
@@ -367,8 +369,11 @@ impl<S: Store> ResourceStore<S> {
         })
     }
 
-    /// Adds the finalizer by which finalizers that only the endpoint's version shows hold the object, or removes those that
-    /// a delete in any version ends.
+    /// Adds the `hold` finalizer of the endpoint's alias resource if `is_held`, and otherwise removes every such finalizer.
+    /// Returns whether the finalizers changed.
+    ///
+    /// An Evacuation shows its requesters as finalizers, which are not stored as such. The `hold` finalizer blocks the removal on
+    /// their behalf, until a delete through another version removes it.
     fn set_hold(&self, endpoint: &Endpoint, object: &mut Value, is_held: bool) -> bool {
         let holds: Vec<&str> = self
             .resource
@@ -393,10 +398,11 @@ impl<S: Store> ResourceStore<S> {
     }
 }
 
-/// Whether finalizers that only the endpoint's version shows delay this delete.
+/// Whether this delete must wait for finalizers that only the endpoint's version shows, such as an Evacuation's requesters.
 fn is_held(endpoint: &Endpoint, object: &Value) -> bool {
     endpoint.face().alias.is_some_and(|alias| {
-        // A hold that is added now would resume what an earlier delete has stopped.
+        // The object is already terminating without the `hold` finalizer. Adding that finalizer now would resume the eviction
+        // that the earlier delete has stopped.
         let is_stopped = metadata::is_terminating(object)
             && !metadata::strings(object, "finalizers")
                 .iter()

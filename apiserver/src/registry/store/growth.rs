@@ -1,4 +1,4 @@
-//! How much an object may grow while the store is full, so that work can be stopped and objects removed, and nothing else.
+//! How much an object may grow while the store is full. Only updates that help to stop work or to remove objects may grow it.
 //!
 //! The bounds depend only on the stored object, not on how often it is written. The status, the managed fields and the
 //! fields that stop work get an allowance beyond the rest of the object, which may not grow.
@@ -18,8 +18,8 @@ const NAMESPACED_ALLOWANCE: usize = 32 * 1024;
 /// The allowance of a cluster-scoped object in bytes: they are few, and a status may list nodes.
 const CLUSTER_ALLOWANCE: usize = 1024 * 1024;
 
-/// What whoever removes a finalizer from an object that is being deleted may add to it, in bytes: its reasons. New finalizers
-/// are rejected then, so this is bounded too.
+/// How many bytes a client may add to a terminating object for each finalizer that it removes, to record its reasons. A
+/// terminating object accepts no new finalizers, so this growth is bounded too.
 const FINALIZER_ALLOWANCE: usize = 1024;
 
 /// The allowance of each field that stops work, in bytes.
@@ -30,7 +30,7 @@ const BOOKKEEPING: [&str; 3] = ["/status", "/metadata/managedFields", "/metadata
 /// `kubectl apply` repeats each change in this annotation.
 const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 
-/// An update that keeps its object.
+/// An update that does not remove its object.
 pub(super) struct Update<'a> {
     pub(super) strategy: &'a dyn Strategy,
     pub(super) scope: Scope,
@@ -42,14 +42,15 @@ pub(super) struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// How much a full store lets it grow.
+    /// How much the object may grow in this update if the store is full.
     pub(super) fn growth(&self) -> Growth {
         let (before, after) = (self.old.1, self.new.1);
         if after <= before {
             return Growth::None;
         }
         match (self.limit_for_stop(), self.limit_for_removal()) {
-            // Nodes can be returned even when the store's reserve is used up. Tenants cannot write these few objects.
+            // Lets nodes return to service even when the store's reserve is used up. That is safe because cluster-scoped objects
+            // are few, and tenants cannot write them.
             (Some(limit), _)
                 if self.scope == Scope::Cluster && after <= limit.min(before + Growth::DELETION_BYTES) =>
             {
@@ -59,8 +60,8 @@ impl Update<'_> {
         }
     }
 
-    /// Whether the object stays no longer than it was, but only because a part with an allowance shrinks while the rest
-    /// grows. Alternating such updates with those that use the allowance would grow the object without bound.
+    /// Whether the object's total length does not grow, but only because a part with an allowance shrinks while the rest grows.
+    /// Alternating such updates with updates that use the allowance would grow the object without bound.
     pub(super) fn spends_allowance_elsewhere(&self) -> bool {
         let limit = || self.limit_for_stop().max(self.limit_for_removal());
         self.part == Part::Main
@@ -98,10 +99,11 @@ impl Update<'_> {
             return None;
         }
         if self.grows_elsewhere() {
-            // A requester that withdraws by an apply also sends its pod's labels, which may have changed.
+            // A namespaced object may still grow up to a fixed size: a requester that withdraws by server-side apply also sends
+            // its pod's labels, which may have changed.
             return (self.scope == Scope::Namespaced).then_some(NAMESPACED_ALLOWANCE);
         }
-        // The status may have used up its own allowance.
+        // The status is counted on top, because it may have used up its own allowance.
         Some(rest(old, before) + old.get("status").map_or(0, json_length) + self.allowance())
     }
 

@@ -8,7 +8,8 @@
 //! delete   decode ─ preconditions ─ mutate ─ admission ─ finalizers ─ transact(revision)
 //! ```
 //!
-//! `mutate` is the mutating phase of admission. Where it has something to do, managed fields are recorded before it.
+//! `into_hub` converts the object to the stored version (the *hub*). `mutate` is the mutating phase of admission. If that phase
+//! applies to the write, managed fields are recorded before it.
 //!
 //! Nothing is written after a commit, and no response is sent before it.
 
@@ -46,7 +47,7 @@ use crate::error::{ApiError, BODY_LIMIT};
 use crate::request::options::WriteOptions;
 use crate::telemetry::spans;
 
-/// The circumstances of a write: the client, the version, the part and the options.
+/// The parameters of a write: the client, the API version, the options, and whether the status or the rest is written.
 #[derive(Debug, Clone, Copy)]
 pub struct WriteRequest<'a> {
     /// The client.
@@ -55,7 +56,7 @@ pub struct WriteRequest<'a> {
     pub options: &'a WriteOptions,
     /// The version the object is sent in.
     pub endpoint: &'a Endpoint,
-    /// The part that is written.
+    /// Whether the status or the rest of the object is written.
     pub part: Part,
     /// How the managed fields of the new object come about.
     pub ownership: Ownership,
@@ -68,7 +69,7 @@ impl<'a> WriteRequest<'a> {
         named.unwrap_or_else(|| default_manager(self.caller.user_agent))
     }
 
-    /// Runs the strategy's hook of this name.
+    /// For a write of the main resource, lets the kind normalize an object sent in an older version, and passes on its warning.
     fn prepare_in_face(&self, sent: &mut Value, current: &Value) {
         let strategy = &self.endpoint.resource().strategy;
         if self.part == Part::Main
@@ -94,7 +95,7 @@ impl<'a> WriteRequest<'a> {
 pub enum Ownership {
     /// They are recorded: the writer owns the fields that it changes.
     Recorded,
-    /// The object has them already, as the result of an apply.
+    /// The object already has them, from a server-side apply or because they were recorded before mutating admission.
     Applied,
 }
 
@@ -150,7 +151,7 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// Waits until there is memory to decode the body of a write, which must keep the result until it ends.
+    /// Waits until there is memory to decode the body of a write. The caller must keep the returned permit until the write ends.
     pub async fn reserve_body(&self, body: &[u8]) -> Option<SemaphorePermit<'_>> {
         self.body_budget.reserve(body.len()).await
     }
@@ -167,7 +168,7 @@ impl<S: Store> ResourceStore<S> {
         Arc::clone(&self.clock)
     }
 
-    /// The key and the object with a name in the version of an endpoint.
+    /// Finds the object that has this name in the endpoint's version. Returns its storage key too.
     ///
     /// # Errors
     /// 404, and the errors of the cache.
@@ -251,7 +252,8 @@ impl<S: Store> ResourceStore<S> {
         if request.ownership == Ownership::Applied {
             return reject_invalid(request.endpoint, new, validate(new));
         }
-        // What the client sent is only an input of the recording, which ignores a malformed list.
+        // The managed fields that the client sent are not validated. They are only an input of the recording, which ignores a
+        // malformed list.
         let sent = metadata_mut(new).remove("managedFields");
         reject_invalid(request.endpoint, new, validate(new))?;
         set_managed_fields(new, sent);
@@ -301,7 +303,7 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// The objects of a scope as of now, for the server itself.
+    /// Lists and decodes the objects of a scope with a consistent read, for the server's own use.
     ///
     /// # Errors
     /// The errors of the cache, and 500 for an object that cannot be decoded.
@@ -352,7 +354,7 @@ impl<S: Store> ResourceStore<S> {
         })
     }
 
-    /// The API error for an error of the store. The cache checks a value that the store could not read.
+    /// Converts an error of the store. If the store could not read a value, also asks the cache to check that key.
     fn store_error(&self, error: StoreError) -> ApiError {
         if let StoreError::Corrupt { key, .. } | StoreError::Sealed { key, .. } = &error {
             self.cache.suspect(key);
@@ -371,7 +373,7 @@ fn conflict(request: &WriteRequest<'_>, name: &str, why: impl std::fmt::Display)
     ApiError::conflict(request.endpoint.group_resource(), name, why)
 }
 
-/// Rejects a hub with errors, which name the object and its fields as the endpoint shows them.
+/// Fails with 422 if there are `errors`. The response names the object and its fields as the endpoint's version shows them.
 fn reject_invalid(endpoint: &Endpoint, hub: &Value, errors: ErrorList) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());

@@ -1,7 +1,7 @@
-//! The mutating phase of a write, in which the policy of the cluster may change the object.
+//! The mutating phase of a write, in which the cluster's admission webhooks and policies may change the object.
 //!
-//! The object that the policy sees has the managed fields that it would be stored with. What the policy changes belongs to
-//! no manager. Everything that the server sets itself is set afterwards, so the policy cannot change it.
+//! Admission sees the object with the managed fields that it would be stored with. Fields that admission changes belong to no
+//! field manager. The server sets its own fields afterwards, so admission cannot change them.
 
 use drydock_machinery::apply::managed_fields;
 use drydock_machinery::object_meta;
@@ -14,7 +14,8 @@ use crate::registry::admission::WriteAttributes;
 use crate::registry::metadata::{self, metadata_mut};
 
 impl<S: Store> ResourceStore<S> {
-    /// Runs the mutating phase on a new object or on the new state of one, which already has its managed fields.
+    /// Runs the mutating phase on a created or updated object, which already has its managed fields. Returns the object if it
+    /// changed.
     ///
     /// # Errors
     /// Those of the policy, and 400 if it moves the object to another namespace.

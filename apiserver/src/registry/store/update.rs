@@ -118,7 +118,8 @@ impl<S: Store> ResourceStore<S> {
         };
         self.admission.check(&attributes).await?;
         self.admission.validate(&attributes).await?;
-        // What is sealed with an old key is written again, so that reading and writing every object replaces the key.
+        // An update that changes nothing is still written if the value is encrypted with an old key, so that reading and writing
+        // back every object rotates the key.
         if is_noop && (request.options.dry_run || !self.is_stale(key, &entry).await?) {
             return Ok(Attempt::Done(Written::from_entry(entry)));
         }
@@ -134,8 +135,8 @@ impl<S: Store> ResourceStore<S> {
                 old: (&old, entry.value.bytes.len()),
                 new: (&new, value.bytes.len()),
             };
-            // The store compares only the total lengths, so it cannot detect this growth. A store that rejects a create
-            // for any reason but the number of its objects is full.
+            // The store compares only total lengths, so it cannot detect that one part grows while another shrinks. To learn
+            // whether the store is full, check a create: any rejection except for the number of objects means that it is.
             if let Err(full) = self
                 .store
                 .check_room(&Transaction::create(key.clone(), value.clone()))
@@ -167,8 +168,8 @@ impl<S: Store> ResourceStore<S> {
         stale.map_err(|error| self.store_error(error))
     }
 
-    /// Runs the mutating phase of admission, if it has something to do, on the object as the client changed it with the
-    /// managed fields after the update. Returns whether it ran.
+    /// Runs the mutating phase of admission, if it applies to this write. Admission sees the object as the client changed it,
+    /// plus the managed fields that the update would record. Returns whether the phase ran.
     async fn mutate_update(
         &self,
         request: WriteRequest<'_>,
@@ -202,7 +203,7 @@ impl<S: Store> ResourceStore<S> {
         Ok(true)
     }
 
-    /// Applies the change, converts the result to the hub, and checks its identity.
+    /// Applies the change, converts the result to the stored version, and checks its name, namespace and UID.
     fn apply_change(
         &self,
         request: WriteRequest<'_>,
@@ -268,8 +269,8 @@ impl<S: Store> ResourceStore<S> {
         old: &Value,
         context: &WriteContext,
     ) -> Result<(), ApiError> {
-        // What an update may not change is restored from the stored object, managed fields that are recorded already
-        // excepted.
+        // `prepare_update` restores from the stored object what an update may not change. Managed fields that have already been
+        // computed for this write must survive that.
         match request.ownership {
             Ownership::Applied => {
                 let entries = metadata_mut(new).remove("managedFields");
@@ -348,7 +349,7 @@ impl<S: Store> ResourceStore<S> {
         Err(ApiError::invalid_fields(endpoint.group_kind(), name, &errors))
     }
 
-    /// Checks the rules of the request's version again for what the mutating phase made. Both objects are hubs.
+    /// Checks the rules of the request's version again after mutating admission. Both objects are in the stored version.
     pub(super) fn reject_invalid_mutation(
         &self,
         request: WriteRequest<'_>,

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::status_rules::{CLOCK_SKEW, IMMUTABLE, StatusRules};
 
-/// The shortest interval between two heartbeats. Each one is a write.
+/// The shortest interval between two heartbeats. It is limited because each heartbeat is a write to the store.
 const HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 
 /// All errors of status.interceptors.
