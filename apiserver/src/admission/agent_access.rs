@@ -1,7 +1,7 @@
-//! A node agent writes only what concerns its own node, as the `NodeRestriction` plugin has it for kubelets.
+//! Restricts a node agent to writes that concern its own node, as the `NodeRestriction` plugin does for kubelets.
 //!
-//! An agent is a service account with the verb `maintain-own` on nodes that may not `maintain` all of them. Its node is the one
-//! that its token is bound to. It may write:
+//! An agent is a service account that has the verb `maintain-own` on nodes, but may not `maintain` all nodes. The agent's node is
+//! the node that its token is bound to. An agent may write:
 //!
 //! - the maintenances for a shutdown of exactly that node, with a grace period and escalation too;
 //! - the status of requests for mirror pods of that node, as far as [`super::status_access`] allows it.
@@ -24,7 +24,7 @@ use crate::registry::admission::WriteAttributes;
 use crate::registry::part::Part;
 
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
-/// The attribute of a user whose token is bound to a node, or to a pod on it.
+/// The key in a user's `extra` that names the node to which the token, or the token's pod, is bound.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
@@ -33,7 +33,7 @@ pub(super) struct AgentAccess {
     pub(super) host: Arc<dyn Host>,
 }
 
-/// What remains to be checked of a write that is not rejected.
+/// Which permission checks must still run after this check has allowed a write.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Remaining {
     /// An agent writes its own maintenance, which requires no other permission.
@@ -44,7 +44,7 @@ pub(super) enum Remaining {
 
 impl AgentAccess {
     /// # Errors
-    /// 403 for a write that an agent may not make, 500 if the host cannot be asked.
+    /// 403 for a write that an agent may not make, 500 if a call to kube-apiserver fails.
     pub(super) async fn check(&self, write: &WriteAttributes<'_>) -> Result<Remaining, ApiError> {
         if !self.is_agent(write).await? {
             return Ok(Remaining::Rules);
@@ -59,7 +59,7 @@ impl AgentAccess {
 
     async fn is_agent(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
         let may = |verb| self.access.allows(write, Right::core(verb, "nodes", ""));
-        // A role with all verbs has both.
+        // A wildcard role grants both verbs, and must not make its holder an agent.
         Ok(write.caller.user.name.starts_with(SERVICE_ACCOUNT_PREFIX)
             && may("maintain-own").await?
             && !may("maintain").await?)

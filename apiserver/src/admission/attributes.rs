@@ -1,4 +1,4 @@
-//! A write as the policy of the cluster sees it: in any of the versions of the resource.
+//! A write as admission webhooks and policies see it, converted to any served version of the resource.
 //!
 //! Every object handed out is a copy, so nothing that runs here can change what is compared or stored. Copies are made when
 //! a webhook or a policy matches, one for each version that is asked for.
@@ -40,17 +40,17 @@ pub struct Attributes<'a> {
     phase: Phase,
     host: &'a Arc<dyn Host>,
     now: Timestamp,
-    /// The hub after changes of the mutating phase; `None` if there were none.
+    /// The object in the stored version, as changed by the mutating phase; `None` if nothing has changed it.
     changed: Option<Value>,
     endpoints: Vec<Endpoint>,
-    /// By endpoint.
+    /// The object converted to each served version on first use, in the order of `endpoints`.
     objects: Vec<OnceLock<Value>>,
     old_objects: Vec<OnceLock<Value>>,
     namespace: OnceCell<Labels>,
 }
 
 impl<'a> Attributes<'a> {
-    /// The attributes of a write at a time.
+    /// Wraps a write for one phase of admission. `now` is used when a mutated object is converted back to the stored version.
     #[must_use]
     pub fn new(write: WriteAttributes<'a>, phase: Phase, host: &'a Arc<dyn Host>, now: Timestamp) -> Self {
         let endpoints: Vec<Endpoint> = Endpoint::all(write.endpoint.resource()).collect();
@@ -164,7 +164,7 @@ impl<'a> Attributes<'a> {
         Ok(copy.get_or_init(|| object))
     }
 
-    /// Takes over an object that a webhook or a policy has changed, in the version in which it was shown. Fields that the
+    /// Replaces the object with the result of a mutating webhook or policy, given in the version of `endpoint`. Fields that the
     /// version does not have are dropped. Returns whether the object changed.
     ///
     /// # Errors
@@ -201,7 +201,7 @@ impl<'a> Attributes<'a> {
         self.changed
     }
 
-    /// The options of the request as the object that the policy of a cluster sees.
+    /// The request's options as the `CreateOptions`, `UpdateOptions` or `DeleteOptions` that webhooks and policies see.
     #[must_use]
     pub fn options(&self) -> Value {
         match self.write.options {
@@ -227,7 +227,7 @@ impl<'a> Attributes<'a> {
         self.namespace.get_or_try_init(look_up).await.map(Some)
     }
 
-    /// The 403 of admission with the text of a rule.
+    /// A 403 that rejects this write, with `why` as the explanation.
     #[must_use]
     pub fn forbidden(&self, why: impl std::fmt::Display) -> ApiError {
         forbidden(&self.write, why)
@@ -245,7 +245,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// The 403 of admission with the text of a rule. An object without a name is named by its `generateName`.
+/// A 403 that rejects `write`, with `why` as the explanation. An object without a name is named by its `generateName`.
 #[must_use]
 pub fn forbidden(write: &WriteAttributes<'_>, why: impl std::fmt::Display) -> ApiError {
     let shown = write.shown_name();

@@ -1,7 +1,7 @@
-//! The policy of the cluster: the plugins of both phases in their order, and the objects of the host that configure them.
+//! Runs the cluster's admission webhooks and policies: first the mutating plugins, then the validating plugins.
 //!
-//! kube-apiserver runs neither webhooks nor policies for requests that it forwards, so this server does, with the objects
-//! that the host has for its own resources.
+//! kube-apiserver runs neither webhooks nor policies for requests that it forwards. So this server runs them, from the same
+//! configuration objects that kube-apiserver uses for its own resources.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::http::client::{Client, SystemResolver};
 use crate::metrics::AdmissionMetrics;
 use crate::registry::admission::WriteAttributes;
 
-/// How long a write waits for the objects of the host to be loaded.
+/// How long a write waits for a plugin's webhook configurations or policies to be loaded from kube-apiserver.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
 
 /// The plugins of both phases. Without plugins, as in standalone mode, there is no policy.
@@ -58,7 +58,7 @@ impl ClusterPolicy {
         }
     }
 
-    /// The enabled plugins, configured by the objects of the host.
+    /// Builds the enabled plugins, which watch their configuration objects in the host cluster.
     #[must_use]
     pub fn of_host(
         host: &Arc<dyn Host>,
@@ -108,7 +108,7 @@ impl ClusterPolicy {
         mutating.chain(validating)
     }
 
-    /// What is not loaded yet, and why: for the readiness check.
+    /// The kinds of configuration objects that are not loaded yet, each with the reason if known. Used by the readiness check.
     #[must_use]
     pub fn not_loaded(&self) -> Vec<String> {
         let sources = self.plugins().flat_map(Plugin::sources);
@@ -118,7 +118,7 @@ impl ClusterPolicy {
             .collect()
     }
 
-    /// Whether the mutating phase has something to do for such a write.
+    /// Whether a mutating plugin may match this write, or has yet to load its configuration.
     #[must_use]
     pub fn mutates(&self, write: &WriteAttributes<'_>) -> bool {
         self.mutating
@@ -129,7 +129,7 @@ impl ClusterPolicy {
     /// Runs the mutating phase. Returns the changed object.
     ///
     /// # Errors
-    /// Those of the plugins, and 403 while the objects that configure them are not loaded.
+    /// A plugin's error, or 403 if a plugin's configuration is not loaded in time.
     pub async fn mutate(&self, write: &WriteAttributes<'_>) -> Result<Option<Value>, ApiError> {
         let started = Instant::now();
         let result = self.run_mutating(write).await;
@@ -159,7 +159,7 @@ impl ClusterPolicy {
     /// Runs the validating phase.
     ///
     /// # Errors
-    /// Those of the plugins, and 403 while the objects that configure them are not loaded.
+    /// A plugin's error, or 403 if a plugin's configuration is not loaded in time.
     pub async fn validate(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         if !self
             .validating
@@ -188,7 +188,7 @@ impl ClusterPolicy {
         Ok(())
     }
 
-    /// Records the run of a plugin.
+    /// Runs a plugin, and records its duration and outcome in the metrics.
     async fn timed(
         &self,
         step: &'static str,
@@ -205,7 +205,7 @@ impl ClusterPolicy {
     }
 }
 
-/// Whether a plugin has something to do, or does not know yet.
+/// Whether the plugin may match this write, or cannot tell because its configuration is not loaded yet.
 fn is_concerned(plugin: &dyn Plugin, write: &WriteAttributes<'_>) -> bool {
     plugin.sources().iter().any(|source| !source.is_synced()) || plugin.concerns(write)
 }

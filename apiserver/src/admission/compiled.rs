@@ -1,4 +1,4 @@
-//! The configuration objects of a plugin in the form in which they are used, compiled once for each change of an object.
+//! Caches the compiled form of a plugin's configuration objects. An object is compiled again only after it has changed.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,15 +7,15 @@ use serde_json::Value;
 
 use crate::host::Followed;
 
-/// An object of the host, and what was compiled from it.
+/// A configuration object from kube-apiserver, and its compiled form.
 pub struct Item<T> {
     /// The object.
     pub source: Arc<Value>,
-    /// What it says.
+    /// The compiled form of `source`.
     pub compiled: T,
 }
 
-/// The items of a kind at a time.
+/// A snapshot of all objects of one kind, with their compiled forms.
 pub struct Items<T> {
     number: u64,
     /// Sorted by namespace and name.
@@ -23,7 +23,7 @@ pub struct Items<T> {
 }
 
 impl<T> Items<T> {
-    /// Grows with every change.
+    /// The snapshot's sequence number, which grows with every change of the objects.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
@@ -33,7 +33,7 @@ impl<T> Items<T> {
 /// Compiles an object.
 type Compile<T> = dyn Fn(&Arc<Value>) -> T + Send + Sync;
 
-/// Followed objects and what was compiled from them.
+/// A watch cache of one kind, with the compiled form of each object.
 pub struct Compiled<T> {
     followed: Arc<Followed>,
     compile: Box<Compile<T>>,
@@ -56,13 +56,13 @@ impl<T> Compiled<T> {
         }
     }
 
-    /// The objects.
+    /// The watch cache that holds the source objects.
     #[must_use]
     pub const fn followed(&self) -> &Arc<Followed> {
         &self.followed
     }
 
-    /// The items as they are now.
+    /// The current snapshot. First compiles the objects that have changed since the last call.
     #[must_use]
     pub fn items(&self) -> Arc<Items<T>> {
         let current = self.current.load();

@@ -11,7 +11,7 @@ use crate::registry::endpoint::Endpoint;
 pub enum Verdict {
     /// All are true: the webhook is called.
     Met,
-    /// One is false: the webhook is not called, even if another one cannot be evaluated.
+    /// A condition is false: the webhook is not called, even if another condition cannot be evaluated.
     NotMet,
     /// None is false, and at least one cannot be evaluated: the failure policy decides. The text is for the client.
     Failed(String),
@@ -19,7 +19,7 @@ pub enum Verdict {
 
 /// Compiles conditions.
 pub trait ConditionCompiler: Send + Sync {
-    /// Compiles the conditions of a webhook, once for each state of its configuration. Errors show when they are evaluated.
+    /// Compiles a webhook's conditions, once for each change of its configuration. Compile errors are reported on evaluation.
     fn compile(&self, conditions: &[MatchCondition]) -> Box<dyn Conditions>;
 }
 

@@ -1,5 +1,5 @@
-//! The file of `--admission-control-config-file`, in the reference's format: `AdmissionConfiguration`, with the credentials for
-//! webhooks.
+//! Reads the file of `--admission-control-config-file`: kube-apiserver's `AdmissionConfiguration`, which names the credentials
+//! for webhooks.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,15 +21,15 @@ const WEBHOOK_KIND: &str = "WebhookAdmissionConfiguration";
 /// Which plugins run, and how they are configured by files.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct AdmissionSettings {
-    /// Which run.
+    /// The plugins that run.
     pub enabled: EnabledPlugins,
-    /// For mutating webhooks.
+    /// The credentials that this server presents to mutating webhooks.
     pub mutating_webhooks: Arc<WebhookCredentials>,
-    /// For validating webhooks.
+    /// The credentials that this server presents to validating webhooks.
     pub validating_webhooks: Arc<WebhookCredentials>,
     /// The limits of EvictionHooks.
     pub hooks: HookLimits,
-    /// The entries of the file that have no effect.
+    /// Warnings about entries of the file that have no effect.
     pub warnings: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ struct WebhookConfiguration {
 }
 
 impl AdmissionSettings {
-    /// Reads the file, and those that it names.
+    /// Reads the configuration file, and the files that it refers to.
     ///
     /// # Errors
     /// [`AdmissionFileError`], also for plugins that this server does not have or that take no configuration.

@@ -13,13 +13,13 @@ use crate::registry::resource::Resource;
 use crate::request::options::WriteOptions;
 use crate::request::{AuditLevel, AuditRecord, UserInfo, Warnings};
 
-/// Owns what a write refers to.
+/// Owns the values that a test's `WriteAttributes` borrows.
 pub(super) struct Creation {
     resource: Arc<Resource>,
     endpoint: Endpoint,
     user: Arc<UserInfo>,
     warnings: Warnings,
-    /// At level Metadata.
+    /// Records at the audit level `Metadata`.
     pub(super) audit: AuditRecord,
     options: WriteOptions,
     object: Value,

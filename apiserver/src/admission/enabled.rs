@@ -1,4 +1,4 @@
-//! The plugins by the names that flags have, and which of them run.
+//! The names of the admission plugins, as used in flags, and which plugins are enabled.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ impl fmt::Display for PluginName {
     }
 }
 
-/// Which plugins run: those of the default and those that are enabled, without those that are disabled.
+/// The plugins that run: the default plugins and the explicitly enabled plugins, minus the disabled plugins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EnabledPlugins {
     enabled: Vec<PluginName>,
@@ -54,7 +54,8 @@ pub struct EnabledPlugins {
 }
 
 impl EnabledPlugins {
-    /// The plugins by two flags. All but `OwnerReferencesPermissionEnforcement` run by default.
+    /// Combines `--enable-admission-plugins` and `--disable-admission-plugins`. All plugins but
+    /// `OwnerReferencesPermissionEnforcement` run by default.
     ///
     /// # Errors
     /// A plugin that both flags name.

@@ -1,5 +1,6 @@
-//! Writing the spec of an EvictionHook requires what its author would need to run the action by hand, since the controller
-//! runs it with its own permissions. That holds for every change: a new selector or condition points the action at other pods.
+//! Writing an EvictionHook's spec requires the permissions that its author would need to run the action by hand, because the
+//! controller runs the action with its own permissions. Every change of the spec is checked, since a new selector or condition
+//! points the action at other pods.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use super::rule::{Access, Right, is_of};
 use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
 
-/// The administrator's limits. A hook that was stored under higher ones stays valid.
+/// The administrator's limits on EvictionHooks. Lowering a limit does not invalidate hooks that are already stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HookLimits {
     /// How many hooks a namespace may have.
@@ -37,7 +38,7 @@ pub(super) struct HookAccess {
 }
 
 impl HookAccess {
-    /// Allows or rejects the write. `stored` is absent until the server has its stores.
+    /// Checks the author's permissions and the limits. `stored` is `None` until the server has opened its stores.
     pub(super) async fn check(
         &self,
         write: &WriteAttributes<'_>,
@@ -73,7 +74,7 @@ impl HookAccess {
                 .await?;
         }
         if spec.http.is_some() {
-            // The verbs of POST and DELETE.
+            // Calling the hook through the pod proxy would take POST and DELETE, which are authorized as these verbs.
             for verb in ["create", "delete"] {
                 let right = Right::core(verb, "pods/proxy", write.namespace);
                 self.access
@@ -104,7 +105,7 @@ impl HookAccess {
         ))
     }
 
-    /// Concurrent creates do not see each other, so together they can pass the limit.
+    /// Enforces the limit on hooks per namespace. Concurrent creates do not see each other, so together they can exceed it.
     async fn check_count(
         &self,
         write: &WriteAttributes<'_>,
@@ -112,7 +113,7 @@ impl HookAccess {
     ) -> Result<(), ApiError> {
         let limit = self.limits.per_namespace;
         let names = stored.hook_names(write.namespace).await?;
-        // A name that is taken gets AlreadyExists, which clients handle.
+        // A create with an existing name is let through, so that it fails with AlreadyExists, which clients handle.
         if names.len() < limit || names.iter().any(|name| name == write.name) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Which writes a webhook or a policy is for: rules, selectors, and the match policy.
+//! Decides whether a webhook or a policy applies to a write, from its rules, selectors and `matchPolicy`.
 //!
 //! The versions of a resource are equivalent, and so are two resources that show the same stored objects: a rule about
 //! `evictionrequests` with `matchPolicy: Equivalent` is not bypassed through `evacuations`.
@@ -17,20 +17,21 @@ use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::endpoint::Endpoint;
 use crate::registry::part::Part;
 
-/// Which writes a webhook, a policy or a binding is for. Without rules every resource matches.
+/// Selects the writes that a webhook, policy or binding applies to. Without rules, a policy or binding matches every resource,
+/// and a webhook matches none.
 #[derive(Debug)]
 pub struct Matcher {
     namespace_selector: Result<Selector, String>,
     object_selector: Result<Selector, String>,
     excluded: Vec<Rule>,
     rules: Vec<Rule>,
-    /// Whether a binding without rules matches every resource.
+    /// Whether every resource matches: true for a policy or binding without `resourceRules`.
     any_resource: bool,
     /// `matchPolicy: Equivalent`.
     equivalent: bool,
 }
 
-/// One rule. Empty `names` stand for all.
+/// One rule of a webhook or policy. An empty `names` matches every name.
 #[derive(Debug)]
 struct Rule {
     operations: Vec<String>,
@@ -58,7 +59,7 @@ impl Scope {
     }
 }
 
-/// Resources with their subresource, which is empty for the resource itself.
+/// Splits each `resource/subresource` into a pair. The subresource is empty if the entry has no slash.
 fn resources(listed: Option<&[String]>) -> Vec<(String, String)> {
     let split = |resource: &String| {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
@@ -67,7 +68,7 @@ fn resources(listed: Option<&[String]>) -> Vec<(String, String)> {
     listed.unwrap_or_default().iter().map(split).collect()
 }
 
-/// What rules are compared with.
+/// The attributes of a write that rules are matched against.
 #[derive(Debug, Clone, Copy)]
 struct Target<'a> {
     operation: &'static str,
@@ -131,7 +132,7 @@ impl Rule {
         }
     }
 
-    /// Whether it matches, names excepted.
+    /// Whether the rule matches `target`, ignoring `resourceNames`.
     fn matches(&self, target: Target<'_>) -> bool {
         let is_in_scope = match self.scope {
             Scope::All => true,
@@ -201,7 +202,7 @@ impl Matcher {
         }
     }
 
-    /// Whether any write with these attributes could match, whatever its objects and namespace. Costs no copies.
+    /// A cheap pre-check: whether a rule matches the write's operation and resource. Ignores selectors, and copies no object.
     #[must_use]
     pub fn may_match(&self, write: &WriteAttributes<'_>) -> bool {
         if self.any_resource {
@@ -220,8 +221,8 @@ impl Matcher {
     /// # Errors
     /// 404 for a missing namespace, 500 if it cannot be looked up or a selector is invalid.
     pub async fn find(&self, attributes: &Attributes<'_>) -> Result<Option<Endpoint>, ApiError> {
-        // The rules are compared first, since that needs no lookup. The order makes no difference to the result, except
-        // that a write that no rule matches does not fail for its namespace.
+        // Check the rules first, because that needs no lookup. The order changes only one result: a write that matches no rule
+        // cannot fail on the lookup of its namespace.
         if !self.may_match(attributes.write())
             || !self.matches_namespace(attributes).await?
             || !self.matches_object(attributes)?

@@ -1,7 +1,7 @@
-//! Admission: the policy of the cluster, and rules for writes that depend on the user or on other objects of the cluster.
+//! Admission: the cluster's webhooks and policies, and built-in rules that depend on the user or on other objects.
 //!
-//! kube-apiserver runs no admission for resources of an aggregated server, so this server does, again for each attempt to
-//! commit an object, and for dry runs too:
+//! kube-apiserver runs no admission for the resources of an aggregated server, so this server does. Admission runs again for each
+//! attempt to commit an object, and also for dry runs:
 //!
 //! ```text
 //! namespace_lifecycle ─► mutating phase ─► strategy and validation ─► validating phase ─► store
@@ -9,10 +9,9 @@
 //!                        cluster_policy                                plugins of cluster_policy
 //! ```
 //!
-//! [`cluster_policy`] runs the plugins ([`plugin`]) that carry out the policy of the cluster. They see a write as
-//! [`attributes`], find out by [`matching`] whether it concerns them, and are configured by objects of the host, which
-//! [`compiled`] keeps in the form in which they are used: [`policy`] for policies in CEL, [`webhook`] for webhooks. The rules of
-//! this server run on the final object:
+//! [`cluster_policy`] runs the plugins ([`plugin`]): [`policy`] for CEL policies, and [`webhook`] for webhooks. A plugin reads
+//! the write through [`attributes`], and uses [`matching`] to decide whether it applies. Its configuration objects come from
+//! kube-apiserver, and [`compiled`] caches their compiled form. The built-in rules run on the final object:
 //!
 //! - [`namespace_lifecycle`]: no new objects in a namespace that is missing or being deleted;
 //! - [`namespace_records`]: a namespace inherits no objects from an earlier one of its name;
@@ -147,14 +146,14 @@ impl Chain {
         }
     }
 
-    /// Limits hooks by other values than the defaults.
+    /// Replaces the default limits on EvictionHooks.
     #[must_use]
     pub fn limiting_hooks(mut self, limits: HookLimits) -> Self {
         self.hooks.limits = limits;
         self
     }
 
-    /// Whether new objects in namespaces that are missing or being deleted are rejected. They are unless this is called.
+    /// Sets whether to reject new objects in namespaces that are missing or being deleted. The default is to reject them.
     #[must_use]
     pub fn checking_namespaces(self, checks_namespaces: bool) -> Self {
         Self {
@@ -163,18 +162,19 @@ impl Chain {
         }
     }
 
-    /// Where the rules that register interceptors are read. Without them, the controller alone determines the interceptors of
-    /// requests. Only the first call counts.
+    /// Sets where admission reads EvictionInterceptors and EvictionHooks. Without this call, only the controller determines a
+    /// request's interceptors. Later calls are ignored.
     pub fn read_interceptors(&self, rules: Arc<dyn InterceptorRules>) {
         self.lookup.rules.get_or_init(|| rules);
     }
 
-    /// What removes the objects of earlier namespaces before a write. Only the first call counts.
+    /// Sets the guard that, before a write, removes objects left by a deleted namespace of the same name. Later calls are
+    /// ignored.
     pub fn guard_namespaces(&self, guard: Arc<dyn NamespaceGuard>) {
         self.namespaces.get_or_init(|| guard);
     }
 
-    /// The objects of the host that configure the policy of the cluster and are not loaded yet.
+    /// The kinds of webhook configurations and policies that are not yet loaded from kube-apiserver.
     #[must_use]
     pub fn not_loaded(&self) -> Vec<String> {
         self.policy
@@ -207,7 +207,7 @@ impl Chain {
     }
 }
 
-/// A review of a verb on an object of ours.
+/// Builds an access review for the caller's `verb` on an object that this server serves.
 fn review(caller: Caller<'_>, verb: &str, endpoint: &Endpoint, namespace: &str, name: &str) -> AccessReview {
     AccessReview {
         user: Arc::clone(caller.user),

@@ -29,7 +29,7 @@ pub(super) async fn check(host: &dyn Host, write: &WriteAttributes<'_>) -> Resul
     }
 }
 
-/// The namespace as the host has it now, not from a cache; `None` if it does not exist.
+/// Reads the namespace from the host cluster, bypassing the cache; `None` if it does not exist.
 pub(super) async fn read_namespace(host: &dyn Host, name: &str) -> Result<Option<Value>, ApiError> {
     let kind = FollowedKind {
         group: Cow::Borrowed(""),
@@ -40,7 +40,7 @@ pub(super) async fn read_namespace(host: &dyn Host, name: &str) -> Result<Option
     host.read(&kind, "", name).await.map_err(namespace_not_read)
 }
 
-/// The error of a write whose namespace could not be looked up: 503 if the storage is away, else 500.
+/// The error for a failed namespace lookup: 503 if the host's storage is unavailable, otherwise 500.
 pub(super) fn namespace_not_read(error: HostError) -> ApiError {
     const TEXT: &str = "the namespace could not be looked up";
     let failed = match &error {

@@ -1,8 +1,8 @@
 //! Removes the objects of namespaces that were deleted while Kubernetes could not reach this server.
 //!
-//! The store has one record for each namespace with objects: the UIDs of the namespace and of its cluster. If the namespace
-//! is gone or has another UID, its objects are removed, whatever their finalizers. Objects without a record, as earlier
-//! releases left them, and those with the record of another cluster are kept, and belong to the next namespace of that name.
+//! For each namespace with objects, the store has a record of the namespace's UID and the cluster's UID. If the namespace is gone
+//! or has another UID, its objects are removed regardless of finalizers. Objects are kept if there is no record (earlier releases
+//! wrote none), or if the record is from another cluster. Such objects belong to the next namespace of that name.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::part::Part;
 use crate::registry::resource::Resource;
 
-/// The resource in the keys of records. It is not served.
+/// The resource name in the storage keys of the records. The API does not serve this resource.
 const RECORDS: &str = "namespacerecords";
 /// The namespace whose UID identifies a cluster: it cannot be deleted.
 const CLUSTER_NAMESPACE: &str = "kube-system";
@@ -54,8 +54,8 @@ impl Record {
     }
 }
 
-/// The value of a restored record; `None` for any other key. It names no cluster, so the objects that somebody has restored are
-/// kept even if their namespace was recreated since the backup.
+/// Rewrites a record that is restored from a backup; `None` if there is nothing to rewrite. The new record names no cluster, so
+/// restored objects are kept even if their namespace was recreated after the backup.
 #[must_use]
 pub fn restored_record(key: &Key, value: &Value) -> Option<Value> {
     if (key.group(), key.resource()) != (GROUP, RECORDS) {
@@ -69,9 +69,9 @@ pub fn restored_record(key: &Key, value: &Value) -> Option<Value> {
     (!stored.cluster.is_empty()).then(|| restored.to_value())
 }
 
-/// What admission needs of [`NamespaceRecords`], whatever the store.
+/// The part of [`NamespaceRecords`] that admission uses, without the store's type parameter.
 pub trait NamespaceGuard: Send + Sync {
-    /// Removes what an earlier namespace of the same name has left, before a write could meet it.
+    /// Removes the objects left by a deleted namespace of the same name, before the write can conflict with or update them.
     ///
     /// # Errors
     /// The host or the store cannot be read, or the store cannot be written.
@@ -83,14 +83,14 @@ pub struct NamespaceRecords<S: Store> {
     store: S,
     host: Arc<dyn Host>,
     resources: Vec<Arc<Resource>>,
-    /// By the name and UID of a namespace. A cell is set once the record is current.
+    /// One cell for each namespace name and UID. The cell is set once that namespace's record is up to date.
     settled: Mutex<Settled>,
 }
 
 type Settled = HashMap<(String, String), Arc<OnceCell<()>>>;
 
 impl<S: Store> NamespaceRecords<S> {
-    /// Does nothing unless the host has [`Host::namespace_uid`].
+    /// The returned value removes nothing unless the host implements [`Host::namespace_uid`].
     #[must_use]
     pub fn new(store: S, host: Arc<dyn Host>, resources: &[Arc<Resource>]) -> Self {
         Self {
@@ -124,8 +124,8 @@ impl<S: Store> NamespaceRecords<S> {
         stopped.run_until_cancelled(sweeps).await;
     }
 
-    /// Settles each namespace whose record differs from the host's cache. With `adopt`, also those that have objects and
-    /// no record. One failure does not stop the others.
+    /// Reconciles each namespace whose record differs from the namespace cache. With `adopt`, also creates records for namespaces
+    /// that have objects but no record. A failure in one namespace does not skip the others.
     pub(crate) async fn sweep(&self, cluster: &str, adopt: bool) -> Result<(), ApiError> {
         self.settled()
             .retain(|(name, uid), _| self.host.namespace_uid(name).as_ref() == Some(uid));
@@ -162,9 +162,10 @@ impl<S: Store> NamespaceRecords<S> {
     async fn settle(&self, cluster: &str, namespace: &str) -> Result<(), ApiError> {
         let key = Key::new(GROUP, RECORDS, "", namespace)
             .map_err(|error| ApiError::internal("the namespace has no valid key").because(error))?;
-        // The record is read first, so that a namespace with another UID is the newer one.
+        // Read the record before the namespace: if their UIDs differ, the namespace is then known to be the newer of the two.
         let found = match self.store.get(&key).await {
-            // No user could repair it, and without it the objects are kept.
+            // Delete a record that is corrupt or cannot be decrypted. No user could repair it, and without a record the
+            // namespace's objects are kept.
             Err(StoreError::Corrupt { .. } | StoreError::Sealed { .. }) => {
                 self.store
                     .remove_damaged(&key, Removable::DamagedOrSealed)
@@ -196,12 +197,13 @@ impl<S: Store> NamespaceRecords<S> {
             (Some(old), None) => Transaction::delete(key, old.modified),
             (Some(old), Some(value)) => Transaction::update(key, old.modified, value),
         };
-        // After a conflict, another request or server has done the same.
+        // Ignore a conflict: it means that another request or replica has already updated the record.
         self.store.transact(transaction).await?;
         Ok(())
     }
 
-    /// Removes the objects that existed at `until`. Later ones were accepted by a server that has settled the namespace.
+    /// Removes the namespace's objects that existed at revision `until`. Later objects were accepted by a server that had already
+    /// reconciled the namespace.
     async fn remove_objects(
         &self,
         namespace: &str,
@@ -246,8 +248,8 @@ impl<S: Store> NamespaceRecords<S> {
         Ok(())
     }
 
-    /// Whether the object is a request whose pod exists. It then belongs to the new namespace, and was accepted by an
-    /// earlier release or by a server whose cache was behind.
+    /// Whether the object is an EvictionRequest whose pod exists. Such a request belongs to the new namespace: it was accepted by
+    /// an earlier release, or by a server with a stale cache.
     async fn has_pod(&self, resource: &Resource, namespace: &str, entry: &Entry) -> Result<bool, ApiError> {
         let object = resource.decode(&entry.value).unwrap_or_default();
         let Some(name) = text(&object, "/spec/target/pod/name") else {
@@ -294,7 +296,8 @@ impl<S: Store> NamespaceRecords<S> {
 impl<S: Store> NamespaceGuard for NamespaceRecords<S> {
     fn before_write<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
-            // An apply of a hook could take over one of the same name, and nothing in a hook tells its namespace's UID.
+            // Check updates of hooks too, and bypass the cache. An apply could update a leftover hook of the same name, and no
+            // field of a hook shows which namespace UID it was created under.
             let is_hook =
                 is_of(write, &evictionhook::KIND) && write.part == Part::Main && write.object.is_some();
             if write.namespace.is_empty()

@@ -1,18 +1,19 @@
 //! Changing the spec of a NodeMaintenance requires the verb `maintain` (or `delete`) on nodes.
 //!
-//! A selector that lists nodes by name (`matchFields` on `metadata.name` with `In`, and nothing else) requires the right for
-//! each of them. Every other selector can come to match any node, so it requires the right for all nodes. What the selector
-//! matches now does not matter, and nobody without rights learns it: neither a rejection nor a warning depends on it.
+//! A selector that only lists nodes by name (`matchFields` on `metadata.name` with `In`) requires the permission for each listed
+//! node. Any other selector may later match any node, so it requires the permission for all nodes. The nodes that currently match
+//! are irrelevant, so neither a rejection nor a warning reveals them to an unauthorized user.
 //!
-//! Labels, annotations and finalizers require no such right, nor does ending a maintenance that is being deleted: its
-//! deletion was reviewed, and the controller, which carries it out, has no right to maintain nodes. For the same reason, whoever may
-//! uncordon the node may complete a maintenance with `completeOnUncordon`, and deleting a completed one with a TTL is free.
+//! Changing labels, annotations or finalizers needs no permission on nodes. Neither does completing a maintenance that is being
+//! deleted: the deletion was already authorized, and the controller that completes it may not maintain nodes. For the same
+//! reason, whoever may uncordon the node may complete a maintenance with `completeOnUncordon`, and deleting a completed
+//! maintenance with a TTL needs no permission on nodes.
 //!
 //! The annotation that binds a maintenance to a Node is an exception, and counts as part of the spec: it decides which node is
 //! selected, and makes the controller complete the maintenance. That completion needs the same right as one by an uncordon.
 //!
-//! For the maintenances of rollouts, the verb `coordinate` on `noderollouts` and `patch` on nodes stand for `maintain`. Their
-//! own annotation with the UID of the Node also counts as part of the spec, but gives nobody the right to complete them.
+//! For a maintenance that belongs to a rollout, `coordinate` on `noderollouts` plus `patch` on nodes can replace `maintain`. The
+//! rollout's annotation with the Node's UID also counts as part of the spec, but permits nobody to complete the maintenance.
 //!
 //! A grace period and escalation override what protects pods, so they also require `delete` on pods in all namespaces.
 
@@ -43,7 +44,7 @@ use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::metadata::is_terminating;
 use crate::registry::part::Part;
 
-/// The verbs of which one is required.
+/// The user needs one of these verbs on nodes.
 const VERBS: [&str; 2] = ["maintain", "delete"];
 /// If the selector names more nodes, the right for all nodes is required.
 const MAX_REVIEWS: usize = 500;
@@ -51,12 +52,13 @@ const MAX_REVIEWS: usize = 500;
 const CONCURRENT_REVIEWS: usize = 16;
 /// How many of the denied nodes a message names.
 const NODES_NAMED: usize = 3;
-/// How many terms are compared with nodes for a warning, over all nodes. A selector above that gets none.
+/// The most comparisons (nodes times selector terms) to spend on warnings. A selector that needs more gets no warning.
 const MAX_COMPARISONS: usize = 1_000_000;
 /// The label of control-plane nodes.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// The rights of the controller that carries out rollouts. The first is not enough, since a wildcard role for Leases has it.
+/// The permissions that identify the rollout controller. `coordinate` alone is not enough, because a wildcard role meant for
+/// Leases, which are in the same API group, grants it too.
 pub(super) const RUN_ROLLOUTS: [Right<'static>; 2] = [
     Right {
         group: GROUP,
@@ -103,7 +105,8 @@ fn listed(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     )
 }
 
-/// Whether the write changes the spec or the binding to a Node, or deletes the object.
+/// Whether the write needs permission on nodes: a create, a delete, or a change of the spec or of the binding to a Node. The
+/// module's documentation lists the exceptions.
 fn needs_right(write: &WriteAttributes<'_>) -> bool {
     let (Some(new), Some(old)) = (write.object, write.old) else {
         let deleted = write.old.and_then(spec);
@@ -137,7 +140,7 @@ pub(super) fn is_forced(spec: &NodeMaintenanceSpec) -> bool {
     spec.grace_period_seconds.is_some() || steps.is_some_and(|steps| *steps != Escalation::default())
 }
 
-/// Whether a maintenance is the child of a rollout: it has the label, and names one node.
+/// Whether a maintenance belongs to a rollout: it has the rollout's UID label, and selects exactly one node by name.
 fn is_child(object: &Value) -> bool {
     metadata_entry(object, "labels", UID_LABEL).is_some()
         && selector(object).is_some_and(|selector| listed(&selector).is_some_and(|names| names.len() == 1))
@@ -176,7 +179,7 @@ impl NodeAccess {
         if !(of_rollout && self.may_run_rollouts(write).await?) {
             self.check_nodes(write).await?;
         }
-        // Any other change counts: a new stage or selector would turn somebody else's escalation on more pods.
+        // Check every change except completion: a new stage or selector would apply another user's escalation to more pods.
         let is_forced = !ends && write.object.and_then(spec).as_ref().is_some_and(is_forced);
         let right = Right::core("delete", "pods", "");
         if is_forced && self.access.decide(write, right).await? != Decision::Allow {
@@ -219,7 +222,7 @@ impl NodeAccess {
         if self.may_maintain(write, "").await? {
             return Ok(());
         }
-        // A selector that cannot be read could be any.
+        // A selector that cannot be decoded might match any node, so it requires the permission for all nodes.
         let selectors: Vec<NodeSelector> = write
             .old
             .into_iter()
@@ -276,7 +279,7 @@ impl NodeAccess {
         Ok(false)
     }
 
-    /// Warns about selections that are probably mistakes. The user has the right for the nodes that the selector may match.
+    /// Warns about selections that are probably mistakes. Reveals nothing, since the user is already authorized for these nodes.
     async fn warn(&self, write: &WriteAttributes<'_>) {
         let before = write.old.and_then(selector);
         let Some(selector) = write

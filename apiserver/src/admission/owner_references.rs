@@ -1,9 +1,9 @@
 //! The rights that setting owner references needs, as in kube-apiserver's plug-in `OwnerReferencesPermissionEnforcement`.
 //! It is off by default, as there: the flag `--enable-admission-plugins` switches it on.
 //!
-//! Whoever changes the owners of an existing object may have it deleted, by naming an owner that does not exist: the right to
-//! delete the object is required. Whoever sets `blockOwnerDeletion` can hold up the deletion of the owner: the right to update
-//! the finalizers of the owner is required. kube-apiserver cannot check this for an aggregated resource.
+//! A user who changes an existing object's owners can have it garbage-collected by naming an owner that does not exist, and so
+//! needs permission to delete the object. A user who sets `blockOwnerDeletion` can block the owner's deletion, and so needs
+//! permission to update the owner's finalizers. kube-apiserver cannot check either for an aggregated resource.
 
 use std::sync::Arc;
 
@@ -157,7 +157,7 @@ impl OwnerReferences {
     ) -> Result<(), ApiError> {
         match self.decide(review).await? {
             Decision::Allow => Ok(()),
-            // The reference prints the authorizer's error too, of which there is none.
+            // kube-apiserver's message ends with the authorizer's error, which Go prints as `<nil>` when there is none.
             Decision::Forbid(reason) => Err(forbidden(write, format!("{why}: {reason}, <nil>"))),
         }
     }

@@ -1,4 +1,4 @@
-//! The interfaces of the plugins that carry out the policy of the cluster, and what a mutating pass remembers.
+//! The traits of the plugins that run admission webhooks and policies, and the state that decides on reinvocation.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use crate::error::ApiError;
 use crate::host::Followed;
 use crate::registry::admission::WriteAttributes;
 
-/// What a plugin of either phase is configured by.
+/// What mutating and validating plugins have in common: a name and configuration objects.
 pub trait Plugin: Send + Sync {
     /// The name, as in `--disable-admission-plugins` and in metrics.
     fn name(&self) -> &'static str;
 
-    /// The objects of the host that it is configured by. Until they are loaded, writes wait.
+    /// The watch caches of the plugin's configuration objects. Writes wait until these are loaded.
     fn sources(&self) -> Vec<&Arc<Followed>>;
 
-    /// Whether it may have something to do for such a write. Called for every write: it must be cheap. The objects of the
-    /// write are not read.
+    /// Whether the plugin may apply to this write. Called for every write, so it must be cheap, and does not read the write's
+    /// objects.
     fn concerns(&self, write: &WriteAttributes<'_>) -> bool;
 }
 
@@ -52,7 +52,7 @@ pub trait ValidatingPlugin: Send + Sync {
 pub enum Reinvocation {
     /// It runs once.
     Never,
-    /// It runs once more if another one has changed the object after it.
+    /// The webhook or policy runs a second time if the object was changed after its first run.
     IfNeeded,
 }
 
@@ -63,7 +63,7 @@ pub struct Mutation<'a> {
     round: u8,
     /// How many changes were made.
     changes: u32,
-    /// How many changes had been made after each run of the first round.
+    /// For each webhook or policy that has run, by ID: the value of `changes` right after its last run.
     ran: HashMap<String, u32>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Mutation<'a> {
         self.round
     }
 
-    /// Whether a webhook or a policy runs in this round. `id` tells it from all others of all plugins.
+    /// Whether a webhook or a policy runs in this round. `id` must be unique across all plugins.
     #[must_use]
     pub fn runs(&self, id: &str, reinvocation: Reinvocation) -> bool {
         if self.round == 0 {
@@ -95,7 +95,7 @@ impl<'a> Mutation<'a> {
             && self.ran.get(id).is_some_and(|&changes| changes < self.changes)
     }
 
-    /// Counts a change that was made through [`Attributes::change`], if `changed`, and the run that ends with it.
+    /// Records that the webhook or policy `id` has run, and whether it changed the object through [`Attributes::change`].
     pub fn ran(&mut self, id: &str, changed: bool) {
         self.changes += u32::from(changed);
         self.ran.insert(id.to_owned(), self.changes);

@@ -1,7 +1,7 @@
-//! The interceptors of a pod when its request is created in an older version: the order that the controller would determine.
+//! Computes a pod's interceptors, in the controller's order, when an EvictionRequest is created in an older API version.
 //!
-//! Where the controller would not store an order, or this server cannot tell it, there is none, and the controller decides:
-//! for pods of a group, for too many interceptors, for unreadable annotations, and for rules that cannot be evaluated.
+//! The decision is left to the controller if it would not store an order, or if this server cannot compute the order: for pods of
+//! a group, for too many interceptors, for unreadable annotations, and for rules that cannot be evaluated.
 
 mod compiled;
 
@@ -24,12 +24,13 @@ use super::namespace_lifecycle::{namespace_not_read, read_namespace};
 use crate::error::ApiError;
 use crate::host::{Host, HostEvent, Namespace};
 
-/// How many creates evaluate conditions at a time. An evaluation goes on, and keeps its place, when its request has ended.
+/// Limits how many creates evaluate CEL conditions at once. An evaluation keeps running, and keeps its permit, after its request
+/// ends.
 static EVALUATIONS: Semaphore = Semaphore::const_new(4);
-/// The rules with conditions that creates have compiled. A pod seldom matches more.
+/// Caches compiled rules with conditions. A pod seldom matches more rules than this capacity.
 static COMPILED: CompiledRules = CompiledRules::new(256);
 
-/// The rules that register interceptors, and the names that these may have.
+/// Gives access to the EvictionInterceptors and EvictionHooks, and to the names that interceptors may use.
 pub trait InterceptorRules: Send + Sync {
     /// All EvictionInterceptor objects.
     ///
@@ -43,7 +44,7 @@ pub trait InterceptorRules: Send + Sync {
     /// They cannot be read.
     fn hooks(&self, namespace: &str) -> BoxFuture<'_, Result<Vec<EvictionHook>, ApiError>>;
 
-    /// Their names. No object is decoded.
+    /// The names of a namespace's EvictionHooks. No object is decoded.
     ///
     /// # Errors
     /// They cannot be listed.
@@ -56,11 +57,11 @@ pub trait InterceptorRules: Send + Sync {
 /// The order of the interceptors of a pod.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PodInterceptors {
-    /// The first one acts first.
+    /// The interceptors' names, in the order in which they act.
     pub(super) names: Vec<String>,
-    /// Faults of declarations.
+    /// Warnings about invalid interceptor declarations.
     pub(super) warnings: Vec<String>,
-    /// The annotation with their priorities and roles, if the pod declares an evacuator.
+    /// The value of the annotation that lists the evacuators' priorities and roles, if the pod declares an evacuator.
     pub(super) evacuators: Option<String>,
 }
 
@@ -124,7 +125,7 @@ pub(super) fn warning_event(pod: &Value, warning: &str) -> HostEvent {
     }
 }
 
-/// The objects whose rules match the pod; `None` if that cannot be told of one.
+/// The EvictionInterceptors that match the pod; `None` if any of them cannot be evaluated.
 async fn matching(
     host: &dyn Host,
     all: Vec<EvictionInterceptor>,
@@ -168,7 +169,7 @@ async fn matching(
         .map_err(|error| ApiError::internal(failed).because(error))
 }
 
-/// The objects whose conditions hold; `None` if that cannot be told of one.
+/// The EvictionInterceptors whose `matchConditions` are true; `None` if any of them cannot be evaluated.
 fn holding(
     objects: Vec<EvictionInterceptor>,
     pod: &Value,
@@ -197,7 +198,7 @@ async fn labelled_namespace(host: &dyn Host, name: &str) -> Result<KubeNamespace
     Ok(namespace)
 }
 
-/// The namespace as conditions see it; `None` if the host has no complete one.
+/// Reads the whole Namespace for CEL conditions; `None` if it is missing or cannot be decoded.
 async fn complete_namespace(host: &dyn Host, name: &str) -> Result<Option<KubeNamespace>, ApiError> {
     let object = read_namespace(host, name).await?;
     Ok(object.and_then(|object| serde_json::from_value(object).ok()))

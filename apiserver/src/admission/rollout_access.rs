@@ -2,8 +2,9 @@
 //! permissions: those of [`super::node_access`] for the maintenances, `create` on Jobs for a Job action, and `list` on the objects
 //! of a new or changed gate. Pausing and deleting start nothing, so they require only the permission for the nodes.
 //!
-//! The labels and annotations by which a maintenance is the child of a rollout can make a node reboot, and exempt pods from
-//! drains. The controller drains the nodes that a rollout's status lists. Writing either requires its permissions: [`RUN_ROLLOUTS`].
+//! The labels and annotations that tie a maintenance to a rollout can reboot a node and exempt pods from drains, and the
+//! controller drains the nodes that a rollout's status lists. So writing these labels, annotations or status fields requires the
+//! controller's own permissions: [`RUN_ROLLOUTS`].
 
 use drydock_client::noderollout::{
     Gate, JOB_ANNOTATION, NAME_LABEL, NodeRolloutSpec, REBOOT_ANNOTATION, UID_LABEL,
@@ -97,7 +98,7 @@ impl RolloutAccess {
         Ok(())
     }
 
-    /// The result of a gate reveals what its objects contain.
+    /// Requires `list` on the objects of each new or changed gate, because a gate's result reveals what those objects contain.
     async fn check_gates(
         &self,
         write: &WriteAttributes<'_>,

@@ -28,7 +28,7 @@ pub(super) fn metadata_entry<'a>(object: &'a Value, map: &str, key: &str) -> Opt
     object.get("metadata")?.get(map)?.get(key)
 }
 
-/// A verb on an object, or on all objects of a resource.
+/// A permission: a verb on one object, or on all objects of a resource.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Right<'a> {
     pub(super) verb: &'a str,
@@ -61,8 +61,8 @@ impl<'a> Right<'a> {
         Self { name, ..self }
     }
 
-    /// The 403 of a write by a user without this right, as the Go library words it. `about` says what the right is needed for,
-    /// and may be empty.
+    /// The 403 for a user who lacks this permission, worded as in kube-apiserver. `about` says what needs the permission, and may
+    /// be empty.
     pub(super) fn missing(self, write: &WriteAttributes<'_>, about: &str) -> ApiError {
         let scope = match self.namespace {
             "" => " at the cluster scope".to_owned(),

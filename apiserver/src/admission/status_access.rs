@@ -1,6 +1,6 @@
 //! Writing the status of an EvictionRequest requires more than RBAC on `evictionrequests/status`, which every interceptor has.
 //!
-//! The model is the `signers` rights of certificates:
+//! The permissions are modeled on the `signers` permissions of certificate signing requests:
 //!
 //! - what interceptor X reports (start, heartbeats, expected finish), and the cancellation policy while X is active: the verb
 //!   `intercept` on `evictioninterceptors` with X as the resource name, `/` written as `.`, and one name for all hooks;
@@ -29,7 +29,7 @@ use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
 use crate::registry::part::Part;
 
-/// The types of condition that decide about a request.
+/// The condition types that only a user with the verb `coordinate` may change.
 const DECIDING: [&str; 3] = [EVICTED, CANCELED, "Blocked"];
 
 pub(super) struct StatusAccess {
@@ -79,7 +79,7 @@ impl<'a> Required<'a> {
     fn entries(&mut self, new: &'a [InterceptorStatus], old: &'a [InterceptorStatus]) {
         let before: BTreeMap<&str, &InterceptorStatus> =
             old.iter().map(|entry| (entry.name.as_str(), entry)).collect();
-        // Entries are added, removed and ordered with those of targetInterceptors.
+        // Entries follow `targetInterceptors`, so only a coordinator may add, remove or reorder them.
         self.coordinate |= !new
             .iter()
             .map(|entry| &entry.name)
@@ -129,7 +129,7 @@ impl StatusAccess {
         if !applies || write.part != Part::Status {
             return Ok(());
         }
-        // A status that cannot be read, which validation rejects, would be changed as a whole.
+        // Validation rejects a status that cannot be decoded. Should one get here, treat every field as changed.
         let (Some(new), Some(old)) = (status(write.object), status(write.old)) else {
             return self.require_coordinate(write).await;
         };

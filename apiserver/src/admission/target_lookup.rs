@@ -1,5 +1,5 @@
-//! The older versions promise that the pod of a new request exists, and that the request has the interceptors of the pod from
-//! its creation on: creating an object in them looks the pod up.
+//! Looks up the pod when an EvictionRequest is created in an older API version. Those versions guarantee that the pod exists, and
+//! that the request lists the pod's interceptors from the start.
 //!
 //! This runs after the rules, [`super::target_access`] among them, so the response reveals nothing to a user who may not
 //! delete the pod.
@@ -29,7 +29,8 @@ pub(super) struct TargetLookup {
 }
 
 impl TargetLookup {
-    /// The new object with the interceptors of its pod; `None` if this is no such write, or the controller has to decide.
+    /// Returns the new request with its pod's interceptors added. `None` if the write is not a create in an older version, or if
+    /// the controller has to determine the interceptors.
     ///
     /// # Errors
     /// 404 if there is no such pod, 422 if it has another UID, 500 if the host cannot be asked.

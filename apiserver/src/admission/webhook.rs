@@ -1,8 +1,8 @@
 //! Admission webhooks of the cluster: which are called for a write, and what their answers do.
 //!
-//! Mutating webhooks are called one after another, each with the result of the one before; validating ones all at once, with
-//! the final object. Texts and codes are those of the Go library, since people and programs know them. Start at
-//! [`MutatingWebhooks`] and [`ValidatingWebhooks`]; [`review`] has the question and the rules for answers.
+//! Mutating webhooks are called in sequence, each with the result of the previous one. Validating webhooks are called
+//! concurrently, with the final object. Messages and codes match kube-apiserver's, since people and programs know them. Start at
+//! [`MutatingWebhooks`] and [`ValidatingWebhooks`]; [`review`] encodes the `AdmissionReview` and validates the response.
 
 mod credentials;
 mod hook;
@@ -48,7 +48,7 @@ pub const VALIDATING: FollowedKind = FollowedKind::of_admission(
     "ValidatingWebhookConfiguration",
     &["v1"],
 );
-/// By this name webhooks know API servers.
+/// The `User-Agent` that kube-apiserver sends, by which webhooks recognize an API server.
 const USER_AGENT: &str = "kube-apiserver-admission";
 /// The largest answer, in bytes: a patch may replace an object of 3 MiB, and is encoded in base64.
 const MAX_ANSWER_BYTES: usize = 8 * 1024 * 1024;
@@ -70,11 +70,11 @@ pub struct ValidatingWebhooks(Webhooks);
 
 /// Why a webhook does not let a request go on.
 enum Failure {
-    /// It could not be called: the failure policy decides. The text follows its name.
+    /// The call failed, so `failurePolicy` decides. In the error message, this text follows the webhook's name.
     Call(String),
-    /// It denied the request, with this code.
+    /// The webhook denied the request with this error.
     Denied(ApiError),
-    /// The server cannot use its answer, whatever its failure policy.
+    /// The request fails regardless of `failurePolicy`, for example because the webhook's patch cannot be applied.
     Internal(ApiError),
 }
 
@@ -93,7 +93,7 @@ pub struct WebhookContext {
     pub metrics: AdmissionMetrics,
     /// Compiles their `matchConditions`.
     pub conditions: Arc<dyn ConditionCompiler>,
-    /// What they are shown.
+    /// The credentials that this server presents to webhooks.
     pub credentials: Arc<WebhookCredentials>,
 }
 
@@ -235,8 +235,7 @@ impl Webhooks {
         )
     }
 
-    /// Counts a call and what came of it. Decides by the failure policy: `Ok(None)` lets the request go on without the
-    /// webhook.
+    /// Records a call's outcome in the metrics, and applies `failurePolicy`. `Ok(None)` means that the call failed open.
     fn settle<T>(
         &self,
         hook: &Hook,
@@ -407,7 +406,8 @@ impl ValidatingPlugin for ValidatingWebhooks {
             let mut calls = Vec::new();
             for hook in hooks {
                 if let Some(endpoint) = self.0.matched(hook, attributes).await? {
-                    // In the audit log they are counted among those that are called, other than mutating ones.
+                    // The index in audit annotations counts only the matching webhooks. For mutating webhooks, it counts all of
+                    // them.
                     calls.push(self.validate_by(hook, attributes, endpoint, calls.len()));
                 }
             }

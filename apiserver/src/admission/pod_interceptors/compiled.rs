@@ -1,5 +1,4 @@
-//! The rules of EvictionInterceptors that were compiled last, so that a create compiles only those that have changed since an
-//! earlier one.
+//! An LRU cache of compiled EvictionInterceptor rules, so that a create compiles only the rules that have changed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 
-/// Compiled rules by the UID of their object, up to a number.
+/// At most `most` compiled rules, keyed by the UID of their EvictionInterceptor.
 pub(super) struct CompiledRules {
     most: usize,
     entries: Mutex<Entries>,
@@ -15,7 +14,7 @@ pub(super) struct CompiledRules {
 
 struct Entries {
     by_uid: BTreeMap<String, Entry>,
-    /// How many rules were asked for.
+    /// Counts lookups. Serves as the clock for LRU eviction.
     asked: u64,
 }
 
@@ -23,12 +22,12 @@ struct Entry {
     /// The generation of the object that was compiled.
     generation: i64,
     rule: Arc<Rule>,
-    /// The number of the question that it was given to last.
+    /// The value of `asked` when this entry was last used.
     used: u64,
 }
 
 impl CompiledRules {
-    /// None yet, and later this many at most: the one that has not been asked for the longest goes first.
+    /// An empty cache for at most `most` rules. The least recently used rule is evicted first.
     pub(super) const fn new(most: usize) -> Self {
         Self {
             most,
@@ -39,8 +38,8 @@ impl CompiledRules {
         }
     }
 
-    /// The rule of an object. Blocks for milliseconds where it has to be compiled. Objects without an identity, which are not
-    /// stored, are compiled each time.
+    /// Returns the object's compiled rule. Blocks for milliseconds on a cache miss. An object without a UID or generation was
+    /// never stored, and is compiled each time.
     ///
     /// # Errors
     /// The first part of the rule that is not valid.
@@ -52,7 +51,7 @@ impl CompiledRules {
         if let Some(rule) = self.known(uid, generation) {
             return Ok(rule);
         }
-        // Without the lock: others go on meanwhile, and at worst compile the same.
+        // Compile without the lock, so that other requests can continue. At worst, two requests compile the same rule.
         let rule = Arc::new(Rule::compile(object)?);
         self.keep(uid, generation, &rule);
         Ok(rule)

@@ -1,7 +1,6 @@
-//! The policies of a kind with their bindings, and what of them applies to a write.
+//! Joins admission policies with their bindings, and finds the pairs that apply to a write.
 //!
-//! Policies that cannot be applied as the host's objects say are not passed over in silence: each is a [`Fault`], about which
-//! its failure policy decides.
+//! A misconfigured policy or binding is never skipped silently. It becomes a [`Fault`], and the policy's `failurePolicy` decides.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,24 +20,24 @@ use crate::registry::admission::WriteAttributes;
 use crate::registry::endpoint::Endpoint;
 use crate::registry::resource::metadata_text;
 
-/// What joins the values of an audit annotation, as the reference joins those that policies add.
+/// The separator between the values of one audit annotation, as in kube-apiserver.
 pub(super) const AND: &str = ", ";
 /// The longest value of an audit annotation, in bytes.
 const MAX_ANNOTATION_BYTES: usize = 10 * 1024;
 
-/// Cuts what would be too long for an audit annotation.
+/// Truncates `text` to the maximum length of an audit annotation.
 pub(super) fn cut(text: &mut String) {
     let end = text.floor_char_boundary(MAX_ANNOTATION_BYTES.min(text.len()));
     text.truncate(end);
 }
 
-/// A policy of the host.
+/// A policy object from kube-apiserver, with its parsed definition.
 pub(super) type Policy<P> = Item<Definition<P>>;
 
 /// A policy, and those of its bindings that exist.
 type WithBindings<P> = (Arc<Policy<P>>, Vec<Arc<Item<Binding>>>);
 
-/// A kind of object of the host, and how one is read.
+/// A kind to watch in kube-apiserver, and the function that parses its objects.
 pub(super) type Source<T> = (FollowedKind, fn(&Arc<Value>) -> T);
 
 /// The policies of one kind.
@@ -50,9 +49,9 @@ pub(super) struct BoundPolicies<P> {
     index: ArcSwap<Index<P>>,
 }
 
-/// The policies with bindings at a time, in the order of their names. Others do nothing.
+/// A snapshot of the policies that have bindings, sorted by name. A policy without a binding has no effect.
 struct Index<P> {
-    /// Of the policies and of the bindings.
+    /// The sequence numbers of the policy and binding snapshots that this index was built from.
     numbers: (u64, u64),
     policies: Vec<WithBindings<P>>,
 }
@@ -71,7 +70,7 @@ impl<P> Invocation<P> {
         &self.binding.compiled
     }
 
-    /// Tells the invocation from all others in a pass.
+    /// An ID that is unique among all webhooks and policies that run for one write.
     pub(super) fn id(&self) -> String {
         let params = self.params.as_deref();
         let params = params.map(|object| (metadata_text(object, "namespace"), metadata_text(object, "name")));
@@ -85,7 +84,7 @@ impl<P> Invocation<P> {
 pub(super) struct Fault<P> {
     pub(super) policy: Arc<Policy<P>>,
     binding: Option<Arc<Item<Binding>>>,
-    /// For people.
+    /// The human-readable cause.
     error: String,
 }
 
@@ -106,9 +105,10 @@ impl<P> Fault<P> {
     }
 }
 
-/// The policies that their failure policies pass over for a write, with all reasons.
+/// The policies that were skipped for a write because of `failurePolicy: Ignore`, each with all its errors.
 pub(super) struct FailedOpen {
-    /// What the keys of the audit annotations begin with. Policies of the two kinds may have the same name.
+    /// The prefix of the audit annotation keys. A mutating and a validating policy may have the same name, so their prefixes
+    /// differ.
     prefix: &'static str,
     reasons: BTreeMap<String, Vec<String>>,
 }
@@ -138,7 +138,7 @@ impl FailedOpen {
         self.reasons.entry(name.to_owned()).or_default().push(text);
     }
 
-    /// Records them in the audit log.
+    /// Adds one audit annotation for each skipped policy.
     pub(super) fn annotate(self, attributes: &Attributes<'_>) {
         for (name, reasons) in self.reasons {
             let mut text = reasons.join(AND);
@@ -150,11 +150,11 @@ impl FailedOpen {
     }
 }
 
-/// What applies to a write.
+/// A policy that matches a write: ready to be evaluated, or misconfigured.
 pub(super) type Found<P> = Result<Invocation<P>, Fault<P>>;
 
 impl<P: 'static> BoundPolicies<P> {
-    /// Follows policies and bindings of the host; `None` for a host without policies.
+    /// Starts watching policies and bindings; `None` if the host has no policies, as in standalone mode.
     pub(super) fn new(
         context: &Arc<PolicyContext>,
         name: PluginName,
@@ -208,7 +208,7 @@ impl<P: 'static> BoundPolicies<P> {
         index
     }
 
-    /// What applies to a write, in the order of the policies and of their bindings.
+    /// The invocations and faults for a write, ordered by policy and then by binding.
     pub(super) async fn of_write(&self, attributes: &Attributes<'_>) -> Vec<Found<P>> {
         let mut found = Vec::new();
         for (policy, bindings) in &self.index().policies {
@@ -265,7 +265,7 @@ impl<P: 'static> BoundPolicies<P> {
         Ok(Some((endpoint, self.context.params.resolve(param_kind).await?)))
     }
 
-    /// The parameter objects of a binding that matches; none if it does not match.
+    /// The parameters to invoke the policy with, one entry for each invocation. Empty if the binding does not match the write.
     async fn params(
         &self,
         param_kind: Option<&Resolved<'_>>,

@@ -15,13 +15,13 @@ use crate::admission::attributes::Attributes;
 use crate::admission::conditions::{ConditionCompiler, Conditions, Verdict};
 use crate::registry::endpoint::Endpoint;
 
-/// Compiles conditions of webhooks with the expressions of policies.
+/// Compiles the `matchConditions` of webhooks with the same CEL engine as admission policies.
 pub struct PolicyConditions {
     context: Arc<PolicyContext>,
 }
 
 impl PolicyConditions {
-    /// Conditions whose authorization checks the server's authorizer answers.
+    /// `context` supplies the authorizer that answers `authorizer` checks in the conditions.
     #[must_use]
     pub const fn new(context: Arc<PolicyContext>) -> Self {
         Self { context }

@@ -1,4 +1,4 @@
-//! Policies and bindings in the form in which they are used.
+//! Parses admission policies and their bindings, and compiles their CEL expressions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -31,7 +31,7 @@ pub(super) struct Definition<P> {
     /// Whether an expression may use `namespaceObject`, which has to be looked up.
     pub(super) sees_namespace: bool,
     spec: Result<Arc<dyn Fn() -> Result<P, String> + Send + Sync>, String>,
-    /// Where its expressions are compiled and evaluated.
+    /// Limits how many evaluations of this policy, including its compilation, run at once.
     pub(super) lane: Lane,
     /// Compiled when the policy first matches, since compiling takes milliseconds.
     programs: OnceLock<Result<Arc<P>, String>>,
@@ -98,7 +98,7 @@ pub(super) struct MutatingPrograms {
 /// One mutation.
 pub(super) struct MutationProgram {
     pub(super) program: Program,
-    /// Whether its value is a JSON patch; otherwise it is a configuration.
+    /// Whether the expression returns a JSON patch; otherwise it returns an apply configuration.
     pub(super) is_patch: bool,
 }
 
@@ -156,7 +156,7 @@ fn spec<S: DeserializeOwned>(object: &Value) -> Result<S, String> {
     S::deserialize(spec).map_err(|error| format!("the policy cannot be read: {error}"))
 }
 
-/// Whether the name of the variable occurs in a text of the policy.
+/// Whether any string in the policy mentions `namespaceObject`.
 fn sees_namespace(value: &Value) -> bool {
     match value {
         Value::String(text) => text.contains("namespaceObject"),
@@ -285,13 +285,14 @@ pub(super) fn webhook_conditions(conditions: &[MatchCondition]) -> Result<Vec<Pr
 pub(super) struct Binding {
     kind: &'static str,
     object: Arc<Value>,
-    /// The name of the policy. Read apart from the rest, so that a binding that cannot be read is known to be one of it.
+    /// The policy's name. Read separately from the spec, so that a binding that cannot be decoded is still attributed to its
+    /// policy.
     pub(super) policy: String,
-    /// Why it cannot be read: the failure policy of its policy decides then.
+    /// Why the binding cannot be decoded, if so. The policy's `failurePolicy` then decides.
     pub(super) unreadable: Option<String>,
     pub(super) matcher: Matcher,
     pub(super) param_ref: Option<ParamRef>,
-    /// `Deny`, `Warn`, `Audit`; of validating policies.
+    /// The binding's `validationActions`: `Deny`, `Warn` or `Audit`. Empty for mutating policies.
     pub(super) actions: Vec<String>,
 }
 

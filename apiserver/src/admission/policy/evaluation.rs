@@ -1,4 +1,4 @@
-//! The evaluation of expressions, on threads of their own, and the authorization checks that it asks for.
+//! Evaluates CEL expressions on dedicated threads, and answers the `authorizer` checks that the expressions make.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const MAX_CHECKS: usize = 256;
 /// The longest text that a `messageExpression` may make, in bytes.
 const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
-/// What the conditions of a policy or webhook say.
+/// The result of the `matchConditions` of a policy or webhook.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Conditions {
     Met,
@@ -28,7 +28,7 @@ pub(super) enum Conditions {
     Failed(String),
 }
 
-/// What a policy says about a write.
+/// The results of one validating policy for a write.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Findings {
     /// One for each validation, or a single failure of the whole policy.
@@ -36,7 +36,7 @@ pub(super) struct Findings {
     pub(super) annotations: Vec<(String, Result<String, String>)>,
 }
 
-/// What a validation says.
+/// The result of one validation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Finding {
     Passed,
@@ -45,8 +45,8 @@ pub(super) enum Finding {
     Failed(String),
 }
 
-/// Runs blocking work, which belongs to the policy with this lane, until it needs no more answers to authorization checks.
-/// `decisions` keeps the answers. Waits without a thread until there is a place.
+/// Runs `work` on a blocking thread. Whenever `work` stops at an authorization check, stores the answer in `decisions` and runs
+/// `work` again. `lane` is the policy's concurrency pool; waiting for a permit occupies no thread.
 pub(super) async fn run<T: Send + 'static>(
     context: &PolicyContext,
     lane: &Lane,
@@ -57,10 +57,11 @@ pub(super) async fn run<T: Send + 'static>(
     let work = Arc::new(work);
     loop {
         let (job, known) = (Arc::clone(&work), Arc::clone(decisions));
-        // In this order: what waits for its own lane takes no place of others.
+        // Take the policy's permit first, so that an evaluation that waits for it holds none of the permits shared by all
+        // policies.
         let places = [lane.place().await, context.evaluations.place().await];
         let evaluation = move || {
-            // Until the work ends: it goes on if the request is given up meanwhile.
+            // Hold the permits until the evaluation ends: it keeps running even if the request is canceled.
             let _places = places;
             evaluating(move || job(&known))
         };
@@ -136,7 +137,7 @@ async fn decide(context: &PolicyContext, user: &Arc<UserInfo>, check: &AccessChe
     }
 }
 
-/// Evaluates conditions: one that is false decides, even if another one cannot be evaluated.
+/// Evaluates `matchConditions`. A false condition gives `NotMet`, even if another condition cannot be evaluated.
 pub(super) fn conditions(
     programs: &[Program],
     composed: &[Composed],

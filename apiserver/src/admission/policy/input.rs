@@ -1,4 +1,4 @@
-//! The variables of expressions.
+//! Builds the variables that the CEL expressions of policies and webhooks can read.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::error::ApiError;
 use crate::registry::endpoint::Endpoint;
 use crate::request::UserInfo;
 
-/// The variables for a write that matched in a version, without `params` and `namespaceObject`.
+/// The CEL variables for a write, in the version of `endpoint`. `params` and `namespaceObject` are left null.
 pub(super) fn of(attributes: &Attributes<'_>, endpoint: &Endpoint) -> Result<Input, ApiError> {
     let mut input = Input::default();
     let object = |object: Option<&Value>| object.map_or(Cel::Null, Cel::from_json);

@@ -1,27 +1,27 @@
-//! How many expressions of policies are evaluated at a time.
+//! Limits how many CEL evaluations run concurrently.
 
 use std::sync::Arc;
 
 use drydock_machinery::policy_expression::THREADS;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Places for evaluations.
+/// A concurrency pool: each running evaluation holds one permit.
 #[derive(Clone)]
 pub(super) struct Lane(Arc<Semaphore>);
 
 impl Lane {
-    /// The places of all policies: one for each thread.
+    /// The pool shared by all policies: one permit for each evaluation thread.
     pub(super) fn of_all() -> Self {
         Self(Arc::new(Semaphore::new(THREADS)))
     }
 
-    /// The places of one policy: half as many as there are threads, so that a policy whose expressions take long delays only
-    /// the writes that it is for.
+    /// The pool of a single policy: permits for half of the threads, so that a slow policy delays only the writes that it
+    /// matches.
     pub(super) fn of_one() -> Self {
         Self(Arc::new(Semaphore::new(THREADS / 2)))
     }
 
-    /// Waits for a place, which is kept until it is dropped.
+    /// Waits for a permit. Dropping the permit releases it.
     pub(super) async fn place(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed. If it were, only the threads would be the limit.
         Arc::clone(&self.0).acquire_owned().await.ok()

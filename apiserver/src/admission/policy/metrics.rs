@@ -1,4 +1,4 @@
-//! The metrics of policies. Their names are labels: only cluster administrators create policies.
+//! Metrics of admission policies. Policy names are safe to use as labels, because only cluster administrators create policies.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

@@ -7,10 +7,10 @@
 //!                                         authorizer ───┴── the next authorization check that is not known
 //! ```
 //!
-//! [`definition`] compiles policies, [`params`] finds the objects that bindings refer to, [`bound`] what applies to a write,
-//! [`input`] makes the variables of expressions, [`evaluation`] runs them. A policy that cannot be compiled here is not skipped,
-//! nor one with a binding that cannot be read: the failure policy decides, the metric
-//! `drydock_admission_policies_not_compiled` counts the requests, and an event on the object has the error.
+//! [`definition`] compiles policies, [`params`] finds the objects that bindings refer to, and [`bound`] finds the policies that
+//! apply to a write. [`input`] builds the CEL variables, and [`evaluation`] runs the expressions. If a policy cannot be compiled
+//! here, or a binding cannot be decoded, the policy's `failurePolicy` decides. The metric
+//! `drydock_admission_policies_not_compiled` counts such requests, and an event on the object shows the error.
 
 mod bound;
 pub mod conditions;
@@ -36,16 +36,16 @@ use crate::authorization::Authorizer;
 use crate::host::{Host, HostEvent};
 use crate::registry::resource::metadata_text;
 
-/// Policies about which an event was recorded, at most: an event is recorded once for each state of a policy.
+/// The capacity of `reported`, the set that limits events to one for each resourceVersion of a policy or binding.
 const MAX_REPORTED: usize = 4_096;
 
-/// What all policies use.
+/// The state shared by all admission policies.
 pub struct PolicyContext {
     host: Arc<dyn Host>,
     authorizer: Arc<Authorizer>,
     params: Params,
     metrics: PolicyMetrics,
-    /// All evaluations, of whichever policy.
+    /// The concurrency pool shared by the evaluations of all policies.
     evaluations: Lane,
     reported: Mutex<HashSet<String>>,
 }
@@ -68,7 +68,8 @@ impl PolicyContext {
         })
     }
 
-    /// Counts a request that met a policy or binding that cannot be used, and records an event for each state of it.
+    /// Counts a request that matched an unusable policy or binding. Records an event once for each resourceVersion of that
+    /// object.
     fn report(&self, object: Identity<'_>, problem: Problem, error: &str) {
         self.metrics.not_compiled(object.kind, object.name);
         let state = format!("{}/{}/{}", object.kind, object.name, object.version);
@@ -104,13 +105,13 @@ impl PolicyContext {
 /// Why a policy or binding cannot be used.
 #[derive(Debug, Clone, Copy)]
 enum Problem {
-    /// An expression of a policy, or all of it.
+    /// One of the policy's expressions cannot be compiled, or the policy cannot be decoded.
     NotCompiled,
-    /// A binding.
+    /// The binding cannot be decoded.
     Unreadable,
 }
 
-/// A policy or binding in reports.
+/// Identifies a policy or binding in events, logs and metrics.
 #[derive(Clone, Copy)]
 struct Identity<'a> {
     kind: &'static str,

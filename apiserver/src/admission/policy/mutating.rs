@@ -32,11 +32,11 @@ const BINDINGS: FollowedKind = FollowedKind::of_admission(
     VERSIONS,
 );
 
-/// The policies of the host.
+/// The plugin that runs the cluster's `MutatingAdmissionPolicy` objects.
 pub struct MutatingPolicies(BoundPolicies<MutatingPrograms>);
 
 impl MutatingPolicies {
-    /// Follows the policies of the host; `None` for a host without policies.
+    /// Starts watching policies and bindings; `None` if the host has no policies, as in standalone mode.
     #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
@@ -50,7 +50,7 @@ impl MutatingPolicies {
 type Policy = bound::Policy<MutatingPrograms>;
 type Invocation = bound::Invocation<MutatingPrograms>;
 
-/// The errors of policies that the failure policy lets reject the write.
+/// The errors that reject the write. Errors of policies with `failurePolicy: Ignore` are left out.
 #[derive(Default)]
 struct Errors {
     messages: Vec<(String, Option<PolicyReason>)>,
@@ -218,7 +218,7 @@ fn with(input: &Input, name: &str, value: Cel) -> Input {
     input
 }
 
-/// The evaluation of a policy, apart from the authorization checks.
+/// The inputs of one policy evaluation, except the answers to authorization checks.
 struct Job {
     policy: Arc<Policy>,
     input: Input,
@@ -295,7 +295,7 @@ impl Job {
     }
 }
 
-/// The object with the configuration that a value is.
+/// Merges the apply configuration `value` into a copy of `object`.
 fn configured(schema: &Structural, object: &Value, value: &Cel) -> Result<Value, String> {
     match value {
         Cel::Struct(message) if message.type_name == "Object" => {}
@@ -342,7 +342,7 @@ fn check_types(value: &Cel, path: &str) -> Result<(), String> {
     }
 }
 
-/// The object after the JSON patch that a value is.
+/// Applies the JSON patch `value` to a copy of `object`.
 fn patched(object: &Value, value: &Cel) -> Result<Value, String> {
     let Cel::List(operations) = value else {
         return Err("type mismatch: JSONPatchType.expression should evaluate to array".to_owned());
@@ -383,7 +383,7 @@ fn patched(object: &Value, value: &Cel) -> Result<Value, String> {
     let bytes = serde_json::to_vec(&patch).map_err(|error| error.to_string())?;
     match json_patch::apply(object, &bytes) {
         Ok(patched) => Ok(patched.value),
-        // A patch whose test fails is not applied.
+        // A failed `test` operation is not an error: the object stays unchanged.
         Err(PatchError::Operation {
             source: OperationError::Test(_),
             ..

@@ -1,7 +1,7 @@
 //! The objects that bindings give to policies as `params`, and the namespaces that policies see.
 //!
-//! A kind is followed from the time a policy that matches refers to it. This takes the right to list and watch it, which
-//! the administrator who creates such policies grants.
+//! This server starts watching a `paramKind` when a policy that refers to it first matches a write. The administrator who creates
+//! the policy must grant this server permission to list and watch that kind.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -18,16 +18,16 @@ use crate::registry::resource::metadata_text;
 
 /// How long a request waits until the objects of a kind are loaded.
 const SYNC_WAIT: Duration = Duration::from_secs(1);
-/// How long a kind counts as absent that the host did not serve.
+/// How long to remember that kube-apiserver does not serve a kind.
 const ABSENT: Duration = Duration::from_secs(2);
-/// How many kinds are followed at most.
+/// The maximum number of watched kinds.
 const MAX_KINDS: usize = 64;
 
-/// The kinds that are followed for policies.
+/// Watch caches of the kinds that policies use as parameters.
 pub(super) struct Params {
     host: Arc<dyn Host>,
     followed: Mutex<HashMap<(String, String), Kind>>,
-    /// Kinds that the host did not serve, and when.
+    /// The kinds that kube-apiserver did not serve, each with the time of the lookup.
     absent: Mutex<HashMap<(String, String), Instant>>,
 }
 
@@ -65,7 +65,8 @@ impl Params {
         Ok(Some(Resolved { declared, kind }))
     }
 
-    /// The objects for a binding in a request's namespace, `None` standing for no object.
+    /// The parameter objects that a binding selects for a request in `namespace`. A single `None` means that the policy runs
+    /// once, without parameters.
     ///
     /// # Errors
     /// What is wrong with the binding.
@@ -82,7 +83,7 @@ impl Params {
             .await
     }
 
-    /// The kind, which is followed from now on.
+    /// Resolves a `paramKind` through discovery, and starts watching it on first use.
     async fn kind(&self, kind: &ParamKind) -> Result<Kind, String> {
         let api_version = kind.api_version.clone().unwrap_or_default();
         let key = (api_version, kind.kind.clone().unwrap_or_default());

@@ -11,7 +11,7 @@ use crate::registry::endpoint::Endpoint;
 pub(super) struct Prepared<'a> {
     context: &'a PolicyContext,
     attributes: &'a Attributes<'a>,
-    /// By version.
+    /// The variables built so far, keyed by the ID of the served version.
     inputs: Vec<(&'static str, Input)>,
     namespace: Option<Cel>,
 }

@@ -33,11 +33,11 @@ const BINDINGS: FollowedKind = FollowedKind::of_admission(
 /// How many failures an audit annotation lists.
 const MAX_AUDITED: usize = 50;
 
-/// The policies of the host.
+/// The plugin that runs the cluster's `ValidatingAdmissionPolicy` objects.
 pub struct ValidatingPolicies(BoundPolicies<ValidatingPrograms>);
 
 impl ValidatingPolicies {
-    /// Follows the policies of the host; `None` for a host without policies.
+    /// Starts watching policies and bindings; `None` if the host has no policies, as in standalone mode.
     #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
@@ -142,7 +142,7 @@ impl Dispatch<'_> {
         })
     }
 
-    /// Does what the actions of a binding say.
+    /// Applies the binding's `validationActions` to the policy's results, and collects the policy's audit annotations.
     fn take(&mut self, policy: &Definition<ValidatingPrograms>, binding: &Binding, findings: Findings) {
         let (name, bound) = (policy.name(), binding.name());
         for (index, finding) in findings.validations.into_iter().enumerate() {
@@ -255,7 +255,7 @@ impl Dispatch<'_> {
     }
 }
 
-/// Evaluates a policy. The middle error is why it cannot be compiled.
+/// Evaluates a policy. The inner error is a compile error; the outer error is an authorization check that must be answered first.
 fn evaluate(
     definition: &Definition<ValidatingPrograms>,
     input: &Input,

@@ -1,4 +1,5 @@
-//! The credentials for webhooks: the users of a kubeconfig, whose names say for which webhooks they are.
+//! The credentials for calling webhooks. They come from a kubeconfig in which each user's name is a webhook's host name or a
+//! wildcard.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use serde_json::Value;
 
 use crate::http::client::{Authorization, ClientCertificate, CredentialProblem};
 
-/// What webhooks are shown that a user of the kubeconfig is for.
+/// The credentials of one kubeconfig user, presented to the webhooks that the user's name matches.
 #[derive(Debug, Default)]
 pub(super) struct Credential {
     pub(super) certificate: Option<ClientCertificate>,
@@ -105,7 +106,7 @@ struct Context {
     user: String,
 }
 
-/// The members as the reference reads them.
+/// A kubeconfig user, with the field names that kube-apiserver reads.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "kebab-case", default)]
 struct User {
@@ -133,7 +134,7 @@ impl WebhookCredentials {
             path: path.to_owned(),
             source,
         })?;
-        // The error would show the text around a fault, which may be a secret.
+        // Drop the parser's error: it quotes the surrounding text, which may contain a secret.
         let config: Kubeconfig = serde_saphyr::from_str(&text).map_err(|_| KubeconfigProblem::Invalid {
             path: path.to_owned(),
             text: "a field has the wrong type, or it is not YAML".to_owned(),
@@ -154,7 +155,7 @@ impl WebhookCredentials {
         Ok(Self { users, current })
     }
 
-    /// Why credentials will never be sent.
+    /// Warnings about a kubeconfig that has no credentials, or has users that match no webhook.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.users.is_empty() {
@@ -177,9 +178,9 @@ impl WebhookCredentials {
         warnings
     }
 
-    /// The credential for a webhook at `host:port`, or at `host` for a URL without a port. Looked up as the reference does: the
-    /// exact name, `*.` and the rest of it after any dot, both without the port if it is 443, `*`, and the user of the current
-    /// context.
+    /// The credential for a webhook at `host:port`, or at `host` for a URL without a port. The lookup order is kube-apiserver's:
+    /// the exact name, then wildcards such as `*.example.com`, then both again without the port if it is 443, then `*`, and
+    /// finally the user of the current context.
     pub(super) fn of(&self, target: &str) -> Option<&Arc<Credential>> {
         let by_name = |name: &str| {
             let wildcards = name.match_indices('.').map(|(at, _)| format!("*{}", &name[at..]));
@@ -229,7 +230,7 @@ impl User {
     }
 }
 
-/// The content of a member that is a file or has the data itself; empty if there is neither.
+/// Decodes the base64 `data`, or else reads `file`; empty if neither is set.
 fn content(folder: &Path, file: &str, data: &str) -> Result<Vec<u8>, CredentialProblem> {
     if !data.is_empty() {
         return STANDARD.decode(data).map_err(|_| CredentialProblem::Certificate);

@@ -1,4 +1,4 @@
-//! A webhook of a configuration, in the form in which it is used.
+//! Parses the entries of a webhook configuration into webhooks that are ready to be called.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -15,7 +15,7 @@ use crate::admission::matching::Matcher;
 use crate::admission::plugin::Reinvocation;
 use crate::http::client::{ClientCertificate, Target, Trust, TrustProblem};
 
-/// `timeoutSeconds` of a webhook that has none: the default of the host.
+/// Kubernetes' default for `timeoutSeconds`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The port of a Service that names none.
 const DEFAULT_PORT: u16 = 443;
@@ -47,13 +47,13 @@ pub(super) struct Hook {
     pub(super) configuration: String,
     /// Its own name.
     pub(super) name: String,
-    /// Tells it from all others of its kind.
+    /// Unique among all webhooks of the same kind, mutating or validating.
     pub(super) id: String,
     /// Where it is called, or why it cannot be.
     pub(super) address: Result<Address, String>,
-    /// The version of the review; `None` if this server knows none of those that it accepts.
+    /// The `AdmissionReview` version to send; `None` if this server supports none of the webhook's `admissionReviewVersions`.
     pub(super) version: Option<ReviewVersion>,
-    /// Whether the request goes on if it cannot be called.
+    /// Whether the request continues if the call fails: `failurePolicy: Ignore`.
     pub(super) fails_open: bool,
     pub(super) timeout: Duration,
     /// Whether it may be called for a dry run.
@@ -63,14 +63,14 @@ pub(super) struct Hook {
     pub(super) conditions: Option<Box<dyn Conditions>>,
 }
 
-/// A bundle, and the id of a client certificate.
+/// A CA bundle, and the ID of a client certificate.
 type TrustKey = (Vec<u8>, Option<u64>);
 
 /// Compiles configurations.
 pub(super) struct HookCompiler {
     conditions: Arc<dyn ConditionCompiler>,
     credentials: Arc<WebhookCredentials>,
-    /// By bundle and client certificate, so that webhooks with the same ones and the same address share connections.
+    /// TLS configurations by CA bundle and client certificate. Webhooks that share both, and an address, also share connections.
     trusts: Mutex<HashMap<TrustKey, Weak<Trust>>>,
 }
 
@@ -94,7 +94,7 @@ impl HookCompiler {
             .collect()
     }
 
-    /// One webhook. A validating one has the members of a mutating one, except `reinvocationPolicy`.
+    /// Parses one webhook. A validating webhook is decoded as a mutating one: it has the same fields except `reinvocationPolicy`.
     fn hook(&self, configuration: &str, index: usize, webhook: &Value) -> Hook {
         let decoded: MutatingWebhook = match serde_json::from_value(webhook.clone()) {
             Ok(decoded) => decoded,
@@ -185,7 +185,8 @@ impl HookCompiler {
     }
 }
 
-/// A webhook that this server cannot read, for example of a later release: its failure policy decides about every write.
+/// A placeholder for a webhook that cannot be decoded, for example from a later Kubernetes release. It matches every write and
+/// every call fails, so its `failurePolicy` decides.
 fn unreadable(configuration: &str, index: usize, webhook: &Value, error: &serde_json::Error) -> Hook {
     tracing::error!(configuration, index, %error, "a webhook cannot be read: its failure policy applies to every write");
     let text = |member: &str| webhook.get(member).and_then(Value::as_str).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `AdmissionReview`: the question to a webhook, and the rules for its answer. Pure.
+//! Encodes the `AdmissionReview` for a webhook, and validates the webhook's response. Does no I/O.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -171,7 +171,7 @@ pub fn question(
     Ok(encoded.into())
 }
 
-/// Null is the default, as in Go.
+/// Decodes JSON `null` as the type's default value, as Go does.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
@@ -222,12 +222,12 @@ pub struct StatusWire {
     status: String,
 }
 
-/// An answer that keeps the rules.
+/// A webhook's response that has passed validation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Answer {
     /// Whether the request may go on.
     pub allowed: bool,
-    /// Why not.
+    /// Why the webhook denied the request.
     pub status: Option<StatusWire>,
     /// A JSON patch; empty if there is none.
     pub patch: Vec<u8>,
@@ -242,10 +242,10 @@ pub struct Answer {
 /// Why an answer cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
-    /// It is no review, or an HTTP error.
+    /// The response is an HTTP error, or is not an `AdmissionReview`.
     #[error("failed to call webhook: {0}")]
     Call(String),
-    /// It breaks a rule of reviews.
+    /// The response is an `AdmissionReview`, but fails validation.
     #[error("received invalid webhook response: {0}")]
     Invalid(String),
 }
@@ -433,10 +433,10 @@ pub fn denial(webhook: &str, status: Option<StatusWire>) -> ApiError {
     ApiError::rejected(code, &status.reason, message, status.details)
 }
 
-/// Reads arbitrary answers, for the fuzzer: whatever it is, reading ends, and a denial is a response that can be sent.
+/// Fuzz target: parsing any bytes as a webhook's response terminates, and a denial becomes an error that can be sent.
 ///
 /// # Panics
-/// If it is not.
+/// If a denial has a code below 400, or is too large.
 pub fn fuzz_read(bytes: &[u8]) {
     for is_mutating in [false, true] {
         for version in [ReviewVersion::V1, ReviewVersion::V1Beta1] {
