@@ -1,4 +1,4 @@
-//! The policy and the destinations of a server, and how an event reaches them.
+//! Holds the audit policy and the destinations, and encodes each event for every destination.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use super::sink::{NotStored, Sink};
 use super::webhook::WebhookOutput;
 use crate::metrics::AuditMetrics;
 
-/// The names of the destinations in metrics, as in the reference.
+/// The names of the destinations in metrics, as in kube-apiserver.
 pub(super) const LOG: &str = "log";
 const WEBHOOK: &str = "webhook";
 const TRUNCATE: &str = "truncate";
-/// How long a stop waits for events to be delivered.
+/// How long shutdown waits for events to be delivered.
 const CLOSE_GRACE: Duration = Duration::from_secs(10);
 
-/// An event for each destination, in their order; none where it is too large.
+/// One encoding of an event for each sink, in the order of `sinks`; `None` where the event exceeds the sink's size limit.
 pub(super) struct Encodings(pub(super) Vec<Option<Arc<Encoded>>>);
 
 /// The audit log of a server.
@@ -35,7 +35,7 @@ pub struct Auditor {
     pub(super) sinks: Vec<Sink>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: AuditMetrics,
-    /// Events that are encoded after their response.
+    /// The background tasks that encode and store events. Shutdown waits for them.
     pub(super) late: TaskTracker,
 }
 
@@ -179,7 +179,7 @@ fn log_sink(
     let output = Arc::new(LogOutput::start(settings, Arc::clone(clock))?);
     let batches = BatchSettings {
         buffer_size: settings.buffer_size,
-        // The thread that writes takes them one by one.
+        // The writer thread writes line by line, so batching would gain nothing.
         max_size: 1,
         max_wait: Duration::ZERO,
         throttle: None,

@@ -1,7 +1,7 @@
 //! The queue of events that go to an output in batches.
 //!
-//! A batch is full, or its first event has waited long enough. Batches are limited by rate and by how many are under way. The
-//! queue is limited by events and by bytes; what finds it full is lost and counted.
+//! A batch is sent when it is full, or when its first event has waited long enough. Limits apply to the rate of batches and the
+//! number in flight. The queue is bounded in events and in bytes; an event that does not fit is dropped and counted.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::metrics::AuditMetrics;
 
 /// The unit in which the bytes of the queue are counted.
 const UNIT_BYTES: usize = 1024;
-/// The most bytes of all events in the queue and under way, in units.
+/// The byte budget for all queued and in-flight events, in units of `UNIT_BYTES`.
 const QUEUE_UNITS: usize = 64 * 1024;
-/// What metrics call the loss of an event for which the queue has no room.
+/// The `plugin` label under which metrics count events that were dropped because the queue was full.
 const BUFFERED: &str = "buffered";
 
-/// An event, and its share of the bytes.
+/// A queued event, and the permit for its share of the byte budget.
 struct Queued {
     event: Arc<Encoded>,
     share: OwnedSemaphorePermit,
@@ -38,7 +38,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Starts the task. `name` is the output's in metrics; a batch is split above `max_bytes`.
+    /// Starts the task that sends batches. `name` labels the output in metrics. A batch larger than `max_bytes` is split.
     pub(super) fn start(
         name: &'static str,
         output: Arc<dyn Output>,
@@ -65,7 +65,7 @@ impl Batches {
         }
     }
 
-    /// Adds an event, or loses it.
+    /// Queues an event, or drops and counts it if the queue is full.
     pub(super) fn offer(&self, event: Arc<Encoded>) {
         let units = u32::try_from(event.json.len() / UNIT_BYTES + 1).unwrap_or(u32::MAX);
         let share = Arc::clone(&self.units).try_acquire_many_owned(units);
@@ -80,7 +80,7 @@ impl Batches {
         self.closing.cancel();
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
-            // It has no other error than that it panicked, which is logged.
+            // Joining fails only if the task panicked, and panics are already logged.
             task.await.ok();
         }
     }
@@ -120,7 +120,7 @@ impl Emptier {
         let first = tokio::select! {
             first = events.recv() => first,
             () = self.closing.cancelled() => {
-                // What is in the queue stays in it.
+                // Closing refuses new events. Events that are already queued can still be received.
                 events.close();
                 events.recv().await
             }
@@ -135,7 +135,7 @@ impl Emptier {
             };
             match next {
                 Ok(Some(event)) => batch.push(event),
-                // The batch is what came in time.
+                // The queue is closed or the wait is over: send the events collected so far.
                 Ok(None) | Err(_) => break,
             }
         }
@@ -176,7 +176,7 @@ fn split(batch: Vec<Queued>, max_bytes: usize) -> Vec<Vec<Queued>> {
     parts
 }
 
-/// Spaces batches in time: a bucket of permits that fills at a constant rate.
+/// A token bucket that limits the rate of batches.
 struct Pace {
     interval: Duration,
     burst: u32,
@@ -193,7 +193,7 @@ impl Pace {
         }
     }
 
-    /// Waits for a permit, but not while the server stops.
+    /// Waits for a token. Returns at once during shutdown.
     async fn wait(&mut self, closing: &CancellationToken) {
         let now = Instant::now();
         self.full_at = self.full_at.max(now) + self.interval;

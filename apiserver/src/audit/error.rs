@@ -1,4 +1,4 @@
-//! Errors at the start.
+//! Errors that prevent the audit log from starting.
 
 use std::path::PathBuf;
 

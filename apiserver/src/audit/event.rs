@@ -1,4 +1,4 @@
-//! Events as the reference encodes them: `audit.k8s.io/v1`, kind `Event`, and the older form of one line of text.
+//! Encodes audit events as kube-apiserver does: as an `audit.k8s.io/v1` `Event`, or as a line in the `legacy` text format.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use super::policy::Stage;
 use crate::error::{Status, StatusDetails};
 use crate::request::UserInfo;
 
-/// What an annotation says when the bodies of an event were left out for their size.
+/// The key of the annotation that says that an event's request or response body was left out.
 pub(super) const TRUNCATED: &str = "audit.k8s.io/truncated";
 
 /// An event, as it is encoded.
@@ -47,7 +47,7 @@ pub(super) struct Event<'a> {
     pub(super) annotations: BTreeMap<String, String>,
 }
 
-/// `authentication.k8s.io/v1.UserInfo`; of nobody, `{}`.
+/// `authentication.k8s.io/v1.UserInfo`. An unauthenticated user is encoded as `{}`.
 #[derive(Clone, Copy, Default, Serialize)]
 pub(super) struct User<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -93,7 +93,7 @@ pub(super) struct ObjectReference<'a> {
     pub(super) subresource: &'a str,
 }
 
-/// The bounded members of the Status of a response; of a response without a Status, the code alone.
+/// An event's `responseStatus`: the size-limited fields of the response's Status, or only the code if there is no Status.
 #[derive(Serialize)]
 pub(super) struct ResponseStatus<'a> {
     metadata: BTreeMap<&'static str, &'static str>,
@@ -127,7 +127,7 @@ impl Event<'_> {
         serde_json::to_vec(self)
     }
 
-    /// The event as the reference's log format `legacy` prints it.
+    /// The event in kube-apiserver's log format `legacy`.
     pub(super) fn to_line(&self) -> String {
         let user = match self.user.username {
             "" => "<none>",
@@ -206,7 +206,7 @@ pub(super) fn remove_managed_fields(object: &mut Value) {
     }
 }
 
-/// JSON on one line: the same without white space between its tokens. A log has a line per event, and a body may be indented.
+/// Removes the whitespace between JSON tokens. A body may be indented, but the log needs one line per event.
 pub(super) fn on_one_line(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len());
     let (mut in_text, mut escaped) = (false, false);

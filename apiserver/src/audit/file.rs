@@ -1,8 +1,8 @@
-//! The log of events on disk: one line per event, in a file that is replaced when it is large.
+//! Writes audit events to a file, one line per event, and rotates the file when it reaches its size limit.
 //!
-//! A replaced file is called like the log with the time in its name, `audit-2026-06-01T12-00-00.000.log`, as the reference
-//! calls it. Old files are compressed, and removed by number and age, on a thread of their own, so that no request waits for
-//! it. The folder is created with mode 0700 and files with 0600: events name users and objects.
+//! A rotated file has a timestamp in its name, as in kube-apiserver: `audit-2026-06-01T12-00-00.000.log`. A separate thread
+//! compresses rotated files, and removes them by count and age, so that no request waits for that work. The directory is created
+//! with mode 0700 and files with 0600, because events name users and objects.
 
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -30,13 +30,13 @@ use super::settings::{LogFormat, LogSettings};
 
 /// The path that stands for standard output.
 const STDOUT: &str = "-";
-/// How the time is written in the name of a replaced file.
+/// The format of the timestamp in a rotated file's name.
 const TIME_IN_NAME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 const COMPRESSED: &str = ".gz";
 /// How many batches of lines wait for the disk.
 const WAITING: usize = 1024;
 
-/// Lines for the log, and where to say whether they are written.
+/// Lines to write, and the channel for the result of the write.
 struct Job {
     lines: Vec<Bytes>,
     done: oneshot::Sender<io::Result<()>>,
@@ -49,7 +49,7 @@ pub(super) struct LogOutput {
 }
 
 impl LogOutput {
-    /// Opens the log, which shows at the start whether it can be written.
+    /// Opens the log at once, so that an unwritable path fails at startup.
     pub(super) fn start(settings: &LogSettings, clock: Arc<dyn Clock>) -> Result<Self, AuditError> {
         let unusable = |source| AuditError::LogFile {
             path: settings.path.clone(),
@@ -67,7 +67,7 @@ impl LogOutput {
         let write_all = move || {
             while let Some(Job { lines, done }) = queue.blocking_recv() {
                 let written = lines.iter().try_for_each(|line| target.write(line));
-                // Nobody may wait for it any more.
+                // The caller may have stopped waiting for the result.
                 done.send(written).ok();
             }
         };
@@ -115,7 +115,7 @@ impl Target {
     }
 }
 
-/// A file that is replaced when it would become larger than allowed.
+/// A log file that is rotated before it would exceed its size limit.
 struct LogFile {
     settings: LogSettings,
     clock: Arc<dyn Clock>,
@@ -133,7 +133,7 @@ impl LogFile {
         }
     }
 
-    /// Starts the thread that compresses and removes old files, now and whenever one is added.
+    /// Starts the thread that compresses and removes rotated files, now and after each rotation.
     fn start_housekeeping(&mut self) -> io::Result<()> {
         let (replaced, additions) = sync_channel(1);
         let (settings, clock) = (self.settings.clone(), Arc::clone(&self.clock));
@@ -164,7 +164,7 @@ impl LogFile {
         Ok(self.open.insert((file, size)))
     }
 
-    /// Appends a line. After a failure the file is opened again, so that a disk with room again suffices.
+    /// Appends a line. After a failure, the next write reopens the file, so logging resumes once the disk has free space.
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.open.is_none() {
             self.open()?;
@@ -172,7 +172,7 @@ impl LogFile {
         let limit = self.settings.max_bytes;
         let size = self.open.as_ref().map_or(0, |(_, size)| *size);
         if limit > 0 && size > 0 && size + line.len() as u64 > limit {
-            // A log that cannot be replaced still takes events.
+            // If rotation fails, keep appending to the oversized file.
             if let Err(error) = self.replace() {
                 tracing::error!(%error, "the audit log cannot be replaced");
             }
@@ -198,13 +198,13 @@ impl LogFile {
         let mut time = self.clock.now();
         let mut old = backup_path(&self.settings.path, time);
         while old.exists() || compressed(&old).exists() {
-            // Two files of one millisecond.
+            // Two rotations in the same millisecond need different names.
             time += Duration::from_millis(1);
             old = backup_path(&self.settings.path, time);
         }
         fs::rename(&self.settings.path, old)?;
         if let Some(replaced) = &self.replaced {
-            // If it is full, the thread has not yet started on what was added before.
+            // If the channel is full, a wake-up is already pending, and the thread will find this file too.
             replaced.try_send(()).ok();
         }
         Ok(())
@@ -233,14 +233,14 @@ fn name_parts(path: &Path) -> (String, String) {
     (text(path.file_stem()), extension)
 }
 
-/// A replaced file, from its name.
+/// A rotated file, with the time parsed from its name.
 struct Backup {
     path: PathBuf,
     time: Timestamp,
     is_compressed: bool,
 }
 
-/// The replaced files of a log, the newest first.
+/// The rotated files of a log, newest first.
 fn backups(log: &Path) -> io::Result<Vec<Backup>> {
     let (stem, extension) = name_parts(log);
     let folder = match log.parent() {
@@ -280,7 +280,7 @@ fn tidy_or_log(settings: &LogSettings, now: Timestamp) {
     }
 }
 
-/// Removes replaced files that are too many or too old, and compresses the others.
+/// Removes rotated files beyond the count or age limit, and compresses the rest if compression is enabled.
 fn tidy(settings: &LogSettings, now: Timestamp) -> io::Result<()> {
     let oldest =
         (!settings.max_age.is_zero()).then(|| now.checked_sub(settings.max_age).unwrap_or(Timestamp::MIN));

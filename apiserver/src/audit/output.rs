@@ -18,7 +18,7 @@ pub(super) struct Encoded {
 }
 
 impl Encoded {
-    /// The line of a log, with its end.
+    /// The event as a log line, including the trailing newline.
     pub(super) fn line(&self, format: LogFormat) -> Bytes {
         let mut line = Vec::with_capacity(self.json.len() + 64);
         match format {
@@ -35,12 +35,12 @@ impl Encoded {
 
 /// Where events go.
 pub(super) trait Output: Send + Sync + 'static {
-    /// Delivers events, in order. The error says why they are lost, all of them.
+    /// Delivers events in order. On an error, the whole batch counts as lost, and the text says why.
     fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Counts lost events, and says so: for the first, and whenever their number has doubled, since a destination that is away
-/// loses thousands a second.
+/// Counts lost events. Logs only the first loss and each doubling of the total, because an unavailable destination loses
+/// thousands of events a second.
 pub(super) fn lost(metrics: &AuditMetrics, plugin: &'static str, events: usize, why: &str) {
     let in_all = metrics.lost(plugin, events);
     let before = in_all.saturating_sub(events as u64);

@@ -1,8 +1,8 @@
 //! The audit policy: which requests are recorded, at which level.
 //!
-//! The file has the format of the reference (`audit.k8s.io/v1`, kind `Policy`), in YAML or JSON. The first rule that matches a
-//! request decides; a request that no rule matches is not recorded. Unknown members are logged and ignored, as in the
-//! reference; everything else that is wrong stops the start, since a policy that records less than it says would go unnoticed.
+//! The file has kube-apiserver's format (`audit.k8s.io/v1`, kind `Policy`), in YAML or JSON. The first rule that matches a
+//! request decides; a request that no rule matches is not recorded. Unknown fields are logged and ignored, as in kube-apiserver.
+//! Any other error fails startup, because a policy that records less than it says would go unnoticed.
 
 mod warnings;
 
@@ -196,7 +196,7 @@ impl Policy {
         }
     }
 
-    /// What the policy says about a request of a user; `None` if the user could not be authenticated.
+    /// The decision of the first rule that matches the request. `user` is `None` if authentication failed.
     pub(super) fn decide(&self, user: Option<&UserInfo>, info: &RequestInfo) -> &Decision {
         let rule = self.rules.iter().find(|rule| rule.matches(user, info));
         rule.map_or(&self.unmatched, |rule| &rule.decision)
@@ -341,7 +341,7 @@ fn check_resources(path: &str, resources: &[GroupResources], wrong: &mut Vec<Str
     }
 }
 
-/// The members of a policy file that the format does not have.
+/// The paths of the unknown fields in a policy file.
 fn unknown_members(value: &Value) -> Vec<String> {
     const POLICY: [&str; 6] = [
         "apiVersion",
@@ -392,7 +392,7 @@ fn unknown_members(value: &Value) -> Vec<String> {
     unknown
 }
 
-/// Fuzz target: a policy file. One that is accepted decides about a request.
+/// Fuzz target: parses a policy file and, if it is valid, evaluates it for a sample request.
 pub fn fuzz_parse(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

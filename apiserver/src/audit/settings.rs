@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The settings of the audit log. They have the names and the defaults of the reference's flags.
+/// The settings of the audit log. Names and defaults follow kube-apiserver's flags.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuditSettings {
     /// The file with the policy.
@@ -39,7 +39,7 @@ pub enum LogFormat {
 /// The largest event and batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TruncateSettings {
-    /// Bytes of an event above which its bodies are left out; if it is still larger, it is lost.
+    /// An event larger than this loses its request and response bodies. If it is still too large, it is dropped.
     pub max_event_bytes: usize,
     /// Bytes of a batch above which it is split.
     pub max_batch_bytes: usize,
@@ -54,14 +54,14 @@ pub struct BatchSettings {
     pub max_size: usize,
     /// How long the first event of a batch waits for others.
     pub max_wait: Duration,
-    /// Limits on batches, if any.
+    /// The rate limit for batches, if any.
     pub throttle: Option<Throttle>,
-    /// How many batches are under way at once, at least 1. The reference has no limit: it starts one per permit of the
-    /// throttle, and while a webhook is away each stays for minutes.
+    /// How many batches may be in flight at once, at least 1. kube-apiserver has no such limit: it starts a batch whenever the
+    /// throttle allows, and each batch lingers for minutes while the webhook is down.
     pub parallel: usize,
 }
 
-/// A limit on batches.
+/// A rate limit for batches.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Throttle {
     /// Batches a second in the long run, above 0.
@@ -75,13 +75,13 @@ pub struct Throttle {
 pub struct LogSettings {
     /// The file; `-` is standard output.
     pub path: PathBuf,
-    /// The size in bytes above which the file is replaced; 0 = never.
+    /// The size in bytes above which the file is rotated; 0 = never.
     pub max_bytes: u64,
-    /// How old a replaced file may become; zero = any age.
+    /// How long rotated files are kept; zero = forever.
     pub max_age: Duration,
-    /// How many replaced files are kept; 0 = all.
+    /// How many rotated files are kept; 0 = all.
     pub max_backups: usize,
-    /// Whether replaced files are compressed with gzip.
+    /// Whether rotated files are compressed with gzip.
     pub compress: bool,
     /// The form of a line.
     pub format: LogFormat,
@@ -114,7 +114,7 @@ impl Default for LogSettings {
 pub struct WebhookSettings {
     /// A kubeconfig whose current context names the webhook and the credentials for it.
     pub config: PathBuf,
-    /// Time before the second attempt; each later pause is half as long again.
+    /// The pause before the second attempt. Each later pause is 1.5 times the previous pause.
     pub initial_backoff: Duration,
     /// Whether requests wait.
     pub mode: Mode,

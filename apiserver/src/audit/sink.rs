@@ -1,4 +1,5 @@
-//! A destination of events, and what happens to requests while it stores them.
+//! A destination for audit events. Its mode decides whether a request waits for its event, and whether a lost event rejects the
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::output::{Encoded, Output, lost};
 use super::settings::Mode;
 use crate::metrics::AuditMetrics;
 
-/// How long a request waits until its event is stored. The event is not lost then: its delivery goes on.
+/// How long a request waits for its event to be stored. Delivery continues after this timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How many events may be on their way to one destination in the blocking modes.
 pub(super) const UNDER_WAY: usize = 1000;
@@ -24,7 +25,7 @@ pub(super) struct NotStored;
 /// How events reach an output.
 enum Way {
     Queue(Batches),
-    /// Each event by itself; as many permits as events may be under way.
+    /// Each event is delivered by its own task. The semaphore limits the events in flight.
     Direct {
         under_way: Arc<Semaphore>,
         is_strict: bool,
@@ -35,7 +36,7 @@ enum Way {
 pub(super) struct Sink {
     /// The name in metrics.
     name: &'static str,
-    /// The largest event; none: any size.
+    /// The size limit for an event, in bytes; `None` for no limit.
     pub(super) max_event_bytes: Option<usize>,
     /// Whether events need [`Encoded::legacy`].
     pub(super) needs_legacy: bool,
@@ -45,7 +46,7 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// A destination with the name `name` in metrics. `queue` is what mode [`Mode::Batch`] hands events to.
+    /// `name` labels the destination in metrics. `queue` builds the batch queue, and is called only in mode [`Mode::Batch`].
     pub(super) fn new(
         name: &'static str,
         output: Arc<dyn Output>,
@@ -135,7 +136,8 @@ impl Sink {
         match &self.way {
             Way::Queue(batches) => batches.close().await,
             Way::Direct { under_way, .. } => {
-                // All permits: nothing is under way. It is not closed before, and holds no more permits than that.
+                // Holding all permits means that no delivery is in flight. The semaphore is never closed, and has exactly this
+                // many.
                 let all = u32::try_from(UNDER_WAY).unwrap_or(u32::MAX);
                 if let Ok(permits) = under_way.acquire_many(all).await {
                     permits.forget();

@@ -31,13 +31,13 @@ use crate::request::{AuditLevel, AuditRecord, RequestInfo, UserInfo};
 /// The most bytes of `User-Agent` that an event has.
 const USER_AGENT_BYTES: usize = 1024;
 const CUT: &str = "...TRUNCATED";
-/// The most addresses of an event: a client may send as many as its headers hold.
+/// The most `X-Forwarded-For` addresses that an event lists. A client can send as many as fit into its headers.
 const ADDRESSES: usize = 64;
 /// The largest response that is recorded.
 pub const RESPONSE_BYTES: u64 = 10 << 20;
-/// The time above which a request has an annotation with its time.
+/// A request that takes longer than this gets the `LATENCY` annotation.
 const SLOW: Duration = Duration::from_millis(500);
-/// The annotation.
+/// The key of the annotation with a slow request's duration.
 const LATENCY: &str = "apiserver.latency.k8s.io/total";
 /// The code of a request whose client disconnected before there was a response. There is no HTTP status for it; proxies log
 /// this one.
@@ -46,15 +46,15 @@ const CLIENT_GONE: u16 = 499;
 /// A request when it arrives at the audit log.
 #[derive(Debug)]
 pub struct Arrival<'a> {
-    /// Its id.
+    /// The request's audit ID.
     pub audit_id: &'a HeaderValue,
     /// Verb, resource and name.
     pub info: &'a RequestInfo,
     /// The authenticated user; none if the credentials are not valid.
     pub user: Option<&'a Arc<UserInfo>>,
-    /// The target as it was sent.
+    /// The request URI, as the client sent it.
     pub uri: &'a Uri,
-    /// The headers, of which some name addresses and the agent.
+    /// The headers, from which the source IPs and the user agent are read.
     pub headers: &'a HeaderMap,
     /// The peer.
     pub remote: SocketAddr,
@@ -82,11 +82,11 @@ pub struct ResponseContents {
     pub media_type: String,
     /// Its bytes, in order.
     pub chunks: Vec<Bytes>,
-    /// How protobuf is decoded. Lists have none, and are left out.
+    /// The protobuf descriptor for decoding the body. Lists have none, so a protobuf list is left out of the event.
     pub message: Option<&'static Message>,
 }
 
-/// The audit events of a request. Dropped before its last event, it writes that the connection was closed.
+/// Writes the audit events of one request. If dropped before the final event, it records that the connection closed early.
 pub struct Trail {
     auditor: Arc<Auditor>,
     decision: Decision,
@@ -124,7 +124,7 @@ impl Trail {
         }
     }
 
-    /// What handlers add to.
+    /// The record to which handlers add annotations and the request body.
     #[must_use]
     pub fn record(&self) -> &AuditRecord {
         &self.record
@@ -136,7 +136,7 @@ impl Trail {
         self.user.is_some()
     }
 
-    /// As whom the request runs, if not as who sent it.
+    /// Records the user that the request impersonates.
     pub fn impersonates(&self, user: &Arc<UserInfo>) {
         // A request is impersonated once.
         self.impersonated.set(Arc::clone(user)).ok();
@@ -193,7 +193,7 @@ impl Trail {
         }
     }
 
-    /// Notes that the event of a stage is written from now on. False if the policy omits the stage.
+    /// Marks the trail as complete if this is the request's final stage. Returns false if the policy omits the stage.
     fn starts(&self, stage: Stage) -> bool {
         if matches!(stage, Stage::ResponseComplete | Stage::Panic) || !self.is_authenticated() {
             self.is_complete.store(true, Ordering::Relaxed);
@@ -206,7 +206,7 @@ impl Trail {
         stage != Stage::RequestReceived && self.record.includes(AuditLevel::Request)
     }
 
-    /// The event of a stage, encoded beside the threads that serve requests.
+    /// Encodes the event on a blocking thread, so that large bodies do not stall the threads that serve requests.
     async fn encode_beside(self: &Arc<Self>, stage: Stage, outcome: Option<Outcome>) -> Option<Encodings> {
         let trail = Arc::clone(self);
         let encode = move || trail.encode_now(stage, outcome.as_ref());
@@ -293,7 +293,7 @@ impl Trail {
         }
     }
 
-    /// The object by the path, completed by what was sent.
+    /// The event's `objectRef`: taken from the request path, with missing fields filled in from the request body.
     fn object_reference<'a>(&'a self, contents: &'a AuditContents) -> Option<ObjectReference<'a>> {
         let request = self.info.resource.as_ref()?;
         let or = |first: &'a str, second: &'a str| if first.is_empty() { second } else { first };
@@ -392,8 +392,8 @@ fn agent(headers: &HeaderMap) -> String {
     }
 }
 
-/// The addresses that a request came from, by its headers and its connection, as the reference lists them. Only the last is
-/// certain.
+/// The event's `sourceIPs`, in kube-apiserver's order: `X-Forwarded-For`, `X-Real-IP`, then the peer's address. Only the last
+/// address can be trusted.
 fn addresses(headers: &HeaderMap, remote: IpAddr) -> Vec<IpAddr> {
     let text = |name: &str| {
         headers

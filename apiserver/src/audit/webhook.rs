@@ -1,7 +1,7 @@
 //! The webhook: events are posted in lists to the server that a kubeconfig names.
 //!
-//! Each attempt has 30 s, and an event list is tried five times with growing pauses, whatever the error, as in the reference:
-//! hardly any error is a reason to give up events.
+//! Each attempt times out after 30 s. As in kube-apiserver, a list is tried five times with backoff, whatever the error, because
+//! hardly any error justifies dropping audit events.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -53,7 +53,7 @@ impl Policy {
 }
 
 impl Rule {
-    /// Compares literally, so it misses some rules that only a wildcard covers.
+    /// Whether this rule matches every request that `later` matches. Compares literally, so it misses overlaps through wildcards.
     fn covers(&self, later: &Self) -> bool {
         fn includes<T: PartialEq>(all: &[T], some: &[T]) -> bool {
             all.is_empty() || (!some.is_empty() && some.iter().all(|one| all.contains(one)))
