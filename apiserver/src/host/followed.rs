@@ -1,4 +1,4 @@
-//! Objects of the host that are followed: a list of all objects of a kind that is kept current.
+//! A watch cache of all objects of one kind in the host cluster, like an informer's store.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 /// The versions in which a kind can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Versions {
-    /// Those that this server knows.
+    /// A fixed list of versions that this server supports, the preferred version first.
     Known(&'static [&'static str]),
-    /// The one that an object of the host names.
+    /// A version named by an object in the cluster, such as a policy's `paramKind`.
     Named(String),
 }
 
@@ -37,7 +37,7 @@ pub struct FollowedKind {
     pub resource: Cow<'static, str>,
     /// Kind, in CamelCase.
     pub kind: Cow<'static, str>,
-    /// The versions that can be read, the preferred one first. Their objects must have the same shape where it is read.
+    /// The versions to try, the preferred one first. The fields that this server reads must be the same in all of them.
     pub versions: Versions,
 }
 
@@ -58,16 +58,16 @@ impl FollowedKind {
     }
 }
 
-/// All objects of a kind at a time.
+/// A snapshot of all objects of one kind.
 #[derive(Debug, Default)]
 pub struct Objects {
-    /// Grows with every change.
+    /// The snapshot's sequence number, which grows with every change.
     pub number: u64,
     /// Complete objects, sorted by namespace and name.
     pub items: Vec<Arc<Value>>,
 }
 
-/// The objects of a kind, kept current. Dropping it ends the task that follows the host.
+/// A watch cache of one kind. Dropping it ends the task that watches kube-apiserver.
 pub struct Followed {
     kind: FollowedKind,
     objects: ArcSwap<Objects>,
@@ -122,7 +122,7 @@ impl Followed {
         self.objects.load()
     }
 
-    /// Replaces the objects: with the first call they are loaded. Only the task that follows the host may call it.
+    /// Replaces all objects, and marks the cache as synced. Only the task that runs the watch may call this.
     pub fn replace(&self, mut items: Vec<Arc<Value>>) {
         items.sort_by(|one, other| identity(one).cmp(&identity(other)));
         let number = self.objects.load().number + 1;
@@ -148,7 +148,7 @@ impl Followed {
         *self.problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     }
 
-    /// What is not loaded, and why if that is known.
+    /// For the readiness check: `resource.group`, followed by the last load error, if any.
     #[must_use]
     pub fn state(&self) -> String {
         let problem = self.problem.lock().unwrap_or_else(PoisonError::into_inner);

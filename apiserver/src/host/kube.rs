@@ -1,7 +1,7 @@
 //! The host as a real cluster, reached through its kube-apiserver.
 //!
-//! Clients (general, watches, authentication, authorization), mirrors of namespaces and nodes, and the authentication
-//! settings. Start at [`KubeHost::start`].
+//! Holds separate clients for general calls, watches, authentication and authorization, caches of namespaces and nodes, and the
+//! authentication settings. Start at [`KubeHost::start`].
 
 mod error;
 mod event;
@@ -50,14 +50,14 @@ use super::{
 use crate::metrics::Metrics;
 
 const CALLS: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
-/// Notices a dead connection within 30 s.
+/// Client options for watches. HTTP/2 pings detect a dead connection within 30 s.
 const WATCHES: Options = Options {
     protocol: Protocol::Http2 {
         ping: Duration::from_secs(15),
     },
     ..CALLS
 };
-/// How long a namespace that was just created gets to appear in the mirror.
+/// How long to wait for a newly created namespace to appear in the cache, before reading it from kube-apiserver.
 const NAMESPACE_PAUSE: Duration = Duration::from_millis(50);
 /// Events being sent to the host at a time; more are dropped.
 const EVENTS_IN_FLIGHT: usize = 16;
@@ -76,9 +76,9 @@ pub struct KubeHost {
     metrics: Metrics,
     clock: Arc<dyn Clock>,
     tasks: TaskTracker,
-    /// Cancelled when the loops that follow the host have to end.
+    /// Cancelled at shutdown, to end the watch loops.
     stop: CancellationToken,
-    /// Cancelled when a loop that follows the host has ended before it should.
+    /// Cancelled when a watch loop has ended or panicked before shutdown.
     failed: CancellationToken,
 }
 
@@ -91,11 +91,11 @@ impl fmt::Debug for KubeHost {
 }
 
 impl KubeHost {
-    /// Connects, reads the authentication settings, and follows the host until `stop`.
+    /// Connects to kube-apiserver, reads the authentication settings, and starts watches that run until `stop`.
     ///
     /// # Errors
-    /// [`StartError`]. The server must not listen before this has succeeded: until the authorities are known, no
-    /// certificate can be verified.
+    /// [`StartError`]. The server must not listen before this has succeeded: until the CAs are known, no client certificate can
+    /// be verified.
     pub async fn start(
         config: &HostConfig,
         overrides: &AuthenticationOverrides,
@@ -155,8 +155,8 @@ impl KubeHost {
     }
 }
 
-/// Runs `work` until `stop`. If it ends or panics before, what it follows is stale from then on: that is logged, and `failed`
-/// is cancelled.
+/// Runs the watch loop `work` until `stop`. If the loop ends or panics earlier, its cache goes stale, so this logs an error and
+/// cancels `failed`.
 async fn follow_until(
     stop: CancellationToken,
     failed: CancellationToken,
@@ -365,7 +365,7 @@ impl Host for KubeHost {
         let (stop, failed) = (self.stop.clone(), self.failed.clone());
         let unused = followed.unused();
         self.tasks.spawn(async move {
-            // Objects that are not used any more need not be followed.
+            // End the watch once its cache is dropped.
             unused
                 .run_until_cancelled_owned(follow_until(stop, failed, name, work))
                 .await;

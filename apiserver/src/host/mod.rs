@@ -31,7 +31,7 @@ pub struct AuthenticationConfig {
     pub request_header: Option<Arc<RequestHeaderConfig>>,
 }
 
-/// Why a call to the host failed. Neither a yes nor a no: callers fail the request.
+/// Why a call to kube-apiserver failed. A failed review neither allows nor denies, so callers must fail the request.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// The host responded with an error.
@@ -51,10 +51,10 @@ pub enum HostError {
     /// No connection, or it broke.
     #[error("cannot reach kube-apiserver: {0}")]
     Unreachable(#[source] Arc<dyn std::error::Error + Send + Sync>),
-    /// The mirror that has the objects is not loaded yet.
+    /// The watch cache for the named resource has not synced yet.
     #[error("{0} are not loaded yet")]
     NotSynced(&'static str),
-    /// The storage of the host does not work now; in standalone mode it is the one of this server.
+    /// The host's storage is unavailable. In standalone mode, that is this server's own storage.
     #[error("the storage of kube-apiserver is unavailable: {0}")]
     Unavailable(String),
 }
@@ -169,7 +169,7 @@ pub enum AccessVerdict {
     Allowed(String),
     /// Denied by an authorizer, with its reason.
     Denied(String),
-    /// No authorizer allows it, which is forbidden too. The reason is empty for RBAC without errors.
+    /// No authorizer allowed or denied the request, so it is forbidden. With RBAC, the reason is empty unless there was an error.
     NoOpinion(String),
 }
 
@@ -273,7 +273,7 @@ pub trait Host: Send + Sync + 'static {
     /// The state of a namespace. A namespace that was just created is found.
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Namespace, HostError>>;
 
-    /// The UID of a namespace in the cache. Always `None` for a host that cannot delete a namespace without this server.
+    /// The UID of a namespace, from the cache. Always `None` if the host cannot delete a namespace while this server is down.
     fn namespace_uid(&self, _name: &str) -> Option<String> {
         None
     }
@@ -303,7 +303,7 @@ pub trait Host: Send + Sync + 'static {
     /// Records an event: best effort, and never awaited by a request.
     fn record_event(&self, event: HostEvent);
 
-    /// Whether the caches behind these calls are complete and followed: the readiness check `informer-sync`.
+    /// Whether the namespace and node caches are synced and still being watched. Backs the readiness check `informer-sync`.
     fn is_synced(&self) -> bool;
 
     /// The resource of a kind that the host serves; `None` if it does not serve it.
@@ -327,12 +327,12 @@ pub trait Host: Send + Sync + 'static {
         std::future::ready(Ok(None)).boxed()
     }
 
-    /// Follows all objects of a kind until they are dropped; `None` for a host without such objects, which has no policy.
+    /// Starts a watch cache of a kind, which runs until it is dropped. `None` if the host has no admission webhooks or policies.
     fn follow(&self, _kind: FollowedKind) -> Option<Arc<Followed>> {
         None
     }
 
-    /// Returns when the host is no longer followed because of a bug, which only a restart can mend.
+    /// Completes when a watch loop has ended because of a bug. Only a restart of the server recovers from that.
     fn failed(&self) -> BoxFuture<'_, ()> {
         std::future::pending().boxed()
     }

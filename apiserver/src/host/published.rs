@@ -1,9 +1,9 @@
 //! The authentication settings that the host publishes.
 //!
-//! The `ConfigMap` `kube-system/extension-apiserver-authentication` names the authorities and the front proxy's headers.
-//! A header list that disappears becomes empty. An authority that disappears or is invalid stays as it was, and so do the
-//! allowed names, of which an empty list would allow every name; before there are any, none is allowed. Malformed JSON leaves
-//! everything as it was. So an error never widens trust.
+//! The `ConfigMap` `kube-system/extension-apiserver-authentication` holds the CA bundles and the front proxy's header names. An
+//! error in it never widens trust. A missing header list becomes empty. A missing or invalid CA bundle keeps its old value. So
+//! does a missing list of allowed names, because an empty list would allow every name; until a list is published, no name is
+//! allowed. Malformed JSON leaves all settings unchanged.
 
 use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 
@@ -42,7 +42,7 @@ pub enum PublishedError {
     },
 }
 
-/// The settings in `data`, where `old` are those in force.
+/// Parses the `ConfigMap`'s `data` into new settings. `old` are the active settings, which supply missing CAs and allowed names.
 ///
 /// # Errors
 /// [`PublishedError`]; `old` stays in force.
@@ -95,7 +95,8 @@ fn bundle(
     }
 }
 
-/// The allowed names. A host that publishes a front proxy's authority publishes them too, if only an empty list.
+/// The common names that a front-proxy certificate may have. kube-apiserver publishes this list, even if empty, whenever it
+/// publishes a front-proxy CA.
 fn allowed_names(
     data: &BTreeMap<String, String>,
     old: Option<&Arc<RequestHeaderConfig>>,

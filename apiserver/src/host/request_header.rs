@@ -16,8 +16,8 @@ use crate::request::{UserInfo, query::escapes_are_valid};
 pub struct RequestHeaderConfig {
     /// Authorities of the front-proxy certificate; without them the headers never count.
     pub ca: Option<Arc<TrustBundle>>,
-    /// Allowed common names of the certificate, compared exactly; an empty list = any certificate of the authorities. Without
-    /// a list none is allowed.
+    /// The common names that the certificate may have, compared exactly. An empty list allows any certificate signed by `ca`;
+    /// `None` allows no certificate.
     pub allowed_names: Option<Vec<String>>,
     /// Headers with the user name; the first non-empty one counts.
     pub username_headers: Vec<HeaderName>,

@@ -1,10 +1,10 @@
 //! Caches of token and access reviews.
 //!
-//! Reviews are cached for about 10 s. Concurrent reviews of the same thing share one call, which continues when a caller
-//! gives up. Errors are not cached and never mean yes. Reviews name their object, except those of
-//! [bulk users](Reviews::with_bulk_users) and of [proxied requests](Reviews::access_of_proxied). The caches hold keyed
-//! hashes of tokens and of reviews: a user with many groups or extras takes no more memory than others.
-//! Calls to the host go through [`lanes`].
+//! Results are cached for about 10 s. Identical concurrent reviews share one call, which continues if a caller is canceled.
+//! Errors are not cached, and never allow a request. An access review includes the object's name, but for [bulk
+//! users](Reviews::with_bulk_users) and [proxied requests](Reviews::access_of_proxied) a review for all objects is tried first.
+//! Cache keys are HMACs of the token or review, so a user with many groups or extras takes no more memory than others. [`lanes`]
+//! limits the calls to kube-apiserver.
 
 mod lanes;
 
@@ -32,8 +32,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const CAPACITY: usize = 8192;
 /// Reviews whose caller-chosen parts have this many bytes or more are not cached.
 const UNCACHED_BYTES: usize = 10_000;
-/// The verbs on objects; `create` is one where an apply creates the object that it names. Others, such as `impersonate` and
-/// `unsafe-delete-ignore-read-errors`, are always reviewed by name.
+/// The verbs for which a permission on all objects may replace a review by name. `create` is listed because an apply creates a
+/// named object. Other verbs, such as `impersonate` and `unsafe-delete-ignore-read-errors`, are always reviewed by name.
 const VERBS: [&str; 6] = ["create", "get", "update", "patch", "delete", "coordinate"];
 
 /// How long reviews are cached.
@@ -153,7 +153,7 @@ impl Reviews {
             .await
     }
 
-    /// The same for the user, verb and object of a request that the front proxy has forwarded, and for nothing else.
+    /// Like [`Self::access`], but only for the user, verb and object of a request that the front proxy has forwarded.
     ///
     /// kube-apiserver has authorized exactly those, by name: its [proxy] runs inside its [handler chain], and keeps the
     /// method and the path. So a permission for all objects suffices here.
@@ -246,7 +246,7 @@ fn digest(tag: &hmac::Tag) -> Digest {
 /// The keyed hash of everything that a review says. The order of groups does not count.
 fn review_digest(key: &hmac::Key, review: &AccessReview) -> Digest {
     let mut context = hmac::Context::with_key(key);
-    // Each text with its length, and each list with its own: no two reviews have the same bytes.
+    // Prefix each string and each list with its length, so that different reviews never hash the same bytes.
     let mut list = |texts: &[&str]| {
         context.update(&texts.len().to_le_bytes());
         for text in texts {
@@ -292,7 +292,7 @@ fn caller_chosen_bytes(attributes: &Attributes) -> usize {
     match attributes {
         Attributes::Path { verb, path } => verb.len() + path.len(),
         Attributes::Resource(r) => {
-            // The path has all of these again.
+            // Count these twice, because the request path repeats them.
             2 * (r.namespace.len() + r.group.len() + r.version.len() + r.resource.len())
                 + 2 * (r.subresource.len() + r.name.len())
                 + r.verb.len()

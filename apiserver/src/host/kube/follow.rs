@@ -1,4 +1,4 @@
-//! Follows all objects of a kind in a version that the host serves.
+//! Lists and watches all objects of a kind, in the first of its versions that kube-apiserver serves.
 
 use std::{
     collections::BTreeMap,
@@ -23,15 +23,15 @@ use tokio::time::sleep;
 use super::{error::bounded, mirror::WATCH_SECONDS};
 use crate::host::{Followed, FollowedKind, HostError, ServedKind};
 
-/// How often a host that does not serve a kind is asked again: it may be upgraded, or the kind may be a custom resource
-/// that is created later.
+/// How often to repeat discovery for a kind that kube-apiserver does not serve. The cluster may be upgraded, or the kind's CRD
+/// may be installed later.
 const ABSENT_PAUSE: Duration = Duration::from_secs(30);
-/// How many events are one change at most.
+/// The most watch events that are combined into one snapshot.
 const EVENTS_AT_ONCE: usize = 1_000;
 /// The pause after a failed discovery.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Follows the objects until they are dropped.
+/// Keeps the cache `followed` up to date until it is dropped.
 pub(super) async fn follow(client: Client, followed: Weak<Followed>) {
     loop {
         let Some(kind) = followed.upgrade().map(|followed| followed.kind().clone()) else {
@@ -45,7 +45,7 @@ pub(super) async fn follow(client: Client, followed: Weak<Followed>) {
                 );
                 tracing::debug!(resource = %kind.resource, %version, "watching kube-apiserver");
                 watch(Api::all_with(client.clone(), &resource), &resource, &followed).await;
-                // The version is served no more. Discovery may say so only later.
+                // The version is no longer served. Pause, because discovery may still list it for a while.
                 sleep(RETRY_PAUSE).await;
             }
             Ok(None) => {
@@ -142,7 +142,7 @@ pub(super) async fn read(
     let version = kind.versions.iter().next().unwrap_or_default();
     let group = path(&kind.group, version);
     let resource = &kind.resource;
-    // Names of objects in a configuration are not escaped, and those of the host need no escapes.
+    // The names come unescaped from a policy binding. Real object names need no escaping, so treat any other name as not found.
     if [namespace, name]
         .iter()
         .any(|part| part.contains(['/', '?', '#', '%']))
@@ -164,7 +164,7 @@ fn keyed(mut object: DynamicObject, resource: &ApiResource) -> Option<(Key, Arc<
         object.metadata.namespace.clone().unwrap_or_default(),
         object.metadata.name.clone().unwrap_or_default(),
     );
-    // The items of a list have no types.
+    // The items of a list response lack `apiVersion` and `kind`.
     object.types.get_or_insert_with(|| TypeMeta {
         api_version: resource.api_version.clone(),
         kind: resource.kind.clone(),
@@ -173,11 +173,11 @@ fn keyed(mut object: DynamicObject, resource: &ApiResource) -> Option<(Key, Arc<
     Some((key, Arc::new(object)))
 }
 
-/// The objects of a kind as events tell them, sorted by namespace and name.
+/// The objects of a kind, built up from watch events and sorted by namespace and name.
 #[derive(Default)]
 struct Mirror {
     current: BTreeMap<Key, Arc<Value>>,
-    /// Those of a list that is not complete.
+    /// The objects received so far from a list that is still in progress.
     listing: BTreeMap<Key, Arc<Value>>,
 }
 
@@ -208,8 +208,8 @@ impl Mirror {
     }
 }
 
-/// Keeps the objects current until they are dropped or the host no longer serves the version. A list replaces them when it
-/// is complete. Events that arrive together are one change, since every change copies the list of all objects.
+/// Updates the cache until it is dropped, or kube-apiserver stops serving the version. A relist replaces the cache only when
+/// complete. Events that arrive together produce one snapshot, because each snapshot copies the list of all objects.
 async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<Followed>) {
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
     let events = watcher::watcher(api, config).default_backoff().boxed();
@@ -239,7 +239,7 @@ async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<
     }
 }
 
-/// Says why objects cannot be followed.
+/// Logs a watch error, and stores it for the readiness check.
 fn report(followed: &Followed, resource: &ApiResource, error: &watcher::Error) {
     let (plural, group) = (&resource.plural, &resource.group);
     if status_code(error) == Some(403) {

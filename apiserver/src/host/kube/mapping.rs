@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::error::bounded;
 use crate::host::{HostError, HostResource};
 
-/// How long a group-version is not asked for again, as in the reference.
+/// How long the discovery result for a group-version is cached, as in kube-apiserver.
 const FRESH: Duration = Duration::from_secs(30);
-/// How many group-versions are remembered: clients name them.
+/// The most group-versions to cache. The limit is needed because clients choose them, in owner references.
 const REMEMBERED: usize = 256;
 
 /// A resource in a discovery document.
@@ -36,7 +36,7 @@ struct Known {
     resources: Arc<[Served]>,
 }
 
-/// The group-versions that were asked for lately.
+/// A cache of discovery results by group-version.
 #[derive(Default)]
 pub(super) struct Mapping(Mutex<HashMap<String, Known>>);
 

@@ -22,8 +22,8 @@ use crate::{
     host::{Namespace, NodeMetadata},
 };
 
-/// Time limit of a watch, in seconds, which the host enforces. The client takes a connection without any event for
-/// longer than that for dead.
+/// The `timeoutSeconds` of a watch, which kube-apiserver enforces. The client treats a connection that is silent for longer as
+/// dead.
 pub(super) const WATCH_SECONDS: u32 = 290;
 
 /// A copy of some objects of the host, by name.

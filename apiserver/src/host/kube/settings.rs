@@ -1,4 +1,4 @@
-//! Follows the authentication settings: what the host publishes, replaced where flags say otherwise.
+//! Keeps the authentication settings up to date: those that kube-apiserver publishes, overridden by flags.
 //!
 //! The settings are read once before the server listens, since until the authorities are known no certificate can be
 //! verified. Afterwards a watch follows the host's `ConfigMap`, and files named by flags are read every minute.
@@ -85,7 +85,7 @@ impl Settings {
                     Some(Ok(Event::Apply(map) | Event::InitApply(map))) => {
                         self.apply_published(&map.data.unwrap_or_default());
                     }
-                    // A deleted map clears nothing: the host restores it at once.
+                    // Keep the settings if the ConfigMap is deleted: kube-apiserver recreates it at once.
                     Some(Ok(Event::Delete(_) | Event::Init | Event::InitDone)) => {}
                     Some(Err(error)) => {
                         tracing::warn!(%error, "watching kube-apiserver's authentication settings failed");

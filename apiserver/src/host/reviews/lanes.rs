@@ -1,8 +1,8 @@
-//! Limits on the reviews that the host is asked for.
+//! Concurrency and rate limits for the token and access reviews that this server sends to kube-apiserver.
 //!
-//! Token reviews, reviews of known users and reviews of anonymous ones have lanes of their own, so that nobody without a
-//! valid credential delays those who have one. A known user gets only a part of the calls in flight, and that user's
-//! further reviews wait in a bounded queue.
+//! Token reviews, access reviews of authenticated users and access reviews of anonymous users each have their own pool (`Lane`),
+//! so that clients without valid credentials cannot delay the access reviews of authenticated users. An authenticated user gets
+//! only a share of the calls in flight, and that user's further reviews wait in a bounded queue.
 
 use std::{
     collections::HashMap,
@@ -17,17 +17,17 @@ use tokio::{
 
 use crate::host::HostError;
 
-/// How long a review may wait for the rate.
+/// How long a review may wait for the rate limiter.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// The limits of a lane.
+/// The limits of one pool of reviews.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LaneLimits {
     /// Reviews that the host works on at a time.
     in_flight: usize,
     /// How many of those may be of one user.
     in_flight_per_user: usize,
-    /// Reviews that one user may have in the lane, waiting ones included.
+    /// How many reviews one user may have in the pool, waiting or in flight.
     per_user: usize,
     /// How long a review may wait for calls in flight to end.
     queue_time: Duration,
@@ -44,8 +44,9 @@ pub(super) const TOKENS: LaneLimits = LaneLimits {
     per_second: 40,
     burst: 80,
 };
-/// Access reviews of users with a name. Most writes need one, so the rate is above what kube-apiserver proxies, and the limit
-/// on calls in flight protects the host. A user's queue has room for all requests that flow control admits by default.
+/// Access reviews of authenticated users. Most writes need a review, so the rate exceeds the rate at which kube-apiserver proxies
+/// requests; the limit on calls in flight protects kube-apiserver instead. A user's queue fits all requests that flow control
+/// admits by default.
 pub(super) const USERS: LaneLimits = LaneLimits {
     in_flight: 64,
     in_flight_per_user: 16,
@@ -66,30 +67,30 @@ pub(super) const ANONYMOUS: LaneLimits = LaneLimits {
     burst: 40,
 };
 
-/// A lane of reviews.
+/// A pool of reviews with its own concurrency and rate limits.
 #[derive(Debug)]
 pub(super) struct Lane {
     limits: LaneLimits,
     calls: Arc<Semaphore>,
-    /// When the lane has caught up with its rate.
+    /// The rate limiter's token bucket, as the time at which the bucket is full again.
     paid_until: Mutex<Instant>,
     users: Mutex<HashMap<String, Share>>,
 }
 
-/// One user's part of a lane.
+/// One user's share of the pool.
 #[derive(Debug)]
 struct Share {
-    /// Waiting or in flight.
+    /// How many of the user's reviews are waiting or in flight.
     reviews: usize,
     calls: Arc<Semaphore>,
 }
 
-/// A review that is asked for, until dropped.
+/// Counts one review against the limits of its user and its pool, until dropped.
 #[derive(Debug)]
 pub(super) struct Call {
     lane: Arc<Lane>,
     user: String,
-    /// Of the user and of the lane.
+    /// The user's permit and the pool's permit.
     permits: Option<[OwnedSemaphorePermit; 2]>,
 }
 
@@ -141,7 +142,8 @@ impl Lane {
         Some((call, Arc::clone(&share.calls)))
     }
 
-    /// How long to wait for the rate; none, and nothing is paid, if that is too long.
+    /// Takes a token from the rate limiter, and returns how long to wait for it. If the wait would exceed `MAX_WAIT`, takes no
+    /// token and returns `None`.
     fn pay(&self) -> Option<Duration> {
         let price = Duration::from_secs(1) / self.limits.per_second;
         let mut paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
