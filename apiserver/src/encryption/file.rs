@@ -1,4 +1,4 @@
-//! The file: `EncryptionConfiguration` of `apiserver.config.k8s.io/v1`, with the checks and texts of kube-apiserver.
+//! Parses an `EncryptionConfiguration` (`apiserver.config.k8s.io/v1`), with kube-apiserver's validation and error messages.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,14 +17,14 @@ use zeroize::Zeroizing;
 
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KIND: &str = "EncryptionConfiguration";
-/// The timeout of a call of a key service, unless the file has another one.
+/// The default timeout for a call to a KMS plugin.
 const TIMEOUT: &str = "3s";
-/// The wildcard of everything.
+/// The pattern `*.*`, which matches every resource.
 const ANYTHING: Pattern<'static> = Pattern {
     resource: "*",
     group: "*",
 };
-/// The most rules, and providers and keys in each: far more than anybody rotates through.
+/// The maximum length of each list in the file: far more than any key rotation needs.
 const MOST: usize = 256;
 
 /// What is wrong with a configuration.
@@ -33,7 +33,7 @@ pub enum ConfigurationError {
     /// It is empty.
     #[error("the file is empty")]
     Empty,
-    /// It is no YAML, or has members that are none of a configuration.
+    /// The file is not valid YAML, or has unknown or mistyped fields.
     #[error("{0}")]
     Yaml(String),
     /// It is another kind or version.
@@ -52,9 +52,9 @@ pub enum ConfigurationError {
     /// A rule that would never take effect.
     #[error("resource {resource:?} is masked by earlier rule {by:?}")]
     Masked {
-        /// Of the rule.
+        /// The resource pattern that is masked.
         resource: String,
-        /// The wildcard before it that covers it.
+        /// The earlier wildcard that already covers the resource.
         by: String,
     },
 }
@@ -130,7 +130,7 @@ struct KmsConfiguration {
     timeout: Option<String>,
 }
 
-/// A member that is null is as one that is not there.
+/// Treats a null field like a missing field.
 fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -141,7 +141,7 @@ fn secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Zeroizing<String
     or_default::<D, String>(deserializer).map(Zeroizing::new)
 }
 
-/// As Go decodes: line breaks do not count, and neither do the last bits that belong to no byte.
+/// Decodes base64 as leniently as Go does: ignores line breaks and non-zero trailing bits.
 fn decode_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     const LENIENT: GeneralPurpose = GeneralPurpose::new(
         &STANDARD,
@@ -165,7 +165,7 @@ impl<'a> Pattern<'a> {
         Self { resource, group }
     }
 
-    /// The wildcards that cover it, or are it.
+    /// The two wildcards that match this pattern: `*.GROUP` and `*.*`.
     fn wildcards(self) -> [Self; 2] {
         let any = "*";
         [
@@ -212,13 +212,13 @@ pub(super) fn unmatched(patterns: &[String], stored: &[(&str, &str)]) -> Vec<Str
         .collect()
 }
 
-/// How the values of some resources are sealed, before key services are reached.
+/// A parsed encryption rule, before any KMS plugin is contacted.
 pub(super) struct RulePlan {
     pub(super) resources: Vec<String>,
     pub(super) providers: Vec<ProviderPlan>,
 }
 
-/// A provider, before its key service is reached.
+/// A parsed provider, before its KMS plugin is contacted.
 #[derive(Clone)]
 pub(super) enum ProviderPlan {
     Identity,
@@ -257,7 +257,8 @@ pub(super) fn parse(content: &[u8]) -> Result<Vec<RulePlan>, ConfigurationError>
     }
 }
 
-/// A rule for each pattern of each element. One that is named again gets the further providers for reading.
+/// Builds one rule for each resource pattern. If a later entry repeats a pattern, its providers are appended, and so only
+/// decrypt.
 fn rules(elements: Vec<RulePlan>) -> Result<Vec<RulePlan>, ConfigurationError> {
     let mut rules: Vec<RulePlan> = Vec::new();
     let position = |rules: &[RulePlan], name: &str| {
@@ -286,8 +287,8 @@ fn rules(elements: Vec<RulePlan>) -> Result<Vec<RulePlan>, ConfigurationError> {
     Ok(rules)
 }
 
-/// An error of the parser without the lines around it and without what it quotes, which may be a key: of a value of the wrong
-/// type, or of a field's name where a blank is missing.
+/// Reduces a parser error to its first line, without quoted text. The parser may quote an encryption key: as a value of the wrong
+/// type, or as part of a field name if the space after the colon is missing.
 fn place_of(error: &serde_saphyr::Error) -> String {
     let text = error.to_string();
     let line = text.lines().next().unwrap_or_default();
@@ -432,7 +433,7 @@ impl Check {
                 "provider does not contain any of the expected providers: KMS, AESGCM, AESCBC, Secretbox, Identity",
             ),
             1 => {}
-            // kube-apiserver shows the element, with its keys.
+            // kube-apiserver prints the whole element here, which would reveal its encryption keys.
             _ => self.invalid(
                 path,
                 "\"REDACTED\"",
@@ -568,8 +569,8 @@ impl Check {
     }
 }
 
-/// Whether patterns of one list are the same, and whether one covers another, as kube-apiserver finds out: a wildcard that is
-/// named twice does both.
+/// Returns whether the list has duplicate patterns, and whether it has overlapping patterns. As in kube-apiserver, a repeated
+/// wildcard counts as both.
 fn clashes(resources: &[String]) -> (bool, bool) {
     let patterns: Vec<_> = resources.iter().map(|text| Pattern::parse(text)).collect();
     let (mut has_duplicates, mut has_overlaps) = (false, false);

@@ -1,4 +1,4 @@
-//! Fuzz targets: the file, and what is read from a disk that somebody else may have written to.
+//! Fuzz targets for the configuration file, and for encrypted values on a disk that someone may have tampered with.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,10 +10,10 @@ use zeroize::Zeroizing;
 
 use super::check;
 
-/// Checks a configuration file. The error is short, whatever the file holds.
+/// Parses a configuration file, and checks that the length of the error is at most linear in the file's size.
 ///
 /// # Panics
-/// If a rule is broken.
+/// If the error is longer.
 pub fn fuzz_configuration(bytes: &[u8]) {
     if let Err(error) = check(bytes) {
         // Each wrong value takes a line, and names what it is about.
@@ -21,10 +21,10 @@ pub fn fuzz_configuration(bytes: &[u8]) {
     }
 }
 
-/// Opens sealed values of every provider: the first byte chooses it.
+/// Tries to decrypt arbitrary bytes. The first byte selects the provider.
 ///
 /// # Panics
-/// If a rule is broken.
+/// If an authenticated cipher accepts the bytes, or a KMS envelope with an invalid key ID is decoded.
 pub fn fuzz_sealed_value(bytes: &[u8]) {
     static SEALER: OnceLock<Option<Sealer>> = OnceLock::new();
     let Some(all) = SEALER.get_or_init(sealer) else {
@@ -45,7 +45,7 @@ pub fn fuzz_sealed_value(bytes: &[u8]) {
         }
     };
     let key = "g/r/n/a";
-    // Only CBC, which has no integrity, opens what was not sealed.
+    // Only CBC, which has no integrity check, may decrypt arbitrary bytes without an error.
     let opened = all.open(key, prefix, sealed.to_vec());
     assert!(opened.is_err() || kind % 4 == 1);
     all.is_stale(key, prefix, sealed);

@@ -24,7 +24,7 @@ pub use self::file::{ConfigurationError, check};
 use self::file::{ProviderPlan, RulePlan};
 pub use self::fuzz::{fuzz_configuration, fuzz_sealed_value};
 
-/// The name of the health check of the key services.
+/// The name of the health check of the KMS plugins.
 const KEY_SERVICES: &str = "kms-providers";
 /// The largest file that is read.
 const MOST_BYTES: u64 = 1 << 20;
@@ -41,7 +41,7 @@ pub enum EncryptionError {
         #[source]
         source: std::io::Error,
     },
-    /// Everybody may change the file, and so the keys.
+    /// The file is world-writable, so anyone could change the keys.
     #[error("encryption provider configuration file {path:?} may be written by everybody (mode {mode:o})")]
     OpenToAll {
         /// The file.
@@ -63,7 +63,7 @@ pub enum EncryptionError {
         /// What is wrong with it.
         source: ConfigurationError,
     },
-    /// A key service has no thread to be asked from.
+    /// The client for a KMS plugin cannot be started, because no thread could be spawned.
     #[error("the KMS plugin {name} cannot be called")]
     Service {
         /// Its name.
@@ -72,10 +72,10 @@ pub enum EncryptionError {
         #[source]
         source: std::io::Error,
     },
-    /// A key service of another configuration is not well, so that the configuration is not put into force.
+    /// A KMS plugin of the reloaded configuration is unhealthy, so that configuration is not applied.
     #[error("{0}")]
     Unwell(String),
-    /// The work panicked.
+    /// The task that loads the configuration panicked.
     #[error("reading the encryption provider configuration panicked")]
     Panicked,
 }
@@ -93,15 +93,15 @@ pub struct Encryption {
 
 struct Configured {
     path: PathBuf,
-    /// Of the file in force.
+    /// The SHA-256 digest of the file as read at startup.
     digest: Vec<u8>,
-    /// The resources that the file in force names.
+    /// The resource patterns of the active configuration.
     patterns: ArcSwap<Vec<String>>,
     sealer: Arc<Sealer>,
     services: Services,
 }
 
-/// What key services are made with.
+/// The shared state that every KMS client is started with.
 #[derive(Clone)]
 struct Services {
     generation: Arc<AtomicU64>,
@@ -110,8 +110,8 @@ struct Services {
 }
 
 impl Encryption {
-    /// Reads the configuration, if there is one, and asks its key services for their status once. One that does not answer
-    /// does not prevent a start. Values that it sealed do not open until it does.
+    /// Reads the configuration, if there is one, and asks each KMS plugin for its status once. A plugin that does not respond
+    /// does not prevent startup, but the values that it encrypted cannot be decrypted until it responds.
     ///
     /// # Errors
     /// [`EncryptionError`].
@@ -142,7 +142,7 @@ impl Encryption {
         loaded.unwrap_or(Err(EncryptionError::Panicked))
     }
 
-    /// What seals and opens values.
+    /// The transformer that encrypts and decrypts stored values. Without a configuration, it encrypts nothing.
     #[must_use]
     pub fn seal(&self) -> Arc<dyn Seal> {
         match &self.configured {
@@ -151,7 +151,7 @@ impl Encryption {
         }
     }
 
-    /// The rules in force that match none of the `stored` groups and resources.
+    /// A warning for each pattern of the active configuration that matches none of the `stored` groups and resources.
     pub(crate) fn warnings(&self, stored: &[(&str, &str)]) -> Vec<String> {
         let files = self.configured.iter();
         files
@@ -166,7 +166,7 @@ impl Encryption {
         }
     }
 
-    /// The health check of the key services, if there are any, or may be with another file.
+    /// The health check of the KMS plugins. `None` if there are no plugins and no reload can add any.
     pub(crate) fn check(&self, is_reloaded: bool) -> Option<(&'static str, Probe)> {
         let sealer = &self.configured.as_ref()?.sealer;
         if !is_reloaded && sealer.key_services().is_empty() {
@@ -218,7 +218,7 @@ fn read(path: &Path) -> Result<Content, EncryptionError> {
             "everybody on this machine may read the file with the encryption keys"
         );
     }
-    // All at once, so that no copy of the keys is left behind where it grows.
+    // Allocate the whole buffer at once: a reallocation would leave a copy of the keys in memory that is not zeroized.
     let mut bytes = Zeroizing::new(Vec::with_capacity(
         usize::try_from(metadata.len().min(MOST_BYTES)).unwrap_or_default() + 1,
     ));
@@ -233,7 +233,7 @@ fn read(path: &Path) -> Result<Content, EncryptionError> {
     Ok(Content { bytes, digest })
 }
 
-/// The rules of a file, with their key services, each of which has been asked for its status once. Blocks.
+/// Parses the file into rules, and starts their KMS clients. Blocks until each plugin has been asked for its status once.
 fn rules(path: &Path, content: &Content, services: &Services) -> Result<Vec<Rule>, EncryptionError> {
     let plans = file::parse(&content.bytes).map_err(|source| EncryptionError::Configuration {
         path: path.to_owned(),
@@ -263,8 +263,8 @@ fn rules(path: &Path, content: &Content, services: &Services) -> Result<Vec<Rule
     plans.into_iter().map(rule).collect()
 }
 
-/// The key services of the plans by name, each of which may be named by several rules. All are asked at once, so that several
-/// that do not answer take no longer than one.
+/// Starts one client for each KMS plugin name, which several rules may share. The plugins are asked concurrently, so that the
+/// timeouts of unresponsive plugins do not add up.
 fn start(plans: &[RulePlan], services: &Services) -> Result<BTreeMap<String, Arc<Kms>>, EncryptionError> {
     let providers = plans.iter().flat_map(|plan| &plan.providers);
     let options = providers.filter_map(|provider| match provider {

@@ -1,5 +1,5 @@
-//! Another configuration is put into force while the server runs, once its file has changed, parses, and its key services are
-//! well. Until then the one before stays.
+//! Reloads the encryption configuration while the server runs. A changed file is applied once it parses and its KMS plugins are
+//! healthy. Until then, the previous configuration stays active.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Configured, Content, Encryption, EncryptionError, patterns, read, rules};
 
-/// How often the file is compared with what is in force. kube-apiserver looks once a minute.
+/// How often the file is checked for changes. kube-apiserver checks once a minute.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long the key services of another configuration have to become well, at least.
+/// The minimum time that a new configuration's KMS plugins get to become healthy.
 const WELL_WITHIN: Duration = Duration::from_secs(10);
-/// How often they are asked.
+/// How often unhealthy KMS plugins are polled during that time.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Encryption {
-    /// Follows the file until `stopped`.
+    /// Polls the file and applies its changes, until `stopped`.
     pub(crate) async fn follow_file(self: Arc<Self>, stopped: CancellationToken, on_reload: impl Fn(&Self)) {
         let Some(configured) = &self.configured else {
             return;
@@ -44,7 +44,7 @@ impl Encryption {
                 Err(error) => {
                     configured.services.metrics.reloaded(false, now);
                     let text = drydock_connect::with_causes(&error);
-                    // Once for each reason, not every few seconds.
+                    // Log each distinct error once, not at every poll.
                     if refused.as_ref() != Some(&text) {
                         tracing::error!(
                             path = %configured.path.display(),
@@ -60,7 +60,7 @@ impl Encryption {
 }
 
 impl Configured {
-    /// Puts the file into force if it differs from what is; returns its digest then.
+    /// Applies the file and returns its digest, unless that digest equals `in_force`.
     pub(super) async fn reload(
         &self,
         in_force: &[u8],
@@ -87,7 +87,7 @@ impl Configured {
     }
 }
 
-/// Waits for the key services. Blocks, until `stopped` at most for the calls that are under way.
+/// Blocks until all KMS plugins are healthy, or `WELL_WITHIN` has passed. After `stopped`, no further call is started.
 fn wait_until_well(rules: &[Rule], stopped: &CancellationToken) -> Result<(), EncryptionError> {
     let services = key_services(rules);
     let mut left = WELL_WITHIN;
