@@ -1,4 +1,4 @@
-//! The limits of a response: texts in it come from clients.
+//! Size limits for error responses, whose messages and names may repeat client input.
 
 use std::borrow::Cow;
 

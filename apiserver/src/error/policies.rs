@@ -11,7 +11,7 @@ pub enum PolicyReason {
     Unauthorized,
     /// 403.
     Forbidden,
-    /// 422: the one of policies that name none.
+    /// 422. The default for a validation that names no reason.
     Invalid,
     /// 413.
     RequestEntityTooLarge,
@@ -40,8 +40,8 @@ impl PolicyReason {
 }
 
 impl ApiError {
-    /// A 403 of admission as the rejection of a `ValidatingAdmissionPolicy`: with the code of its reason and its message as
-    /// a cause.
+    /// Turns an admission 403 into a rejection by a `ValidatingAdmissionPolicy`. `reason` sets the HTTP code, and `message`
+    /// becomes the cause.
     #[must_use]
     pub fn denied_by_policy(mut self, reason: PolicyReason, message: String) -> Self {
         let reason = reason.reason();
@@ -53,8 +53,8 @@ impl ApiError {
         }])
     }
 
-    /// A 403 of admission as the rejection of `MutatingAdmissionPolicy` objects that failed: the message is that of the
-    /// first, and each is a cause. The code stays 403 whatever the reason is.
+    /// Turns an admission 403 into a rejection by failed `MutatingAdmissionPolicy` objects. The first of `messages` becomes the
+    /// message, and each becomes a cause. The code stays 403 whatever the reason is.
     #[must_use]
     pub fn failed_by_policies(mut self, reason: Option<PolicyReason>, messages: Vec<String>) -> Self {
         if let Some(reason) = reason {
